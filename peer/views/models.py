@@ -142,7 +142,7 @@ class Task(JsonModel):
             stuck or compacted.
         since: The time at which the task entered its current state.
         starts_at: The time before which it will not start.
-        waits_for: The ids of its unfinished dependencies.
+        waits_for: The ids of its unfinished dependencies, or of those with which it failed.
         held: Whether it is waiting for a steward's approval, here or on its assignee.
         cost: The cost of all attempts, in US dollars.
         more: Details that only `Peer.task` fills in: the options, `attempts`, `check`, `notes`,

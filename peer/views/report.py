@@ -279,7 +279,8 @@ def _list_task_rows(
     for task in reversed([*peer.home.tasks.list_recent(since_ms), *blocked]):
         if (
             task.method not in ROUTINE_METHODS
-            and not task.awaiting_approval
+            # An approval that this peer has requested is listed as a notice.
+            and not (task.awaiting_approval and (task.submitter or not task.coordinator))
             and not find_reviewed_task(peer, task)
             and (include_received or not task.submitter)
         ):

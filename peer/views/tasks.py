@@ -43,6 +43,9 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
     attempts = peer.home.tasks.list_attempts(task)
     dependencies = peer.home.tasks.list_dependencies(task)
     is_waiting = task.state == "waiting"
+    awaited = [other for other in dependencies if is_waiting and not other.is_finished]
+    if task.state == "failed" and task.open_dependencies:
+        awaited = [other for other in dependencies if other.state in ("failed", "cancelled")]
     code = task.code
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
@@ -73,7 +76,7 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         added=format_timestamp(task.added_at),
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
-        waits_for=tuple(other.id for other in dependencies if is_waiting and not other.is_finished),
+        waits_for=tuple(other.id for other in awaited),
         held=bool(task.awaiting_approval) or state != task.state,
         tokens=sum(session.tokens for session in sessions),
         cost=sum(session.micro_usd for session in sessions) / 1_000_000,
