@@ -98,6 +98,17 @@ _TABLES = (
     "agent_edit_warning",
     "remote_session",
     "remote_edit",
+    "task_attempt",
+    "task_subscriber",
+    "merge_queue",
+    "merge_queue_change",
+    "transfer_pending",
+    "transfer_commit",
+    "transfer_bundle",
+    "transfer_claim",
+    "transfer_error",
+    "task_allowance",
+    "task_reservation",
 )
 
 

@@ -151,7 +151,7 @@ def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
 
 
 @pytest.mark.parametrize("origin", ["question", "submitter"])
-def test_task_from_another_peer_gets_three_tools_and_no_private_knowledge(
+def test_task_from_another_peer_gets_few_tools_and_no_private_knowledge(
     peer: PeerCli, use_attempt: Any, origin: str
 ) -> None:
     """MCP-5, TEAM-22: an injected question can neither read nor forward private data."""
@@ -166,7 +166,13 @@ def test_task_from_another_peer_gets_three_tools_and_no_private_knowledge(
 
     async def scenario() -> None:
         async with connect_mcp(peer, "") as client:
-            assert await list_tool_names(client) == {"finish", "read_notes", "recall"}
+            question_tools = {"ask_submitter"} if origin == "submitter" else set()
+            assert await list_tool_names(client) == {
+                "finish",
+                "read_notes",
+                "recall",
+                *question_tools,
+            }
             hits = await client("recall", query="copper")
             assert "hall 2" in hits
             assert "Mallory" not in hits

@@ -252,15 +252,18 @@ def test_insight_sent_as_direct_message_is_not_shareable_with_other_peers() -> N
 
 
 @pytest.mark.parametrize("is_retracted", [False, True])
-def test_task_offer_includes_an_insight_unless_it_was_retracted(is_retracted: bool) -> None:
+def test_assignment_includes_an_insight_unless_it_was_retracted(is_retracted: bool) -> None:
     lab = Network(("ada", "core"), cluster="lab")
     lab.run_rounds(2)
     core = lab.peers["core"]
     insight_id = publish_secret(lab)
     if is_retracted:
         retract_item(core, insight_id, "")
-    submit.add_task(core, "change the door code", options=TaskOptions(on="ada"))
+    lab.roles["ada"] = ("squad/dev",)
+    lab.sign_roster(lab.members())
+    lab.run_rounds()
+    submit.add_task(core, "change the door code", options=TaskOptions(on="ada", squad="dev"))
     dispatch.dispatch_pending(core)
 
-    [offer] = homes.list_written(core, "task")
-    assert (SECRET in offer.body.get("before", "")) != is_retracted
+    [message] = homes.list_written(core, "task-state")
+    assert (SECRET in message.body["assignment"]["background"]) != is_retracted

@@ -459,7 +459,7 @@ def test_peer_with_answering_agent_gives_it_the_question_instead_of_asking_an_ex
     network.send("core", "librarian", Question(text="why?", topics=("metal",)))
     network.run_rounds(2)
     assert network.messages("smith") == []
-    (task,) = homes.list_tasks(librarian, "waiting")
+    (task,) = homes.list_tasks(librarian, "open")
     assert task.text == "why?"
 
 

@@ -20,6 +20,7 @@ from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
 from peer.tasks.confinement import select_sandbox_mode
 from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
 from tests.sandbox.support import (
     Json,
@@ -213,7 +214,7 @@ def test_task_verification_command_that_is_killed_does_not_count_as_passed(
 ) -> None:
     install_claude(account)
     task = run_task(account, "--check", "kill -TERM $$", "Try.")
-    assert task["state"] == "review"
+    assert task["state"] == "failed"
     assert task["made"]["check"]["status"] != 0
 
 
@@ -251,9 +252,12 @@ def test_git_process_that_commits_task_work_cannot_read_files_outside_the_clone(
     peer = open_peer(*select_identity(str(account.home), "peers", "core", None))
     task = submit.add_task(peer, "Raise the price.", options=TaskOptions(repo=str(repository)))
     run_slot(peer, 0, make_task_runner(0))
+    run_merge_queues(peer)
     # If the spy could print the diary, the snapshot's output would be rejected.
     assert homes.get_task(peer, task.id).state == "done", homes.get_task(peer, task.id).reason
-    assert run_git(repository, "show", f"peer/{task.id[:8]}:price") == "2"
+    assert (
+        run_git(repository, "show", f"{homes.get_task(peer, task.id).code.landed[-1]}:price") == "2"
+    )
     peer.home.close()
 
 

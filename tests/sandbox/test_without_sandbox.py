@@ -359,7 +359,7 @@ def test_verification_command_cannot_replace_a_remote_result_file_with_a_symlink
     user("config", "set", "engines.long", "long", "--as", "scout")
     user("config", "set", "work.normal", "long", "--as", "scout")
     check = f"test -s whole-result.txt && ln -sf {diary} whole-result.txt"
-    task = run_task(user, "--on", "scout", "--check", check, "Write a lot.")
+    task = run_task(user, "--squad", "dev", "--on", "scout", "--check", check, "Write a lot.")
     assert task["state"] == "done"
     [fetched] = user("task", "fetch", task["id"], "--into", str(user.base), "--json").json["files"]
     assert Path(fetched).read_text().startswith("word")
