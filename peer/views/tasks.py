@@ -311,8 +311,8 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
         else:
             text = f"task {short_id} failed: {title}: {one_line(task.reason, 100)}"
             remedy = (
-                f"retry it with `peer task retry {short_id}`, or dismiss it with `peer task cancel "
-                f"{short_id}`"
+                f"read the details with `peer task show {short_id}`, then retry it with `peer task "
+                f"retry {short_id}` or dismiss it with `peer task cancel {short_id}`"
             )
         since_ms = task.since_ms
         items.append(_build_attention_item(peer, short_id, text, remedy, since_ms))
