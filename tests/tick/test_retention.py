@@ -16,6 +16,7 @@ from peer.tasks import queue, submit
 from peer.tasks.paths import get_task_dir
 from peer.tick import retention
 from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
@@ -525,6 +526,7 @@ def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
     in_review = submit.add_task(peer, "judge me", options=TaskOptions(engine="hand", review=True))
     submit.add_task(peer, "echo later", after=[needed.id, in_review.id])
     assert run_slot(peer, 0, make_task_runner(0)) == 4
+    run_merge_queues(peer)
     folder = Path(get_task_dir(peer, old.id))
     network.run_rounds(80 * 4)
     assert (folder / "files" / "plan.txt").is_file()

@@ -318,6 +318,7 @@ def test_rate_limit_notice_suggests_a_command_that_resumes_the_task(
     (harness.base / "fault").write_text("You've hit your weekly limit · try again in 3 days")
     task = harness.add_task()
     harness.run_worker()
+    harness.run_worker()  # The next attempt finds that no other engine is available.
     assert (
         tasks.summarize_task(harness.peer, harness.reload(task)).lifecycle
         == "paused"

@@ -47,8 +47,12 @@ def _is_inhibited(cli: PeerCli) -> bool:
 
 
 def _add_task(cli: PeerCli, text: str, on: str = "") -> str:
+    if on:
+        cli("squad", "add", "dev", "core", on)
+        cli.tick_all()
     with open_peer_context(cli, "core") as core:
-        return submit.add_task(core, text, options=TaskOptions(on=on)).id
+        # A squad without a coordinator leaves the task with its submitter.
+        return submit.add_task(core, text, options=TaskOptions(on=on, squad=on and "dev")).id
 
 
 def _get_sleep_findings(cli: PeerCli) -> list[str]:
@@ -92,6 +96,12 @@ def test_assigned_task_keeps_the_machine_awake_until_it_or_the_worker_ends(
         worker.wait(60)
         wait_until(lambda: not _is_inhibited(cli))
         assert is_awake_worker_needed(core) == is_killed
+
+
+def test_machine_may_sleep_while_another_peer_coordinates_its_task(cli: PeerCli) -> None:
+    with open_peer_context(cli, "core") as core:
+        submit.add_task(core, "echo hello", options=TaskOptions(on="scout"))
+        assert not is_awake_worker_needed(core)
 
 
 def test_refused_request_fails_no_task_and_is_reported_by_doctor(cli: PeerCli) -> None:
