@@ -79,6 +79,10 @@ class TaskHistory:
             "UPDATE task_note SET told = 1 WHERE n = ?", [(note.row_id,) for note in notes]
         )
 
+    def delete_undelivered_notes(self, task: Task) -> None:
+        """Delete the notes that a task's agent has not received."""
+        self._db.write("DELETE FROM task_note WHERE task = ? AND told = 0", task.row_id)
+
     def start_session(
         self, task: Task, engine: str, model: str, handle: str | None, now_ms: int
     ) -> int:

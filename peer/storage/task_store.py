@@ -443,8 +443,16 @@ class TaskStore(TaskHistory):
             first, or the row is a replica.
         """
         state = tasks.next_state(task.state, event)
-        if state is None:
+        if state is None or not self._change_state(task, event, state, now_ms, columns):
             return False
+        if state in tasks.FINISHED_STATES:
+            self._release_dependents(task, state, now_ms)
+        return True
+
+    def _change_state(
+        self, task: Task, event: Event, state: State, now_ms: int, columns: dict[str, object]
+    ) -> bool:
+        """Do what `apply_event` does, except for releasing or failing the task's dependents."""
         defaults = {
             "slot": None,
             "question": None,
@@ -473,8 +481,6 @@ class TaskStore(TaskHistory):
                 "UPDATE task SET state = 'waiting' WHERE state = 'open' AND coordinator = ''"
                 f" AND (waits + held > 0 OR {_NEEDS_BASELINE})"
             )
-        if changed and state in tasks.FINISHED_STATES:
-            self._release_dependents(task, state, now_ms)
         return bool(changed)
 
     def set_replica_state(self, task: Task, state: State, now_ms: int) -> None:
@@ -490,12 +496,19 @@ class TaskStore(TaskHistory):
         """Unblock the dependents of a finished task, or fail them if it did not succeed."""
         if not self._recount_dependents(task):
             return
-        if state != "done":
-            reason = f"its dependency {task.id[:8]} {_OUTCOME_TEXT[state]}"
-            for dependent in self._list_dependents(task, "waiting"):
+        # A chain can be longer than the recursion limit.
+        ended = [] if state == "done" else [(task, state)]
+        while ended:
+            cause, outcome = ended.pop()
+            columns: dict[str, object] = {
+                "why": f"its dependency {cause.id[:8]} {_OUTCOME_TEXT[outcome]}"
+            }
+            for dependent in self._list_dependents(cause, "waiting"):
                 # An aggregate task reports the missing parts itself.
                 if dependent.method != "aggregate":
-                    self.apply_event(dependent, "failed permanently", now_ms, why=reason)
+                    self._change_state(dependent, "failed permanently", "failed", now_ms, columns)
+                    self._recount_dependents(dependent)
+                    ended.append((dependent, "failed"))
         self.promote_due(now_ms)
 
     def _recount_dependents(self, task: Task) -> int:
@@ -521,9 +534,17 @@ class TaskStore(TaskHistory):
         Returns:
             The requeued tasks; none if the task cannot be retried in its state.
         """
-        if not self.apply_event(task, "retried", now_ms, **_RESET_COLUMNS, day=None):
-            return []
-        row_ids = [task.row_id]
+        row_ids = []
+        pending = [task]
+        while pending:
+            current = pending.pop()
+            if self.apply_event(current, "retried", now_ms, **_RESET_COLUMNS, day=None):
+                row_ids.append(current.row_id)
+                pending += reversed(self._prepare_dependents_for_retry(current))
+        return [self.get_by_row_id(row_id) for row_id in row_ids]
+
+    def _prepare_dependents_for_retry(self, task: Task) -> list[Task]:
+        """Block the dependents of a retried task again, and return those that failed with it."""
         if task.options.every:
             self._db.write("UPDATE task SET state = 'scheduled' WHERE n = ?", task.row_id)
         self._recount_dependents(task)
@@ -532,15 +553,15 @@ class TaskStore(TaskHistory):
             "UPDATE task SET state = 'waiting' WHERE state = 'open' AND waits + held > 0"
             " AND coordinator = ''"
         )
-        for dependent in self._list_dependents(task, "failed"):
-            failed_dependencies = [
-                other
+        return [
+            dependent
+            for dependent in self._list_dependents(task, "failed")
+            if dependent.open_dependencies
+            and all(
+                other.state not in ("failed", "cancelled")
                 for other in self.list_dependencies(dependent)
-                if other.state in ("failed", "cancelled")
-            ]
-            if dependent.open_dependencies and not failed_dependencies:
-                row_ids += [revived.row_id for revived in self.retry(dependent, now_ms)]
-        return [self.get_by_row_id(row_id) for row_id in row_ids]
+            )
+        ]
 
     def hold(self, task: Task) -> None:
         """Keep a task that is `waiting` or `merging` where it is until a steward approves it."""

@@ -284,8 +284,13 @@ class TransferStore:
         for table in ("transfer_claim", "transfer_error"):
             self._db.write(
                 f"DELETE FROM {table} WHERE subject NOT IN"
-                " (SELECT id FROM task UNION ALL SELECT id FROM merge_queue)"
+                " (SELECT id FROM task UNION ALL SELECT 'queue ' || id FROM merge_queue)"
             )
+
+
+def name_queue_subject(queue_id: str) -> str:
+    """Return the subject of a merge queue's claims. Another peer can give a task the queue's id."""
+    return f"queue {queue_id}"
 
 
 def _dump_attachments(attachments: Iterable[Attachment]) -> str:

@@ -34,7 +34,14 @@ from peer.mail.save_attachments import sanitize_filename
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
-from peer.storage.transfers import Channel, CommitClaim, CommitRole, PendingTransfer, TransferError
+from peer.storage.transfers import (
+    Channel,
+    CommitClaim,
+    CommitRole,
+    PendingTransfer,
+    TransferError,
+    name_queue_subject,
+)
 from peer.tasks import attempt_logs, bundles, commit_transfer, copies, private_archives, reviews
 from peer.tasks.commit_transfer import CommitsMissingError as CommitsMissingError  # noqa: PLC0414
 from peer.tasks.commit_verification import import_result, verify_claims
@@ -288,7 +295,7 @@ def record_received(
         if not keeps_code:
             _record_claims(peer, task.id, _list_task_commits(task, purpose), channel)
         if purpose != "assignment":
-            _record_claims(peer, queue.id, _list_queue_commits(queue), channel)
+            _record_claims(peer, name_queue_subject(queue.id), _list_queue_commits(queue), channel)
     if item.head.attachments or (purpose == "result" and queue is not None):
         transfers.add_pending(
             PendingTransfer(
@@ -385,8 +392,9 @@ def unpack_queue(peer: Context, queue: MergeQueue) -> MergeQueue:
     _unpack_matching(peer, "", queue)
     with peer.home.transaction(durable=False):
         queue = peer.home.merge_queues.get(queue.id)
-        claims = peer.home.transfers.list_claims(queue.id)
-    _verify_commits(peer, queue, queue.id, claims, _list_queue_commits(queue))
+        subject = name_queue_subject(queue.id)
+        claims = peer.home.transfers.list_claims(subject)
+    _verify_commits(peer, queue, subject, claims, _list_queue_commits(queue))
     return queue
 
 
@@ -500,10 +508,9 @@ def _unpack_files(peer: Context, task: Task, transfer: PendingTransfer) -> None:
             delete_tree(os.path.join(folder, name))
         for name, attachment in files.items():
             path = os.path.join(folder, name)
-            # Input files never change, and a running attempt may be reading them.
-            if not is_input or not os.path.exists(path):
-                with open_atomic_private(path) as file:
-                    file.writelines(peer.blobs.read_chunks(attachment.sha256))
+            # An existing input file may come from a peer that only claimed to be the coordinator.
+            with open_atomic_private(path) as file:
+                file.writelines(peer.blobs.read_chunks(attachment.sha256))
     if is_input:
         return
     with suppress(SomaError):  # A result is still good without its transcript.

@@ -25,7 +25,6 @@ from peer.tasks import (
     usage,
 )
 from peer.tasks.commit_transfer import list_bundle_parts
-from peer.tasks.replica import has_matching_queue
 from soma_protocol import wire
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Item, load_stored_item
@@ -96,8 +95,8 @@ def _accept_task(peer: Context, item: Item) -> None:
     is_remote = record.options.on or record.options.squad
     if record.submitter != item.head.author or not is_remote or record.options.review_of:
         raise UsageError("the submission is invalid")
-    if not has_matching_queue(record, peer.address):
-        raise UsageError("the submission names another peer's merge queue")
+    if problem := records.find_inconsistency(record, peer.address):
+        raise UsageError(f"the submission is invalid: {problem}")
     if home.tasks.exists(record.id):
         task = home.tasks.get(record.id)
         if task.submitter != record.submitter or not records.has_same_definition(task, record):
@@ -107,13 +106,15 @@ def _accept_task(peer: Context, item: Item) -> None:
             return
         if not task.coordinator:
             integration.withdraw_commits(peer, task)
-        options = replace(records.load_options(peer, record), files=task.options.files)
-        plan = records.derive_plan_id(record)  # A worker knew it under its coordinator's plan ID.
-        home.task_sync.update(task.row_id, options=options.to_json_text(), plan=plan)
+        records.adopt_definition(peer, task, record, record.submitter)
     else:
         task = records.add_foreign_task(peer, record, "")
     home.task_sync.update(task.row_id, coordinator="", rev=0, **records.get_state_columns(record))
-    home.tasks.set_code(task, record.code)
+    code = record.code
+    # Only the commits that land here are on this peer's integration branch.
+    home.tasks.set_code(
+        task, integration.detach_from_queue(code, code.queue) if code.queue else code
+    )
     home.tasks.add_dependencies(task, _find_predecessors(peer, submission))
     if record.queue is not None:
         integration.accept_submission(peer, record.submitter, record.queue, "")
@@ -177,6 +178,8 @@ def resume_task(peer: Context, task: Task, state: State) -> None:
     now_ms = peer.clock.wall_ms()
     if state in ("submitted", "scheduled", "open", "running"):
         state = "waiting"
+    elif state == "reviewing" and not task.options.reviewer:
+        state = "review"
     if state == "waiting":
         store.set_outcome(task, "cancelled")
     peer.home.task_sync.update(task.row_id, state=state, since=now_ms, worker="", held=0)
@@ -224,7 +227,7 @@ def apply_worker_event(peer: Context, task: Task, item: Item, event: TaskEvent) 
     worker = item.head.author
     store = peer.home.tasks
     sessions = [session for session in store.list_sessions(task) if session.engine == worker]
-    is_current = (task.state, task.assignee) == ("running", worker) and (
+    is_current = (task.coordinator, task.state, task.assignee) == ("", "running", worker) and (
         (task.term, task.attempt) == (event.term, event.attempt)
     )
     if not is_current or event.action in _PROGRESS_ACTIONS:

@@ -52,7 +52,7 @@ def accept_submission(peer: Context, submitter: str, state: MergeQueueState, pat
     """
     queue = peer.home.merge_queues.find(state.id)
     if queue is None:
-        initial = replace(state, tip=state.root, baseline="pending")
+        initial = replace(state, tip=state.root, rev=0, baseline="pending")
         peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
     else:
         peer.home.merge_queues.put(queue._replace(coordinator="", path=path))
@@ -124,11 +124,9 @@ def update_authors(peer: Context, task: Task) -> Task:
         if has_unmerged_commits(other) or (other.id == task.id and other.code.saved)
     ]
     authors = {
-        attempt.worker or peer.address
+        author
         for other in contributors
-        for attempt in peer.home.tasks.list_attempts(other)
-        if attempt.outcome != "declined"
-        and (other.id != task.id or task.state != "running" or attempt.attempt < task.attempt)
+        for author in list_authors(peer, other, is_starting=other.id == task.id)
     }
     return _update_code(
         peer,
@@ -136,6 +134,26 @@ def update_authors(peer: Context, task: Task) -> Task:
         authors=tuple(sorted(authors)[: limits.held_tasks_max]),
         has_agent_commits=any(other.options.by_agent for other in contributors),
     )
+
+
+def list_authors(peer: Context, task: Task, *, is_starting: bool = False) -> set[str]:
+    """Return the full addresses of the peers that may have written a part of a task's work.
+
+    A worker can send work even when it declines, and an earlier coordinator can name any worker.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: The task.
+        is_starting: Whether to leave out the worker of a running attempt.
+    """
+    authors = {
+        attempt.worker or peer.address
+        for attempt in peer.home.tasks.list_attempts(task)
+        if not (is_starting and task.state == "running" and attempt.attempt >= task.attempt)
+    }
+    if task.term > 1 and not task.submitter:
+        authors.update(peer.home.task_sync.list_subscribers(task.row_id))
+    return authors
 
 
 def has_unmerged_commits(task: Task) -> bool:
@@ -370,7 +388,7 @@ def record_conflict(
     current = _reload_unchanged(peer, queue, task)
     if current is None:
         return False
-    current = _update_code(peer, current, conflicts=current.code.conflicts + 1)
+    current = _update_code(peer, current, conflicts=min(current.code.conflicts + 1, MAX_CONFLICTS))
     if has_leftovers:
         reason = f"conflict markers are left in {paths}"
         note = "Your result was not accepted. Remove the conflict markers that are left in:"
@@ -398,7 +416,8 @@ def record_failed_check(
     current = _reload_unchanged(peer, queue, task)
     if current is None:
         return False
-    current = _update_code(peer, current, failed_checks=current.code.failed_checks + 1)
+    failed_checks = min(current.code.failed_checks + 1, MAX_FAILED_CHECKS)
+    current = _update_code(peer, current, failed_checks=failed_checks)
     note = f"Your result was not accepted:\n{quote_untrusted(reason)}"
     if queue is not None and metadata is not None:
         note += (

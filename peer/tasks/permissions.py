@@ -46,6 +46,7 @@ from soma_protocol.tasks import (
     SHELL,
     THINK,
     AccessLevel,
+    is_method_name,
 )
 
 MAX_OPEN_BRAIN_TASKS = 5  # This includes the subtasks of those tasks.
@@ -119,7 +120,8 @@ def authorize_task(
         peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
     )
     _reject_if_forbidden(peer, decision)
-    _reject_unseen_files(method, options, decision)
+    needs_approval = options.is_remote or decision.verdict == "approve"
+    _reject_unseen_files(method, options, needs_approval=needs_approval)
     return decision
 
 
@@ -195,13 +197,17 @@ def _evaluate_run_policy(
     is_from_agent: bool,
     is_remote: bool = False,
     parties: Sequence[str] = (),
+    check_method: str = SHELL,
 ) -> PolicyDecision:
-    """Combine the charters' verdict on a method with the default rules and the user's settings."""
+    """Combine the charters' verdict on a method with the default rules and the user's settings.
+
+    A check follows the rule for `check_method`.
+    """
     methods = [method]
     if uses_agent(peer, method):
         methods.append(AGENT)
     if options.check:
-        methods.append(SHELL)
+        methods.append(check_method)
     decision = evaluate_run_policy(peer, methods)
     is_shell_enabled = peer.settings.work.shell == "yes"
     if decision.verdict in ("approve", "forbidden"):
@@ -242,8 +248,10 @@ def admit_foreign_task(peer: Context, task: Task) -> str:
     # The command could run untrusted code from the repository.
     if options.repo and task.method in (*BUILTIN_METHODS, SHELL, *peer.settings.methods):
         raise UsageError(f"method {task.method} cannot be used with a repository")
-    if task.method in LOCAL_ONLY_METHODS or (runs_here and task.method not in list_methods(peer)):
+    is_available = task.method in list_methods(peer) if runs_here else is_method_name(task.method)
+    if task.method in LOCAL_ONLY_METHODS or not is_available:
         raise UsageError(f"method {task.method[:40]!r} is not available to other peers")
+    _reject_unseen_files(task.method, options, needs_approval=True)
     if (
         not runs_here
         and list_shared_squads(peer, task.submitter)
@@ -252,7 +260,6 @@ def admit_foreign_task(peer: Context, task: Task) -> str:
         return ""  # This peer only coordinates. The worker decides for itself.
     decision = _evaluate_task(peer, task, is_remote=not runs_here)
     _reject_if_forbidden(peer, decision)
-    _reject_unseen_files(task.method, options, decision)
     if decision.verdict != "approve" or is_approved(peer, task):
         return ""
     if len(peer.home.approvals.list_open()) >= limits.held_tasks_max:
@@ -270,14 +277,14 @@ def _evaluate_task(peer: Context, task: Task, *, is_remote: bool = False) -> Pol
     # Within a squad, sandboxed setup and checks are as free as agents.
     is_within_squad = parties and all(list_shared_squads(peer, address) for address in parties)
     commands = _list_commands(peer, task) if parties else task.options.check
-    options = replace(task.options, check="" if is_within_squad else commands)
     return _evaluate_run_policy(
         peer,
         task.method,
-        options,
+        replace(task.options, check=commands),
         is_from_agent=task.depth > 0,
         is_remote=is_remote,
         parties=sorted(parties),
+        check_method=AGENT if is_within_squad else SHELL,
     )
 
 
@@ -292,9 +299,24 @@ def _name_approval(peer: Context, task: Task) -> str:
     """Return a name for all that one approval covers: a task's origin, text and commands."""
     # Another peer's shell command must not be repeated at will.
     is_single_use = task.method == SHELL and task.submitter
-    run = [task.term, task.attempt if task.coordinator else 0] if is_single_use else None
+    run = [task.term, _number_run(peer, task)] if is_single_use else None
     content = json.dumps([task.submitter, task.method, task.text, _list_commands(peer, task), run])
     return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
+
+
+def _number_run(peer: Context, task: Task) -> int:
+    """Return a number that rises within a term whenever a task's command has run here."""
+    if task.coordinator:
+        return task.attempt
+    # A coordinator raises the attempt only after the approval. An interrupted one is repeated.
+    return max(
+        (
+            attempt.attempt
+            for attempt in peer.home.tasks.list_attempts(task)
+            if attempt.attempt <= task.attempt and attempt.outcome not in (None, "declined")
+        ),
+        default=0,
+    )
 
 
 def is_approved(peer: Context, task: Task) -> bool:
@@ -314,8 +336,8 @@ def find_missing_approval(peer: Context, task: Task) -> PolicyDecision | None:
     return decision if is_blocked else None
 
 
-def _reject_unseen_files(method: str, options: TaskOptions, decision: PolicyDecision) -> None:
-    if method == SHELL and options.files and (options.is_remote or decision.verdict == "approve"):
+def _reject_unseen_files(method: str, options: TaskOptions, *, needs_approval: bool) -> None:
+    if method == SHELL and options.files and needs_approval:
         raise UsageError(
             "a shell task that needs approval cannot have attachments, because the steward would "
             "not see them; put everything into the command"

@@ -16,6 +16,7 @@ from peer.storage.tasks import Task, TaskAttempt
 from peer.tasks import usage
 from peer.tasks.integration import encode_metadata
 from peer.tasks.paths import WORKSPACE, get_task_dir
+from peer.tasks.repositories import name_queue
 from peer.tasks.updates import truncate_for_message
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
@@ -201,7 +202,7 @@ def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Tas
         peer.clock.wall_ms(),
         priority=record.priority,
         name=record.name,
-        plan=derive_plan_id(record),
+        plan=derive_plan_id(record, coordinator or record.submitter),
     )
     peer.home.task_sync.update(
         task.row_id,
@@ -215,12 +216,47 @@ def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Tas
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 
-def derive_plan_id(record: TaskRecord) -> str | None:
-    """Return the local ID of a submitted task's plan, to which no other peer can add tasks."""
+def adopt_definition(peer: Context, task: Task, record: TaskRecord, sender: str) -> None:
+    """Replace the options and unread notes of another peer's task at the start of a new term.
+
+    Any member can claim to coordinate a task that is not known here yet, so what was stored before
+    may not come from the submitter. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The stored task.
+        record: The first record of the new term.
+        sender: The full address of its author.
+    """
+    options = load_options(peer, record).to_json_text()
+    peer.home.task_sync.update(task.row_id, options=options, plan=derive_plan_id(record, sender))
+    peer.home.tasks.delete_undelivered_notes(task)
+
+
+def derive_plan_id(record: TaskRecord, sender: str) -> str | None:
+    """Return the local ID of a record's plan, to which only the record's sender can add tasks."""
     if record.plan is None:
         return None
-    digest = hashlib.sha256(f"{record.submitter} {record.plan}".encode()).digest()
+    digest = hashlib.sha256(f"{sender} {record.plan}".encode()).digest()
     return canonical.encode_base32(digest[:16])
+
+
+def find_inconsistency(record: TaskRecord, coordinator: str) -> str | None:
+    """Return the reason why no honest peer would have written a record, or None.
+
+    Args:
+        record: The untrusted record.
+        coordinator: The full address of the task's coordinator in the record's term.
+    """
+    queue = record.queue
+    code = record.code
+    if queue is None:
+        has_commits = code.base or code.saved or code.landed or code.parent
+        if code.queue or has_commits or code.needs_baseline:
+            return "it lacks its merge queue"
+        return None
+    expected = name_queue(record.submitter, coordinator, queue.repository, queue.target)
+    return None if code.queue == queue.id == expected else "it names another peer's merge queue"
 
 
 def has_same_definition(task: Task, record: TaskRecord) -> bool:

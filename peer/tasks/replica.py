@@ -7,8 +7,10 @@ submitter can begin a new term. A record never changes a task's definition.
 from __future__ import annotations
 
 import json
+import re
 
 from peer.core.context import Context
+from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.task_options import TaskOptions
@@ -25,8 +27,8 @@ from peer.tasks import (
     updates,
     usage,
 )
-from peer.tasks.repositories import name_queue
 from soma_protocol.messages import Item
+from soma_protocol.names import address_pattern
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
 
@@ -53,6 +55,8 @@ def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
         return f"task {record.id[:8]}: {problem}"
     if task is None:
         task = _add_replica(peer, record, author)
+    elif task.submitter and task.rev < 0:
+        records.adopt_definition(peer, task, record, author)
     if record.rev <= task.rev:
         peer.home.attachments.release([item.id])
         return None
@@ -107,17 +111,13 @@ def _find_record_problem(
         "scheduled",
     ):
         return "its record is inconsistent"
-    if not has_matching_queue(record, author):
-        return "its record names another peer's merge queue"
+    if problem := records.find_inconsistency(record, author):
+        return problem
     if task is not None:
-        if (task.coordinator, task.term) != (author, record.term):
-            return f"{author} is not its coordinator in term {record.term}"
-        is_same = record.submitter == (task.submitter or peer.address)
-        if not task.submitter:  # A coordinator must not reach the user's other repositories.
-            is_same = is_same and record.code.queue == task.code.queue
-        return None if is_same and records.has_same_definition(task, record) else "it was altered"
+        return _find_update_problem(peer, task, record, author)
     if record.submitter == peer.address:
         is_review = reviews.is_requested_review(peer, record, author)
+        is_review = is_review and (not is_assigned or record.options.on == peer.address)
         return None if is_review else "this peer has not submitted it"
     term, coordinator = _load_early_terms(peer, record.submitter).get(record.id, (0, ""))
     if record.term < term or (record.term == term and author != coordinator):
@@ -127,13 +127,22 @@ def _find_record_problem(
     return None
 
 
-def has_matching_queue(record: TaskRecord, coordinator: str) -> bool:
-    """Return whether a record's merge queue, if any, belongs to its submitter and coordinator."""
-    queue = record.queue
-    if queue is None:
-        return record.code.queue is None
-    expected = name_queue(record.submitter, coordinator, queue.repository, queue.target)
-    return record.code.queue == queue.id == expected
+def _find_update_problem(peer: Context, task: Task, record: TaskRecord, author: str) -> str | None:
+    """Return the reason why a record must not replace the stored state of its task, or None."""
+    if (task.coordinator, task.term) != (author, record.term):
+        return f"{author} is not its coordinator in term {record.term}"
+    is_newer = record.rev > task.rev
+    # An approval of one attempt would otherwise cover its repetition.
+    if is_newer and task.rev >= 0 and record.attempt < task.attempt:
+        return "its record goes back to an earlier attempt"
+    is_same = record.submitter == (task.submitter or peer.address)
+    if not task.submitter:
+        is_requested = peer.address in (peer.full_address(task.options.on), task.assignee)
+        if is_newer and record.worker == peer.address and not is_requested:
+            return f"it was not submitted to run on {peer.name}"
+        # A coordinator must not reach the user's other repositories.
+        is_same = is_same and record.code.queue == task.code.queue
+    return None if is_same and records.has_same_definition(task, record) else "it was altered"
 
 
 def _confirm_commands(peer: Context, task: Task, message: TaskState) -> None:
@@ -174,7 +183,7 @@ def _store_state(peer: Context, task: Task, record: TaskRecord) -> None:
     if not task.submitter:  # Only the submitter can know what the user's branch has.
         actions = {command["action"] for command in task.pending_commands}
         is_merged = task.code.merged and (code.merged or "merged" in actions)
-        code = replace(code, merged=is_merged or (code.merged and not code.landed))
+        code = replace(code, merged=is_merged)
     peer.home.tasks.set_code(task, code)
     state = "waiting" if is_running and record.held else record.state
     peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
@@ -188,9 +197,9 @@ def begin_term(peer: Context, submitter: str, event: TaskEvent) -> str | None:
     Returns:
         The reason if the announcement was refused, otherwise None.
     """
-    coordinator = event.data.get("coordinator")
+    coordinator = str(event.data.get("coordinator"))
     store = peer.home.tasks
-    if not isinstance(coordinator, str) or coordinator == peer.address or "@" not in coordinator:
+    if not re.fullmatch(address_pattern, coordinator) or coordinator == peer.address:
         return f"task {event.task[:8]}: its new coordinator is invalid"
     if not store.exists(event.task):
         terms = _load_early_terms(peer, submitter)
@@ -245,11 +254,11 @@ def handle_denial(peer: Context, task: Task, event: TaskEvent) -> None:
     """Apply a coordinator's refusal of a submission, a command or a claim, in a transaction."""
     name = peer.short_name(task.coordinator)
     if event.seq:
-        commands.report_denied_command(peer, task, event.text)
+        commands.report_denied_command(peer, task, one_line(event.text, 300))
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
     elif (task.state, task.assignee) == ("open", peer.address):
-        peer.home.task_sync.update(task.row_id, worker="", why=event.text[:300])
+        peer.home.task_sync.update(task.row_id, worker="", why=one_line(event.text, 300))
 
 
 def request_records(peer: Context, tasks: list[Task]) -> None:

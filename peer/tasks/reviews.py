@@ -162,7 +162,8 @@ def _add_review(peer: Context, task: Task) -> None:
     if task.submitter:
         peer.home.task_sync.subscribe(review.row_id, task.submitter)
     authors = _list_authors(peer, task)
-    all_authors = sorted({*authors, *task.code.authors})[: limits.held_tasks_max]
+    all_authors = sorted({*integration.list_authors(peer, task), *task.code.authors})
+    del all_authors[limits.held_tasks_max :]
     base = task.code.saved or task.code.base
     store.set_code(review, TaskCode(queue=task.code.queue, base=base, authors=tuple(all_authors)))
     metadata["review"] = {

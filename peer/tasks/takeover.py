@@ -35,6 +35,7 @@ from soma_protocol.tasks import State
 _OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
 _SILENCE_KEY = "coordinator-silence"
 _RESIGNED_KEY_PREFIX = "resigned:"  # Followed by a coordinator: the highest term that it knows.
+_MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
 _ACTIVE_STATES: tuple[State, ...] = (
     "submitted",
     "waiting",
@@ -233,7 +234,9 @@ def record_resignation(peer: Context, task: Task, known_term: int) -> None:
         peer.home.task_sync.update(task.row_id, pending="[]")
         return
     key = _RESIGNED_KEY_PREFIX + task.coordinator
-    peer.home.state.put(key, max(peer.home.state.get_int(key), known_term, 1))
+    peer.home.state.put(
+        key, max(peer.home.state.get_int(key), min(known_term, _MAX_RESIGNED_TERM), 1)
+    )
 
 
 def check_own_epoch(peer: Context) -> None:

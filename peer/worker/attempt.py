@@ -142,6 +142,13 @@ class Attempt:
         queue = self.peer.home.merge_queues.find(self.task.code.queue)
         if queue is None:
             return None
+        # Another peer can replace the queue's commands after the attempt was authorized.
+        if self.task.submitter and (
+            permissions.find_missing_approval(self.peer, self.task)
+            or self.peer.home.merge_queues.get(queue.id).state.config != queue.state.config
+        ):
+            error = "the repository's setup or check has changed since the attempt was approved"
+            return AttemptOutcome(error=error, retry_at_ms=0)
         interruption = None
 
         def should_stop() -> bool:

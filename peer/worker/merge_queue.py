@@ -81,7 +81,8 @@ def run_merge_queues(
 
 def _delete_task_lock(peer: Context, task_id: str) -> None:
     """Delete the lock file of a task without a repository, unless the task is still waiting."""
-    if peer.home.tasks.get(task_id).is_finished:
+    is_queue = peer.home.merge_queues.find(task_id) is not None  # Another peer chose the ID.
+    if peer.home.tasks.get(task_id).is_finished and not is_queue:
         with suppress(OSError):
             os.unlink(os.path.join(peer.folder or "", name_merge_lock(task_id)))
 

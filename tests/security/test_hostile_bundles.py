@@ -128,6 +128,21 @@ def test_submitter_neither_trusts_nor_sends_a_commit_that_the_coordinator_only_n
         pack_artifacts(shop.peer, task, "scout@lab", "submission")
 
 
+def test_task_with_the_id_of_a_merge_queue_does_not_erase_its_unverified_commits(
+    shop: RepositoryPeer,
+) -> None:
+    """XFER-5."""
+    private = add_private_branch(shop)
+    [other] = homes.list_tasks(shop.peer, "open")
+    task = submit_to_scout(shop)
+    receive_record(shop, task, "tip", private)
+    namesake = homes.add_task(shop.peer, task.code.queue or "", "decoy", 0)
+    homes.update_task_code(shop.peer, namesake, queue=other.code.queue)
+    receive_attachments(shop.peer, namesake, "submission", {})
+    with pytest.raises(CommitsMissingError):
+        unpack_received(shop.peer, task)
+
+
 def test_submitter_that_works_on_its_task_returns_no_commit_that_the_coordinator_only_named(
     shop: RepositoryPeer,
 ) -> None:

@@ -187,6 +187,13 @@ def update_task_code(owner: HomeOwner, task: Task, **changes: object) -> None:
         tasks.set_code(task, replace(tasks.get(task.id).code, **changes))
 
 
+def set_task_options(owner: HomeOwner, task: Task, **changes: object) -> None:
+    """Change some of a task's options without validating them."""
+    options = replace(get_task(owner, task.id).options, **changes)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).task_sync.update(task.row_id, options=options.to_json_text())
+
+
 def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:
     """Add or replace a merge queue."""
     with _get_home(owner).db.atomic():
