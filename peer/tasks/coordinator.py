@@ -227,9 +227,10 @@ def apply_worker_event(peer: Context, task: Task, item: Item, event: TaskEvent) 
     worker = item.head.author
     store = peer.home.tasks
     sessions = [session for session in store.list_sessions(task) if session.engine == worker]
-    is_current = (task.coordinator, task.state, task.assignee) == ("", "running", worker) and (
+    is_current = (task.state, task.assignee) == ("running", worker) and (
         (task.term, task.attempt) == (event.term, event.attempt)
     )
+    is_current = is_current and not task.coordinator  # A replica follows only records.
     if not is_current or event.action in _PROGRESS_ACTIONS:
         peer.home.attachments.release([item.id])
     if not sessions:
