@@ -35,12 +35,15 @@ def list_worker_slots(peer: Context) -> range:
 
 
 def apply_user_path(peer: Context) -> None:
-    """Extend this process's PATH with the directories of the user's recorded PATH."""
+    """Put the directories of the user's recorded PATH in front of this process's PATH."""
     os.environ["PATH"] = get_search_path(peer)
 
 
 def get_search_path(peer: Context) -> str:
-    """Return this process's PATH followed by the user's recorded PATH, without duplicates."""
+    """Return the user's recorded PATH followed by this process's PATH, without duplicates.
+
+    The user's order must win: a scheduler's PATH would select the system's Python or Node.js.
+    """
     current = os.environ.get("PATH", "").split(os.pathsep)
     recorded = (peer.home.state.get_text(USER_PATH_KEY) or "").split(os.pathsep)
-    return os.pathsep.join(dict.fromkeys(entry for entry in [*current, *recorded] if entry))
+    return os.pathsep.join(dict.fromkeys(entry for entry in [*recorded, *current] if entry))

@@ -9,7 +9,9 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from peer.platform.programs import find_program
 from peer.tasks.engine_status import has_available_engine
+from peer.tasks.environment import get_search_path
 from peer.tasks.squads import find_squad_coordinator
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.peer_cli import PeerCli, make_network
@@ -134,3 +136,7 @@ def test_peer_invited_to_squad_needs_no_settings(
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))  # Schedulers use a short PATH.
     with Peer.open(home=str(tmp_path / "server")) as peer:
         assert has_available_engine(peer.context)
+        (tmp_path / "system").mkdir()
+        (tmp_path / "system/codex").touch(mode=0o755)
+        monkeypatch.setenv("PATH", str(tmp_path / "system"))
+        assert find_program("codex", get_search_path(peer.context)) == str(agent)
