@@ -12,10 +12,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple, get_args
 
+from peer.core.text import one_line
 from peer.tasks.paths import TRANSCRIPT
 
 MAX_ENTRY_CHARS = 6_000
 MAX_TRANSCRIPT_BYTES = 64 << 20  # Per task. Further entries are discarded.
+_MAX_SUMMARY_CHARS = 200
 
 EntryKind = Literal["session", "message", "note", "call", "result", "error"]
 
@@ -45,6 +47,11 @@ def format_tool_input(arguments: object) -> str:
         f"{name}: {value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}"
         for name, value in arguments.items()
     )
+
+
+def summarize_call(call: TranscriptEntry) -> str:
+    """Return the one line that stands for a tool call in the plain log."""
+    return one_line(f"> {call.tool} {call.text}", _MAX_SUMMARY_CHARS)
 
 
 def format_tool_output(content: object) -> str:

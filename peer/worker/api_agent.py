@@ -20,7 +20,7 @@ from typing import Any, Protocol
 
 from peer.core.http import HttpConnectionError, HttpRequestError, post_json, read_secret
 from peer.core.settings import ApiSettings
-from peer.tasks.transcript import TranscriptEntry, format_tool_input
+from peer.tasks.transcript import TranscriptEntry, format_tool_input, summarize_call
 from soma_protocol.records import record
 
 Json = dict[str, Any]
@@ -308,8 +308,7 @@ class ApiAgent:
                 continue
             log.add(begun=call.id)
             entry = TranscriptEntry("call", format_tool_input(call.arguments), call.id, call.name)
-            summary = f"> {call.name} {json.dumps(call.arguments)[:200]}"
-            print_event(text=summary, transcript=[entry], calls=1)
+            print_event(text=summarize_call(entry), transcript=[entry], calls=1)
             result = await self._call_tool(call)
             log.add(done=call.id, said=result)
             print_event(transcript=[TranscriptEntry("result", result, call.id)], calls=-1)

@@ -63,7 +63,7 @@ def test_agent_output_parser_counts_tool_call_starts_and_ends() -> None:
     started = {"type": "assistant", "message": {"content": [{"type": "text", "text": "So."}, use]}}
     ended = {"type": "user", "message": {"content": [{"type": "tool_result"}]}}
     assert ClaudeEngine().parse_line(json.dumps(started)) == EngineEvent(
-        text='So.\n> Bash {"command": "ls"}',
+        text="So.\n> Bash command: ls",
         transcript=(
             TranscriptEntry("message", "So."),
             TranscriptEntry("call", "command: ls", "1", "Bash"),
@@ -74,6 +74,14 @@ def test_agent_output_parser_counts_tool_call_starts_and_ends() -> None:
     for kind, calls in (("item.started", 1), ("item.completed", -1)):
         item = {"type": "command_execution", "command": "ls"}
         assert CodexEngine().parse_line(json.dumps({"type": kind, "item": item})).calls == calls
+
+
+def test_log_shows_a_tool_call_as_one_line_with_its_arguments() -> None:
+    arguments = {"question": "Which\nhall?" + "!" * 500}
+    item = {"type": "mcp_tool_call", "tool": "ask_submitter", "arguments": arguments}
+    line = CodexEngine().parse_line(json.dumps({"type": "item.started", "item": item})).text
+    assert "Which hall?" in line
+    assert line.endswith("…")
 
 
 MALFORMED_LINES = (

@@ -18,11 +18,15 @@ from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
 from peer.sandbox.shims import remove_shims, resolve_shim
 from peer.tasks.environment import TASK_VARIABLE
-from peer.tasks.transcript import TranscriptEntry, format_tool_input, format_tool_output
+from peer.tasks.transcript import (
+    TranscriptEntry,
+    format_tool_input,
+    format_tool_output,
+    summarize_call,
+)
 from peer.worker.engines.base import EngineEvent, Turn
 
 Json = dict[str, Any]
-_MAX_TOOL_INPUT_CHARS = 200
 _TOKEN_FIELDS = (
     "inputTokens",
     "outputTokens",
@@ -240,12 +244,11 @@ def _parse_assistant_event(event: Json) -> EngineEvent:
             entries.append(TranscriptEntry("message", lines[-1]))
         elif _has_type(block, "tool_use"):
             calls += 1
-            tool_input = json.dumps(block.get("input"), ensure_ascii=False)[:_MAX_TOOL_INPUT_CHARS]
-            lines.append(f"> {block.get('name')} {tool_input}")
             arguments = format_tool_input(block.get("input"))
             entries.append(
                 TranscriptEntry("call", arguments, str(block.get("id")), str(block.get("name")))
             )
+            lines.append(summarize_call(entries[-1]))
     return EngineEvent(text="\n".join(lines), transcript=tuple(entries), calls=calls)
 
 

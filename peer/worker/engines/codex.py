@@ -25,12 +25,16 @@ from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.ports import build_listener_script
 from peer.tasks.environment import TASK_VARIABLE
-from peer.tasks.transcript import TranscriptEntry, format_tool_input, format_tool_output
+from peer.tasks.transcript import (
+    TranscriptEntry,
+    format_tool_input,
+    format_tool_output,
+    summarize_call,
+)
 from peer.worker.engines.base import EngineEvent, Turn
 from soma_protocol.errors import UsageError
 
 Json = dict[str, Any]
-_MAX_TOOL_INPUT_CHARS = 200
 _LOGIN_VARIABLES = ("OPENAI_*", "CODEX_HOME", "CODEX_API_KEY", "CODEX_CA_CERTIFICATE")
 # Codex needs the desktop session in order to read a login from the system's keyring.
 _KEYRING_VARIABLES = ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR")
@@ -293,11 +297,11 @@ def _parse_item(item: Json, call_delta: int) -> EngineEvent:
         return EngineEvent(text=text, answer=text)
     if item.get("type") not in _TOOL_ITEM_TYPES:
         return EngineEvent()
-    description = item.get("command") or item.get("tool") or item.get("query") or ""
+    entries = _transcribe_tool_item(item, is_finished=call_delta < 0)
     return EngineEvent(
         calls=call_delta,
-        text=f"> {str(description)[:_MAX_TOOL_INPUT_CHARS]}" if call_delta > 0 else "",
-        transcript=_transcribe_tool_item(item, is_finished=call_delta < 0),
+        text=summarize_call(entries[0]) if call_delta > 0 else "",
+        transcript=entries,
     )
 
 
