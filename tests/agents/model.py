@@ -30,12 +30,14 @@ class ModelRequest:
         user: The user's messages.
         tool_results: The outputs of the tool calls since those messages.
         tools: The available tools. An MCP tool is named `mcp__server__tool`.
+        history: The earlier messages and tool results of the conversation.
     """
 
     system: str
     user: str
     tool_results: tuple[str, ...]
     tools: tuple[str, ...]
+    history: str
 
 
 @dataclass(frozen=True)
@@ -258,15 +260,21 @@ def _build_request(messages: Sequence[tuple[str, str]], tools: Sequence[str]) ->
     system = "\n".join(text for role, text in messages if role in ("system", "developer"))
     user: list[str] = []
     tool_results: list[str] = []
+    history: list[str] = []
     for role, text in messages:
         if (role == "assistant" and text) or (role == "user" and tool_results):
+            history += [*user, *tool_results]
             user = []
             tool_results = []
         if role == "user":
             user.append(text)
         elif role == "tool":
             tool_results.append(text)
-    return ModelRequest(system, "\n".join(user), tuple(tool_results), tuple(tools))
+        elif role == "assistant":
+            history.append(text)
+    return ModelRequest(
+        system, "\n".join(user), tuple(tool_results), tuple(tools), "\n".join(history)
+    )
 
 
 def _extract_text(content: str | Json | list[Json]) -> str:

@@ -3,26 +3,49 @@
 from __future__ import annotations
 
 import os
+import re
+import subprocess
+import sys
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
 from peer import Peer, Task
 from peer.storage.task_options import TaskOptions
 from tests.agents.account import AgentAccount
-from tests.agents.model import ModelScript, ToolCall
+from tests.agents.model import ModelRequest, ModelScript, ToolCall
 
 HANG_TIMEOUT_S = 300.0
 for_each_agent = pytest.mark.parametrize("agent", ["claude", "codex"])
 
 SHELL_TOOLS = {"claude": ("Bash", "command"), "codex": ("exec_command", "cmd")}
+STILL_RUNNING = re.compile(r"Process running with session ID (\d+)")
 
 
 def shell_call(agent: str, command: str) -> ToolCall:
     """Return a call of an agent program's shell tool."""
     tool, argument = SHELL_TOOLS[agent]
     return ToolCall(tool, {argument: command})
+
+
+def poll_running_command(request: ModelRequest) -> ToolCall | None:
+    """Return a call that waits for the last command, if Codex reported that it is still running."""
+    if request.tool_results and (running := STILL_RUNNING.search(request.tool_results[-1])):
+        return ToolCall("write_stdin", {"session_id": int(running[1]), "yield_time_ms": 30_000})
+    return None
+
+
+def download_source(requirement: str, directory: Path) -> None:
+    """Unpack the source distribution of `NAME==VERSION` into an existing directory."""
+    name = requirement.partition("==")[0]
+    download = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", requirement]
+    with tempfile.TemporaryDirectory() as downloads:
+        subprocess.run([*download, "--no-binary", name], cwd=downloads, check=True)
+        [archive] = Path(downloads).iterdir()
+        subprocess.run(["tar", "xf", archive, "--strip-components", "1"], cwd=directory, check=True)
 
 
 @contextmanager
