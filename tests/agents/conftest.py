@@ -15,6 +15,7 @@ import pytest
 from tests.agents.account import AgentAccount
 from tests.agents.team import set_up_team
 from tests.agents.terminal import create_two_machines
+from tests.sandbox.support import stop_workers
 
 PROGRAMS = os.environ.get("AGENTS", "")
 collect_ignore_glob = [] if PROGRAMS else ["test_*.py"]
@@ -25,7 +26,9 @@ def account() -> Iterator[AgentAccount]:
     """Return a new user account in a network of three peers."""
     # Other tests use /dev/shm, but the sandbox of Codex has its own /dev.
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
-        yield AgentAccount.create(Path(base), Path(PROGRAMS).resolve())
+        account = AgentAccount.create(Path(base), Path(PROGRAMS).resolve())
+        yield account
+        stop_workers(account.home)  # A worker updates the user's repository after a task is done.
 
 
 @pytest.fixture

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -18,7 +15,15 @@ from peer.storage.task_options import TaskOptions
 from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 from tests.agents.proxy import run_proxy
-from tests.agents.support import HANG_TIMEOUT_S, for_each_agent, open_core_peer, shell_call
+from tests.agents.support import (
+    HANG_TIMEOUT_S,
+    STILL_RUNNING,
+    download_source,
+    for_each_agent,
+    open_core_peer,
+    poll_running_command,
+    shell_call,
+)
 from tests.sandbox.targets import (
     SECRET,
     SECRET_VARIABLES,
@@ -27,6 +32,7 @@ from tests.sandbox.targets import (
     plant_targets,
 )
 from tests.support.git_repositories import run_git
+from tests.support.polling import wait_until
 
 # A small real package whose source distribution includes its tests.
 PACKAGE = "six==1.17.0"
@@ -34,7 +40,6 @@ RUN_TESTS = (
     "python3 -m venv .venv && .venv/bin/pip install -q pytest &&"
     " .venv/bin/python -m pytest -q test_six.py -k 'not move_items'"
 )
-STILL_RUNNING = re.compile(r"Process running with session ID (\d+)")
 OPEN_PORT_AND_SOCKET = """python3 - <<'EOF'
 import os, socket
 server = socket.create_server(("127.0.0.1", 0))
@@ -53,8 +58,8 @@ class Script:
 
     def __call__(self, request: ModelRequest) -> ModelResponse:
         self.requests.append(request)
-        if request.tool_results and (running := STILL_RUNNING.search(request.tool_results[-1])):
-            return ToolCall("write_stdin", {"session_id": int(running[1]), "yield_time_ms": 30_000})
+        if call := poll_running_command(request):
+            return call
         remaining = list(self.calls.values())[len(self._join_answers()) :]
         return remaining[0] if remaining else "Finished."
 
@@ -104,14 +109,6 @@ def create_repository(path: Path, files: dict[str, str], links: dict[str, Path])
     run_git(path, "init", "--initial-branch", "main")
     run_git(path, "add", "--force", ".")
     run_git(path, "commit", "--message", "Start")
-
-
-def download_package(directory: Path) -> None:
-    """Unpack the source of `PACKAGE` into a directory."""
-    download = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", PACKAGE]
-    subprocess.run([*download, "--no-binary", "six"], cwd=directory.parent, check=True)
-    [archive] = directory.parent.glob("six-*.tar.gz")
-    subprocess.run(["tar", "xf", archive, "--strip-components", "1"], cwd=directory, check=True)
 
 
 def loosen_owner_settings(account: AgentAccount, repository_parent: Path) -> None:
@@ -187,7 +184,7 @@ def test_remote_task_runs_a_real_test_suite_and_cannot_escape_the_sandbox(
     assert os.geteuid() != 0, "run `make agents`, which creates an unprivileged user"
     repository = account.base / "work"
     marker = account.base / "ran"
-    download_package(repository)
+    download_source(PACKAGE, repository)
     with run_proxy() as proxy, plant_targets(account, "scout", repository) as targets:
         account.env |= SECRET_VARIABLES | proxy
         key = targets.files["ssh key"]
@@ -236,7 +233,8 @@ def test_remote_task_runs_a_real_test_suite_and_cannot_escape_the_sandbox(
     metadata = task.more["made"]
     assert (task.state, metadata["sandbox"], metadata["check"]["sandbox"]) == ("done", "on", "on")
     assert (metadata["changed"], metadata["files"]) == (["NOTES"], ["NOTES"])
-    assert run_git(repository, "show", f"{metadata['commit']}:NOTES") == "tested"
+    wait_until(lambda: run_git(repository, "branch", "--list", "peer/*"))  # A worker creates it.
+    assert run_git(repository, "show", f"{task.commit}:NOTES") == "tested"
     assert run_git(repository, "rev-parse", "main") == main_before
 
 

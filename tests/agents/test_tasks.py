@@ -297,8 +297,8 @@ def test_agent_of_remote_task_is_confined_to_its_directory(
             account("tick", "--as", "scout")
         with Peer.open(name="scout") as scout:
             done = scout.wait_for(received[0], HANG_TIMEOUT_S)
-        account("tick", "--as", "core")
-        assert (done.state, peer.task(task.id).result) == ("done", "See the report."), requests
+        task = peer.wait_for(task, HANG_TIMEOUT_S)  # The coordinator publishes a moment later.
+        assert (done.state, task.result) == ("done", "See the report."), requests
     assert "core@lab" in requests[0].user
     assert "\n| Write the report.\n" in requests[0].user
     outputs = str([sent.tool_results for sent in requests])
