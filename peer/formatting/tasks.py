@@ -230,6 +230,8 @@ def format_task_details(task: Task) -> Iterator[str]:
 def _format_result_metadata(details: Row) -> Iterator[str]:
     """Yield each fact about a result, with a failed check's output and a reviewer's comments."""
     for name, value in details["made"].items():
+        if name == "accepted":  # The task's state already shows this.
+            continue
         yield f"  {sanitize_line(name):<9}  {sanitize_line(_format_metadata(name, value))}"
         if name == "check" and details["check"] and details["check"]["status"]:
             yield from format_quoted_text(details["check"]["output"])

@@ -254,7 +254,7 @@ def report_denied_command(peer: Context, task: Task, reason: str) -> None:
 
 
 def _get_denial_key(task: Task) -> str:
-    return f"task-command:{task.id[:8]}"
+    return queue.DENIED_COMMAND_KEY_PREFIX + task.id[:8]
 
 
 def cancel_task(peer: Context, prefix: str, reason: str = "") -> Task:

@@ -24,6 +24,7 @@ from soma_protocol import DAY_MS, canonical, tasks
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.tasks import THINK, Event, State
 
+DENIED_COMMAND_KEY_PREFIX = "task-command:"  # Of a notice; a short task ID follows.
 ALREADY_READ = "the question has already been read"
 
 _DECLINE_DELAY_STEP_MS = 2 * 60_000

@@ -18,8 +18,10 @@ from peer.tasks.integration import has_unmerged_commits
 from peer.tasks.launcher import name_merge_lock
 from peer.tasks.mirror import list_mirrors
 from peer.tasks.paths import WORKSPACE, get_task_dir
+from peer.tasks.queue import DENIED_COMMAND_KEY_PREFIX
 from peer.tasks.repositories import open_mirror
 from peer.tasks.repository_data import prune_repository_data
+from soma_protocol import DAY_MS
 from soma_protocol.errors import SomaError
 
 _RETAINED_FILES_NOTICE_KEY = "worktrees"
@@ -51,6 +53,7 @@ def delete_old_tasks(peer: Context) -> None:
         for queue_id in unused_queues:
             peer.home.merge_queues.delete(queue_id)
         peer.home.transfers.prune()
+        _expire_denial_notices(peer, now_ms)
         if reasons:
             text = (
                 f"{len(reasons)} old tasks were not deleted: {reasons[0]}"
@@ -77,6 +80,13 @@ def _is_code_needed(peer: Context, task: Task) -> bool:
         others = peer.home.tasks.list_by_queue(code.queue) if code.first_rev else ()
         return any(map(has_unmerged_commits, others))
     return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
+
+
+def _expire_denial_notices(peer: Context, now_ms: int) -> None:
+    """Resolve the warnings about commands that were not applied, once they are a day old."""
+    for notice in peer.home.notices.list_open():
+        if notice.key.startswith(DENIED_COMMAND_KEY_PREFIX) and now_ms - notice.since_ms > DAY_MS:
+            peer.home.notices.resolve(notice.key, now_ms)
 
 
 def _delete_task_files(peer: Context, task: Task) -> str:
