@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from peer.views.models import Task
 
 _COLUMNS = 80
-STALE_HEARTBEAT_S = 1_800  # An assignee's last heartbeat is shown once it is older than this.
+STALE_HEARTBEAT_S = 1_800  # A worker's last heartbeat is shown once it is older than this.
 # The `peer task` subcommands to suggest in each state.
 _ACTIONS_BY_STATE = {
     "submitted": ("watch", "cancel"),

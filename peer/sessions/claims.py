@@ -1,7 +1,7 @@
 """Track the tasks that sessions have taken, and tell a successor about the released ones (SESS-49).
 
 `peer.tasks.claims` changes the tasks themselves. A claim is recorded in the transaction that takes
-the task, and counts only while the local peer is still that task's assignee.
+the task, and counts only while the local peer is still that task's worker.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ def submit_task(world: World, instance: Instance, to: list[str], text: str) -> N
     Args:
         world: The simulated network.
         instance: The submitting peer.
-        to: Candidate assignees; the first is used if the task goes to one peer.
+        to: Candidate workers; the first is used if the task goes to one peer.
         text: The task description.
     """
     is_direct = world.make_rng("for one", text).roll_permille(DIRECT_TASK_PERMILLE)

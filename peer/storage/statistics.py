@@ -14,7 +14,7 @@ from soma_protocol import DAY_MS
 
 _COUNTER_PREFIX = "total:"
 _ANY_TASK = "SELECT 1 FROM task LIMIT 1"
-# The reason code in `session.state` for a remote attempt whose assignee stopped renewing its lease.
+# The reason code in `session.state` for a remote attempt whose worker stopped renewing its lease.
 LEASE_EXPIRED: Final = "lease-expired"
 # Earlier versions stored no code, only a reason that contains this text.
 _LEGACY_LEASE_EXPIRED_TEXT = "was not heard of"
@@ -67,7 +67,7 @@ def list_expired_leases(db: Database, since_ms: int) -> list[tuple[int, str, int
     A lease is the time for which another peer may hold a task without renewing it.
 
     Returns:
-        Tuples of the task's row id, the assignee's address and the expiry time in milliseconds.
+        Tuples of the task's row id, the worker's address and the expiry time in milliseconds.
     """
     # The condition on `began` lets the query use an index.
     return db.read(

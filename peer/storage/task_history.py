@@ -90,7 +90,7 @@ class TaskHistory:
 
         Args:
             task: The running task.
-            engine: The engine's name, or the address of a remote assignee.
+            engine: The engine's name, or the address of a remote worker.
             model: The model's name, or "".
             handle: The engine's id of an earlier session that is being resumed, or None.
             now_ms: The current time.
@@ -161,7 +161,7 @@ class TaskHistory:
         )
 
     def mark_lease_expired(self, task: Task) -> None:
-        """Record that a task's latest session ended because its assignee did not renew in time."""
+        """Record that a task's latest session ended because its worker did not renew in time."""
         session_id = self.list_sessions(task)[-1].row_id
         self._db.write("UPDATE session SET state = ? WHERE n = ?", LEASE_EXPIRED, session_id)
 

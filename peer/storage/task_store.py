@@ -192,7 +192,7 @@ class TaskStore(TaskHistory):
     def count_by_state(self, label: str = "") -> dict[str, int]:
         """Count the tasks in each state, optionally only those with a label.
 
-        A task that its assignee holds for approval counts as `waiting`.
+        A task that its worker holds for approval counts as `waiting`.
         """
         sql = f"SELECT state, count(*) FROM task WHERE {_HAS_LABEL} GROUP BY state"
         counts = {row[0]: row[1] for row in self._db.read_cached(sql, label, label)}
@@ -330,13 +330,13 @@ class TaskStore(TaskHistory):
         return [Task(*row) for row in rows]
 
     def list_awaiting_dispatch(self) -> list[Task]:
-        """Return the remote tasks that are ready but have no assignee, most urgent first."""
+        """Return the remote tasks that are ready but have no worker, most urgent first."""
         condition = "state = 'open' AND worker = '' AND coordinator = ''"
         rows = self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY priority, n")
         return [Task(*row) for row in rows]
 
     def list_dispatched(self) -> list[Task]:
-        """Return the tasks that are running on an assignee rather than in a local worker."""
+        """Return the tasks that are running on another peer rather than on this one."""
         sql = f"{_SELECT_TASKS} WHERE state = 'running' AND worker IS NOT NULL ORDER BY n"
         return [Task(*row) for row in self._db.read(sql)]
 
@@ -383,11 +383,11 @@ class TaskStore(TaskHistory):
         )
 
     def assign(self, task: Task, assignee: str, now_ms: int) -> bool:
-        """Start a new attempt of an open task on an assignee.
+        """Start a new attempt of an open task on a worker.
 
         Args:
             task: The task, as the caller last read it.
-            assignee: The assignee's full address.
+            assignee: The worker's full address.
             now_ms: The current time.
 
         Returns:

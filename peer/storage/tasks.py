@@ -13,7 +13,7 @@ from soma_protocol import canonical, tasks, wire
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Lifecycle, Outcome, State
 
-HELD: Final = "held"  # The state of a session whose assignee waits for a steward's approval.
+HELD: Final = "held"  # The state of a session whose worker waits for a steward's approval.
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
 
@@ -155,13 +155,13 @@ class TaskNote(NamedTuple):
 
 
 class Session(NamedTuple):
-    """One run of an agent, or of a remote assignee, on a task.
+    """One run of an agent, or of a remote worker, on a task.
 
     Attributes:
         row_id: The session's row id.
         task_row_id: The task's row id.
         attempt: The attempt that it belongs to.
-        engine: The engine's name, or the address of the remote assignee.
+        engine: The engine's name, or the address of the remote worker.
         model: The model's name.
         handle: The engine's own session id, with which the session can be resumed.
         started_ms: The start time.

@@ -1,11 +1,16 @@
-"""The task queue: submission, permissions, budgets, dispatch to other peers and git workspaces.
+"""Tasks, from submission through assignment and the merge queue to the user's branch.
 
-Workers (`peer.worker`) run the tasks. This package makes every decision about a task, each in one
-database transaction.
+The submitter writes a task, its coordinator owns its state, and a worker runs one attempt. One peer
+can have several of these roles. This package makes the decisions, each in one database transaction;
+`peer.worker` runs the agents and the merge queue.
 
-- `submit` adds tasks, and `queue` applies every later state change, including retry backoff.
-- `permissions`, `confinement` and `budgets` decide whether and how a task may run.
-- `dispatch` assigns tasks to other peers and expires their leases. `assignee` is the other side.
+- Submitter: `submit` and `plans` add tasks, `submissions` sends them, `commands` controls them and
+  `takeover` replaces their coordinator. `merge` replays the results onto the user's branch.
+- Coordinator: `dispatch` assigns tasks, `leases` expires assignments, `coordinator` applies events
+  and `publish` sends the records. `integration` and `reviews` decide which results land.
+- Worker: `assignee` accepts assignments, and `workspace` and `setup` prepare an agent's checkout.
+- All roles: `receive` routes task messages, `replica` stores a coordinator's records, and `queue`
+  ends attempts. `mirror` holds the commits, and `artifacts` transfers them.
+- `permissions`, `confinement`, `budgets` and `allowances` decide whether and how a task may run.
 - `brain` proposes tasks from the peer's goals, and `auto_answer` turns questions into tasks.
-- `workspace`, `integration` and `mirror` manage the commits of tasks that have a repository.
 """

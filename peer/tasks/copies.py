@@ -10,7 +10,6 @@ import os
 import stat
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import IO
 
 from peer.core.context import Context
 from peer.core.deletion import delete_tree, is_real_directory
@@ -72,11 +71,6 @@ def list_copied_files(repository_path: str, config: RepositoryConfig) -> list[st
     for name in names:
         open_untrusted_file(top, name).close()
     return names
-
-
-def open_copied_file(repository_path: str, name: str) -> IO[bytes]:
-    """Open one of the files from `list_copied_files`, without following links."""
-    return open_untrusted_file(_find_top(repository_path), name)
 
 
 def store_received_copies(peer: Context, queue: MergeQueue, files: Mapping[str, bytes]) -> None:

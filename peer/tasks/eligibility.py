@@ -14,7 +14,7 @@ from peer.tasks.permissions import list_shared_squads
 def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | None:
     """Explain which steward action a new task needs before it can start.
 
-    The prediction uses only local state. The assignee makes the actual decision.
+    The prediction uses only local state. The worker makes the actual decision.
 
     Args:
         peer: The submitting peer.

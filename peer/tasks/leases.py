@@ -29,13 +29,13 @@ def lease_duration_ms(peer: Context, neighbour: Neighbour | None, name: str = ""
 
     Args:
         peer: The local peer.
-        neighbour: The assignee's last heartbeat, if one was received.
-        name: The assignee's short name. A peer in another cluster gets a fixed, long lease because
+        neighbour: The worker's last heartbeat, if one was received.
+        name: The worker's short name. A peer in another cluster gets a fixed, long lease because
             its heartbeats are not forwarded.
     """
     if "@" in name:
         return _CROSS_CLUSTER_LEASE_MS
-    # The announced interval is capped because the assignee could lie.
+    # The announced interval is capped because the worker could lie.
     interval_ms = max(
         peer.next_beat_ms, min(neighbour.next_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
     )

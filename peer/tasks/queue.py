@@ -246,7 +246,7 @@ def release_task(
 
 
 def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
-    """Requeue a task whose worker or assignee went away, or fail it after too many interruptions.
+    """Requeue a task whose worker went away, or fail it after too many interruptions.
 
     Args:
         peer: The local peer.
@@ -266,8 +266,8 @@ def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
 def requeue_declined_task(peer: Context, task: Task, assignee: str, reason: str) -> bool:
     """Requeue a task that another peer declined, or fail it after too many interruptions.
 
-    A rate limit or an expired login there never fails the task. It is offered less and less often
-    instead, because each offer carries the task's files.
+    A rate limit or an expired login there never fails the task. It is assigned less and less
+    often instead, because each assignment carries the task's files.
 
     Args:
         peer: The local peer.

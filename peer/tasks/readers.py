@@ -12,7 +12,7 @@ from soma_protocol.messages import load_stored_item
 def list_readers(peer: Context, task: Task) -> set[str]:
     """Return the full addresses of the other peers that may get to see a task's result.
 
-    These are the submitter, earlier assignees and the readers of the answer that the task writes. A
+    These are the submitter, earlier workers and the readers of the answer that the task writes. A
     subtask inherits the readers of its ancestors, because their agents read its result.
 
     Raises:

@@ -53,7 +53,7 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
 
     Args:
         peer: The local peer.
-        source: The name or address of the present coordinator, which may be the local peer.
+        source: The name or address of the current coordinator, which may be the local peer.
         destination: The same for the new coordinator.
 
     Raises:
@@ -97,25 +97,26 @@ def _get_sole_worker(peer: Context, task: Task) -> str:
 
 
 def _select_movable(peer: Context, candidates: Sequence[Task]) -> list[Task]:
-    """Return the candidates that still have a future, with those that must stay with them.
+    """Return the unfinished or unmerged candidates, with those that must stay with them.
 
-    These are their predecessors, and the cancelled tasks that are linked to any of them. A retry of
-    a task that had stayed behind would not get its predecessors' commits. A plan with a budget
-    moves whole, because its coordinator must know all that has been spent. Reviews never move.
+    The latter are their predecessors, and the cancelled tasks that are linked to any of them. A
+    retry of a task that had stayed behind would not get its predecessors' commits. A plan with a
+    budget moves whole, because its coordinator must know its total cost. Reviews never move.
     """
     candidates = [task for task in candidates if not task.options.review_of]
     links = {
         task.id: {task.id, *(other.id for other in peer.home.tasks.list_dependencies(task))}
         for task in candidates
     }
-    needed_ids = {link for task in candidates if _has_future(task) for link in links[task.id]}
+    remaining = [task for task in candidates if _has_remaining_work(task)]
+    needed_ids = {link for task in remaining for link in links[task.id]}
     cancelled = [links[task.id] for task in candidates if task.state == "cancelled"]
     budgeted = [{task.id, task.plan or ""} for task in candidates if task.options.plan_budget]
     needed_ids = _add_linked_ids(needed_ids, [*cancelled, *budgeted])
     return [task for task in candidates if task.id in needed_ids]
 
 
-def _has_future(task: Task) -> bool:
+def _has_remaining_work(task: Task) -> bool:
     is_unmerged = task.state == "done" and integration.has_unmerged_commits(task)
     has_command = any(command["action"] != "merged" for command in task.pending_commands)
     return task.state not in ("done", "cancelled") or is_unmerged or has_command

@@ -137,13 +137,13 @@ class Task(JsonModel):
         merged: Whether the user's branch has that commit.
         pending_action: The user's latest command, until the coordinator has confirmed it.
         agent: The agent that last ran the task.
-        lease_renewed_at: The time at which a remote assignee last renewed its lease.
+        lease_renewed_at: The time at which a remote worker last renewed its lease.
         lifecycle: The state of the local agent until the task ends: warm, busy, idle, paused, dead,
             stuck or compacted.
         since: The time at which the task entered its current state.
         starts_at: The time before which it will not start.
         waits_for: The ids of its unfinished dependencies, or of those with which it failed.
-        held: Whether it is waiting for a steward's approval, here or on its assignee.
+        held: Whether it is waiting for a steward's approval, here or on its worker.
         cost: The cost of all attempts, in US dollars.
         more: Details that only `Peer.task` fills in: the options, `attempts`, `check`, `notes`,
             the result metadata (`made`) and the `folder` with its files and log.
@@ -191,7 +191,7 @@ class Task(JsonModel):
 
     @property
     def is_taken_by_user(self) -> bool:
-        """Whether the local user has claimed the task, or has asked the owning peer for it."""
+        """Whether the local user has claimed the task, or has asked its coordinator for it."""
         return self.runner == LOCAL_USER
 
     @property

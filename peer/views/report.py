@@ -225,7 +225,7 @@ def build_report(peer: Context, hours: float, *, with_changes: bool = False) -> 
     usage = [peer.home.tasks.sum_usage(since_ms)]
     # Other peers escalate their own notices and requests, so only their tasks are added.
     for other in _open_local_peers(peer):
-        # A received task and its cost are already listed under its coordinator.
+        # Another peer's task and its cost are already listed under its submitter.
         tasks += _list_task_rows(other, since_ms, include_received=False)
         usage.append(other.home.tasks.sum_usage(since_ms, include_received=False))
         for notice in list_task_notices(other):

@@ -122,7 +122,7 @@ def list_tasks_to_merge(peer: Context, label: str = "") -> list[Task]:
 def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
     """Return the state to show for a task, and the reason for it.
 
-    An assigned task is stored as running, but it waits while its assignee holds it for approval.
+    An assigned task is stored as running, but it waits while its worker holds it for approval.
     """
     if peer.home.tasks.is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
@@ -168,7 +168,7 @@ def _describe_runner(peer: Context, task: Task) -> str:
 
 
 def _get_last_renewal(peer: Context, task: Task) -> str | None:
-    """Return when the remote assignee's heartbeat last renewed a task's lease, if it has."""
+    """Return when the remote worker's heartbeat last renewed a task's lease, if it has."""
     if task.state != "running" or task.assignee in (None, "", peer.address):
         return None
     neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))

@@ -52,7 +52,7 @@ class Machine:
 
 
 @pytest.mark.slow
-def test_another_peer_finishes_the_task_of_a_dead_assignee(
+def test_another_peer_finishes_the_task_of_a_dead_worker(
     tmp_path: Path, repo: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-10, TEAM-11, TEAM-12: after a failed check, the same agent is given the reason."""
@@ -126,7 +126,7 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
 
 
 @pytest.mark.slow
-def test_rate_limited_peer_hands_its_tasks_branch_and_notes_to_the_next_assignee(
+def test_rate_limited_peer_hands_its_saved_work_and_notes_to_the_next_worker(
     tmp_path: Path, repo: Path
 ) -> None:
     """TEAM-12, TEAM-13."""

@@ -212,7 +212,7 @@ def _reload_task(network: Network, task: Task) -> Task:
     return homes.get_task(network.peers["core"], task.id)
 
 
-def test_task_waits_until_its_named_assignee_leaves_cooldown() -> None:
+def test_task_waits_until_its_named_worker_leaves_cooldown() -> None:
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
     scout = network.peers["scout"]
@@ -297,7 +297,7 @@ def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial
     ]
 
 
-def test_task_offers_do_not_count_against_the_automatic_send_limit() -> None:
+def test_task_messages_do_not_count_against_the_automatic_send_limit() -> None:
     network = make_squad_network()
     core = network.peers["core"]
     for _ in range(policy.MAX_AUTO_SENDS_PER_HOUR):
@@ -305,7 +305,7 @@ def test_task_offers_do_not_count_against_the_automatic_send_limit() -> None:
     assert policy.is_within_auto_send_limit(core, network.peers["scout"].address)
 
 
-def test_charter_of_the_assignees_cluster_can_refuse_a_task() -> None:
+def test_charter_of_the_workers_cluster_can_refuse_a_task() -> None:
     """TEAM-25."""
     lab, region = make_linked_clusters("lab", "eu")
     region.sign_charter(Rule(effect="run", kind="echo", verdict="forbidden"))

@@ -160,7 +160,10 @@ def watch_task(invocation: Invocation, id: str) -> None:
 )
 @common_options
 def tail_task_log(invocation: Invocation, id: str, lines: int) -> None:
-    """Print the last lines of a task's log."""
+    """Print the last lines of a task's log.
+
+    For a task on another peer, the log has only the finished attempts.
+    """
     log_lines = read_last_lines(get_log_path(invocation.open_peer(), id), lines)
     if invocation.json:
         output.print_json({"lines": log_lines})
@@ -265,8 +268,8 @@ def retry_task(
 def take_task(invocation: Invocation, id: str) -> None:
     """Claim a task to do yourself, so that no local agent starts it.
 
-    Without ID, the most urgent task is claimed. Another peer's task is requested from that peer
-    first. Finish with `peer task done` or `peer task fail`.
+    Without ID, the most urgent task is claimed. Another peer's task is requested from its
+    coordinator first. Finish with `peer task done` or `peer task fail`.
     """
     task = invocation.open_peer().take_task(id)
     output.print_committed(invocation, task, lambda: format_taken_task(task))
@@ -391,7 +394,7 @@ def fetch_task_result(
 
 
 @command.command("move", epilog=output.format_examples("peer task move --from server --to desktop"))
-@click.option("--from", "source", required=True, metavar="PEER", help="The present coordinator")
+@click.option("--from", "source", required=True, metavar="PEER", help="The current coordinator")
 @click.option("--to", "destination", required=True, metavar="PEER", help="The new coordinator")
 @common_options
 def move_tasks(invocation: Invocation, source: str, destination: str) -> None:

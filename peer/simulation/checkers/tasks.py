@@ -30,8 +30,8 @@ class TaskChecker(Checker):
     - A lease must not expire if the task's coordinator could see a genuine heartbeat that lists the
       attempt and is at most 30 minutes old.
     - Only the result of the latest attempt known to the coordinator is accepted.
-    - An assignee that cannot write a heartbeat for a whole lease stops working on the task.
-    - A cancelled task stays cancelled, and a notified assignee stops its agent.
+    - A worker that cannot write a heartbeat for a whole lease stops working on the task.
+    - A cancelled task stays cancelled, and a notified worker stops its agent.
     - The coordinator never charges more tokens than the agents used.
     - After the quiet phase, every task is finished and no agent is running, except for tasks whose
       coordinator or target is gone.
