@@ -161,7 +161,7 @@ def _list_tasks(peer: Context, key: str) -> list[Task]:
 
 
 def _resume_tasks(peer: Context, key: str) -> None:
-    """Let the tasks of a repository continue that no longer have to wait for access here."""
+    """Resume a repository's tasks if their hosts and ports are now approved here."""
     store = peer.home.tasks
     for task in _list_tasks(peer, key):
         if not is_awaiting_access(task) or find_attempt_blocker(peer, task):

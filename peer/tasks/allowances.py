@@ -26,7 +26,7 @@ def is_open(peer: Context, coordinator: str) -> bool:
 
 
 def get_terms(peer: Context, coordinator: str) -> Allowance | None:
-    """Return the latest terms that the local peer has granted to a coordinator, if any."""
+    """Return the latest allowance that the local peer has granted to a coordinator, if any."""
     stored = peer.home.allowances.find("", coordinator)
     return stored.terms if stored else None
 
@@ -38,7 +38,7 @@ def lacks_allowance(peer: Context, task: Task) -> bool:
 
 
 def grant_allowance(peer: Context, coordinator: str, *, was_open: bool) -> Allowance:
-    """Open or top up a coordinator's allowance and return its terms, inside a transaction.
+    """Open or top up a coordinator's allowance and return it, inside a transaction.
 
     Args:
         peer: The local peer, which is the submitter.
@@ -143,7 +143,7 @@ def top_up_empty_allowances(peer: Context) -> None:
 
 
 def receive_allowance(peer: Context, submitter: str, terms: Allowance | None) -> None:
-    """Store the terms that a submitter has sent, unless later ones have overtaken them.
+    """Store a submitter's allowance, unless a newer one has already arrived.
 
     Must be called inside a transaction.
     """

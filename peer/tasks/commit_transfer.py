@@ -58,7 +58,7 @@ def name_channel(peer: Context, queue: MergeQueue, address: str) -> Channel:
 
 
 def uses_mirror(peer: Context, channel: Channel | None, queue: MergeQueue | None) -> bool:
-    """Return whether a channel's commits belong into the mirror of a merge queue."""
+    """Return whether a channel's commits belong in the mirror of a merge queue."""
     if channel is None or queue is None:
         return False
     own = name_channel(peer, queue, channel.address)

@@ -87,7 +87,7 @@ def _reply_to_batch(peer: Context, items: Sequence[Item], action: str, reason: s
 
 
 def _accept_task(peer: Context, item: Item) -> None:
-    """Take over one task of a batch, or raise SomaError."""
+    """Accept one task of a batch, or raise SomaError."""
     submission = item.body
     assert isinstance(submission, TaskSubmission)
     record = submission.task
@@ -146,7 +146,7 @@ def send_resignation(peer: Context, to: str, task_id: str, term: int, known_term
         peer: The local peer.
         to: The submitter's full address.
         task_id: The task's full ID.
-        term: The term in which the submitter takes this peer for the coordinator.
+        term: The term in which the submitter believes this peer to be the coordinator.
         known_term: The highest term known here, which the next submission must exceed.
     """
     event = TaskEvent(task=task_id, term=term, action="resign", seq=known_term)
@@ -167,7 +167,7 @@ def _find_predecessors(peer: Context, submission: TaskSubmission) -> list[Task]:
 
 
 def resume_task(peer: Context, task: Task, state: State) -> None:
-    """Put a task that this peer has just begun to coordinate into the state to continue in.
+    """Set the initial state of a task that this peer has just begun to coordinate.
 
     Args:
         peer: The local peer.
@@ -263,7 +263,7 @@ def _record_progress(peer: Context, task: Task, session: Session, event: TaskEve
 def _end_attempt(
     peer: Context, task: Task, item: Item, event: TaskEvent, *, is_spent: bool
 ) -> None:
-    """Move a task on after its worker's final event. `is_spent`: the portion was used up."""
+    """Apply a worker's final event. `is_spent` is true if the attempt exhausted its budget."""
     store = peer.home.tasks
     worker = item.head.author
     is_result = event.action == "result"

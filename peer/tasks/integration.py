@@ -1,4 +1,4 @@
-"""Decide the fate of a task's commits on its coordinator, without running git.
+"""Make the merge queue's decisions on the coordinator, without running git.
 
 A merge queue has one *integration branch*, which starts at the user's commit (`root`) and ends at
 `tip`. The database defines that branch: a commit has landed once `record_landing` has stored it.
@@ -357,7 +357,7 @@ def record_landing(
 
 
 def may_have_landed_elsewhere(peer: Context, task: Task) -> bool:
-    """Return whether a task that has never landed here may have done so in a forgotten term.
+    """Return whether a task that has never landed here may have landed in a lost term.
 
     A submitter that was restored from a backup runs tasks again that its user has since merged.
     """

@@ -157,7 +157,7 @@ def is_brain_task(peer: Context, task: Task) -> bool:
 def count_open_brain_tasks(peer: Context) -> int:
     """Count the unfinished tasks that the peer's planning agent proposed, with their subtasks."""
     unfinished = peer.home.tasks.list_by_state(
-        ("waiting", "open", "running", "needs_input", "review")
+        ("submitted", "waiting", "open", "running", "needs_input", "merging", "reviewing", "review")
     )
     return sum(task.method != THINK and is_brain_task(peer, task) for task in unfinished)
 

@@ -159,9 +159,7 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
         if outdated := [
             name for name in list_squad_members(peer, squad) if is_outdated(peer, name)
         ]:
-            notes.append(
-                f"too old to get tasks, until peer is updated there: {', '.join(outdated)}"
-            )
+            notes.append(f"these peers get no tasks until you upgrade them: {', '.join(outdated)}")
     return notes
 
 

@@ -107,7 +107,7 @@ def make_squad_network(*squad: str, budgets: tuple[Budget, ...] = (), **override
 
 
 def dispatch_task(network: Network, text: str, method: str = "agent", **options: object) -> Task:
-    """Add a remote task on core, and run the network until its assignee has received it."""
+    """Add a remote task on core, and run the network until its worker has received it."""
     core = network.peers["core"]
     task = submit.add_task(core, text, method=method, options=TaskOptions(**options))  # type: ignore[arg-type]
     dispatch.dispatch_pending(core)

@@ -51,7 +51,7 @@ class Squad(Network):
         return submit.add_task(self.peers["core"], TASK_TEXT, options=SQUAD)
 
     def get_status(self, task: Task) -> tuple[str, str]:
-        """Return the state and the assignee of one of core's tasks."""
+        """Return the state and the worker of one of core's tasks."""
         row = tasks.summarize_task(self.peers["core"], homes.get_task(self.peers["core"], task.id))
         return row.state, row.runner
 

@@ -1,4 +1,4 @@
-"""Remote tasks: squad membership, approvals, assignee selection and cost accounting."""
+"""Remote tasks: squad membership, approvals, worker selection and cost accounting."""
 
 from __future__ import annotations
 

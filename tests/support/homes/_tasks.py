@@ -39,7 +39,7 @@ def list_received_tasks(owner: HomeOwner) -> list[Task]:
 
 
 def list_dispatched_tasks(owner: HomeOwner) -> list[Task]:
-    """Return the tasks that are running on assignees."""
+    """Return the tasks that are running on other peers."""
     return _get_home(owner).tasks.list_dispatched()
 
 
