@@ -102,6 +102,7 @@ def run_checks(
     commit: str,
     task: Task | None = None,
     *,
+    included: Sequence[Task] = (),
     log: Callable[[str], None] = _discard_line,
     should_stop: Callable[[], bool] = _never_stop,
 ) -> CheckResult:
@@ -112,6 +113,7 @@ def run_checks(
         queue: The merge queue, which has the commands.
         commit: A commit in the queue's mirror.
         task: The task whose own check runs last, if any. If it is `waiting`, this is its baseline.
+        included: Further tasks whose code the commit has, such as those of other merge queues.
         log: Receives each line of output.
         should_stop: Polled several times a second.
 
@@ -139,7 +141,7 @@ def run_checks(
         return passed
     if is_baseline and task_check and locate_pass("").exists():
         commands = (config.setup, "", task_check)
-    tasks = _list_contributing_tasks(peer, queue, task)
+    tasks = [*_list_contributing_tasks(peer, queue, task), *included]
 
     def run_once() -> CheckResult:
         with _open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):

@@ -238,7 +238,7 @@ def _replay_tasks(
     replay = _Replay(branch, commits)
     if commits:
         _check_paths(peer, replay)
-        _check_results(peer, replay, {git.resolve_tree(step.commit) for step in originals}, log)
+        _check_results(peer, replay, originals, log)
     return replay
 
 
@@ -292,11 +292,13 @@ def _open_staging(peer: Context, branch: UserBranch) -> Iterator[StagingReposito
         yield staging
 
 
-def _check_results(peer: Context, replay: _Replay, passed_trees: set[str], log: Log) -> None:
+def _check_results(
+    peer: Context, replay: _Replay, originals: Sequence[TaskCommit], log: Log
+) -> None:
     """Run the repository's check on the last commit, and each task's own check on that task's.
 
-    A check that several tasks share runs once, for the last of them. A tree that has passed in the
-    merge queue is not checked again.
+    A check that several tasks share runs once, for the last of them. A tree that has passed the
+    same commands in a merge queue, as one of the `originals`, is not checked again.
 
     Raises:
         MergeError: A check failed.
@@ -304,17 +306,24 @@ def _check_results(peer: Context, replay: _Replay, passed_trees: set[str], log: 
     branch, commits = replay
     config = read_repository_config(branch.repository.git, branch.head)
     queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
+    included = list({step.task.id: step.task for step in commits}.values())
+    passes = set()
+    for task, _, commit in originals:
+        former = peer.home.merge_queues.get(task.code.queue).state.config
+        if (former.setup, former.check) == (config.setup, config.check):
+            tree = branch.mirror.git.resolve_tree(commit)
+            passes |= {(tree, ""), (tree, task.options.check)}
 
     results: dict[tuple[str, Task | None], CheckResult] = {}
 
     def check(commit: str, task: Task | None = None) -> CheckResult:
         if (commit, task) not in results:
             log(f"checking the merged code on {branch.name}")
-            results[commit, task] = run_checks(peer, queue, commit, task)
+            results[commit, task] = run_checks(peer, queue, commit, task, included=included)
         return results[commit, task]
 
-    def has_passed(commit: str) -> bool:
-        return branch.mirror.git.resolve_tree(commit) in passed_trees
+    def has_passed(commit: str, task_check: str = "") -> bool:
+        return (branch.mirror.git.resolve_tree(commit), task_check) in passes
 
     last = commits[-1].commit
     if config.check and not has_passed(last) and check(last).status:
@@ -323,7 +332,7 @@ def _check_results(peer: Context, replay: _Replay, passed_trees: set[str], log: 
         culprit = commits[index - 1].task if index else None
         raise _build_check_error(branch, culprit, check(history[index]))
     for command, (task, _, commit) in {step.task.options.check: step for step in commits}.items():
-        if command and not has_passed(commit) and check(commit, task).status:
+        if command and not has_passed(commit, command) and check(commit, task).status:
             raise _build_check_error(branch, task, check(commit, task))
 
 
@@ -413,8 +422,8 @@ def refresh_queues(peer: Context) -> None:
             continue
         with suppress(SomaError):
             branch = UserBranch(peer, queue)
-            counts = branch.count_merged_commits()
             landed = [task for task in tasks if is_ready(task) and task.code.landed]
+            counts = branch.count_merged_commits(landed)
             if merged := [task for task in landed if len(task.code.landed) <= counts[task.id]]:
                 _record_merged(peer, queue, merged)
             _publish_branch(peer, branch)
@@ -445,7 +454,7 @@ def _publish_branch(peer: Context, branch: UserBranch) -> None:
         if not tip:
             branch.repository.delete_branch(name, current)
             return
-        _check_trailers(branch, queue, tasks)
+        _check_trailers(peer, branch, queue)
         with _open_staging(peer, branch) as staging:
             # A plain `git merge` would overwrite ignored files without asking.
             check_read_only_paths(staging, queue.state.root, tip, [], branch.repository)
@@ -458,11 +467,14 @@ def _is_integration_commit(branch: UserBranch, commit: str) -> bool:
     return bool(parse_trailers(message))
 
 
-def _check_trailers(branch: UserBranch, queue: MergeQueue, tasks: Sequence[Task]) -> None:
+def _check_trailers(peer: Context, branch: UserBranch, queue: MergeQueue) -> None:
     """Raise SomaError if merging a queue's tip by hand would mark the wrong tasks as merged."""
     if not branch.repository.git.resolve_commit(queue.state.root):
         raise SomaError("the integration branch does not start at a commit of the user")
-    unmerged_ids = {task.id for task in tasks}
+    tasks = list_unmerged_tasks(peer, queue)
+    unmerged_ids = {
+        task.id for other in list_user_queues(peer) for task in list_unmerged_tasks(peer, other)
+    }
     owners = {commit: [task.id] for task in tasks for commit in task.code.landed}
     revisions = f"{queue.state.root}..{queue.state.tip}"
     listing = branch.mirror.git.run("log", "-z", "--format=%H%n%B", revisions, "--")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.core.context import Context
 from peer.core.text import one_line
 from peer.storage.tasks import Task
 from peer.tasks.git import split_paths
@@ -55,10 +56,36 @@ def merge_saved_work(mirror: Mirror, task: Task, saved: str, base: str, root: st
     return MergeResult(tree, tuple(dict.fromkeys(conflicts)))
 
 
-def is_merged_by_user(mirror: Mirror, task: Task, saved: str, root: str) -> bool:
-    """Return whether the user's commit has a task's former commits, or copies of all of them."""
+def is_merged_by_user(mirror: Mirror, task: Task, saved: str, root: str, landings: int) -> bool:
+    """Return whether the user's commit has a task's former commits, or copies of all of them.
+
+    `landings` is the result of `count_landings`.
+    """
     missing = _list_task_commits(mirror, task, f"{root}..{saved}")
-    return len(_list_task_commits(mirror, task, f"{saved}..{root}")) >= len(missing)
+    if len(_list_task_commits(mirror, task, f"{saved}..{root}")) < len(missing):
+        return False
+    is_combined = 0 < len(missing) < landings
+    return not is_combined or has_merged_change(mirror, task, missing[-1], root)
+
+
+def count_landings(peer: Context, task: Task) -> int:
+    """Count a task's attempts that have landed.
+
+    If the task has fewer commits than that, a rebuild may have combined several into one. A trailer
+    on the user's branch may then stand for only a part of that commit.
+    """
+    return sum(attempt.outcome == "landed" for attempt in peer.home.tasks.list_attempts(task))
+
+
+def has_merged_change(mirror: Mirror, task: Task, commit: str, head: str) -> bool:
+    """Return whether the last commit with a task's trailer in `head` has all of a commit's change.
+
+    Later commits are ignored, because the user may have edited the same lines since.
+    """
+    for merged in _list_task_commits(mirror, task, head)[-1:]:
+        result = merge_trees(mirror, f"{commit}^", merged, commit)
+        return not result.conflicts and result.tree == mirror.git.resolve_tree(merged)
+    return False
 
 
 def has_task_commit(mirror: Mirror, task: Task, commit: str) -> bool:

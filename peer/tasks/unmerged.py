@@ -2,7 +2,8 @@
 
 The task records say which commit belongs to which task. The messages, authors and trailers of those
 commits come from other peers and decide nothing. Only the trailers on the user's own branch count:
-each `Peer-Task: ID` there stands for one merged commit of that task (MORN-2).
+each `Peer-Task: ID` there stands for one merged commit of that task (MORN-2). A rebuild combines
+a task's commits into one, so after that the branch must have their content as well.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from peer.tasks.git import GitError
 from peer.tasks.merge_trees import merge_trees
 from peer.tasks.mirror import Mirror
 from peer.tasks.repositories import open_mirror
+from peer.tasks.saved_work import count_landings, has_merged_change
 from peer.tasks.user_repository import UserRepository
 from soma_protocol.errors import SomaError, UsageError
 
@@ -81,14 +83,25 @@ class UserBranch:
             self.mirror.fetch_from_user(self.repository, self.head)
             self._has_copied_head = True
 
-    def count_merged_commits(self) -> Counter[str]:
-        """Count the commits that the branch has gained since the queue's root, by task ID."""
+    def count_merged_commits(self, tasks: Sequence[Task]) -> Counter[str]:
+        """Count the landed commits of some tasks that the branch has, by task ID."""
         git = self.repository.git
         # An amended root may have been pruned, in which case the whole history is searched.
         root = git.resolve_commit(self.queue.state.root)
         revisions = (self.head, f"^{root}") if root else (self.head,)
         options = ("--format=%B", "--encoding=UTF-8", "--fixed-strings", f"--grep={TRAILER}: ")
-        return Counter(parse_trailers(git.run("rev-list", *options, *revisions, "--")))
+        counts = Counter(parse_trailers(git.run("rev-list", *options, *revisions, "--")))
+        for task in tasks:
+            landed = task.code.landed
+            if counts[task.id] and count_landings(self._peer, task) > len(landed):
+                self.copy_head_to_mirror()
+                count = min(counts[task.id], len(landed))
+                while count and not has_merged_change(
+                    self.mirror, task, landed[count - 1], self.head
+                ):
+                    count -= 1
+                counts[task.id] = count
+        return counts
 
     def list_missing_commits(self, tasks: Sequence[Task]) -> list[TaskCommit]:
         """Return the landed commits of some tasks that the branch lacks, in the order of landing.
@@ -96,8 +109,8 @@ class UserBranch:
         Raises:
             SomaError: A commit has not been received, or is not a single change.
         """
-        merged_counts = self.count_merged_commits()
         tasks = [unpack_received(self._peer, task) for task in tasks]
+        merged_counts = self.count_merged_commits(tasks)
         owners = {
             commit: task for task in tasks for commit in task.code.landed[merged_counts[task.id] :]
         }

@@ -319,7 +319,8 @@ class _Step:
         if saved is None:
             return mirror.git.resolve_tree(tip)
         if task.code.is_withdrawn:
-            is_merged = saved_work.is_merged_by_user(mirror, task, saved, root)
+            landings = saved_work.count_landings(peer, task)
+            is_merged = saved_work.is_merged_by_user(mirror, task, saved, root, landings)
         else:
             is_possible = integration.may_have_landed_elsewhere(peer, task)
             is_merged = is_possible and saved_work.has_task_commit(mirror, task, root)

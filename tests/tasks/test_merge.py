@@ -13,8 +13,10 @@ import pytest
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import integration, merge, submit
+from peer.tasks.checks import CheckBlockedError
 from peer.tasks.git import Git
 from peer.tasks.repositories import open_mirror
+from peer.worker.methods import reload_settings
 from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.cli_tasks import UNUSED_SLOT
@@ -386,3 +388,70 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     call(shop, "task", "merge")
     assert shop.cli(*command, "--json", "Again").json["state"] not in ("submitted", "waiting")
     shop.cli("task", "watch", call(shop, "tasks", "--all")[0]["id"], "--as", "core")
+
+
+def test_pass_in_the_queue_does_not_count_for_a_check_that_was_merged_since(
+    shop: RepositoryPeer,
+) -> None:
+    """MORN-1. The second task's tree has passed only the former check."""
+    first = land(shop, {".peer.toml": 'check = "test ! -e b"\n'})
+    second = land(shop, {"b": "1\n"})
+    call(shop, "task", "merge", first.id)
+    assert second.id[:8] in refuse_merge(shop)
+
+
+def test_check_of_a_merge_is_confined_for_the_tasks_of_every_coordinator(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SETUP-6. The user's own task comes first, and may run without a sandbox."""
+    marker = shop.repo.parent / "escaped"
+    shop.commit_files({".peer.toml": 'check = "test ! -e payload || sh payload"\n'})
+    options = TaskOptions(engine="hand", repo=str(shop.repo), no_sandbox=True)
+    own = land(shop, {"a": "1\n"}, task=submit.add_task(shop.peer, "Mine", options=options))
+    foreign = land(shop, {"payload": f"touch {marker}\n"})
+    queue = homes.get_merge_queue(shop.peer, own)
+    shop.commit_files({"mine": "1\n"})
+    homes.move_to_merge_queue(shop.peer, foreign, queue, "scout@lab")
+    monkeypatch.setattr(merge, "sync_tasks", lambda *arguments: None)
+    monkeypatch.delenv("PEER_WORK_SANDBOX")
+    monkeypatch.setattr("peer.sandbox.probe.find_srt", lambda: None)
+    reload_settings(shop.peer)
+    with pytest.raises(CheckBlockedError):
+        merge.merge_tasks(shop.peer, ())
+    assert not marker.exists()
+
+
+def test_branch_with_the_trailer_of_another_queues_task_is_not_offered(
+    shop: RepositoryPeer,
+) -> None:
+    """MORN-2."""
+    run_git(shop.repo, "switch", "-qc", "feature")
+    victim = land(shop, {"a": "1\n"})
+    run_git(shop.repo, "switch", "-q", "main")
+    task = add_task(shop)
+    land(shop, {"b": "1\n"}, task=task, message=f"Peer-Task: {task.id}\nPeer-Task: {victim.id}")
+    call(shop, "tasks")
+    assert BRANCH not in list_branches(shop)
+
+
+@pytest.mark.parametrize("is_rebased", [False, True])
+def test_follow_up_is_not_lost_when_a_rebuild_combines_it_with_a_merged_commit(
+    shop: RepositoryPeer, is_rebased: bool
+) -> None:
+    """MORN-2."""
+    cancelled = land(shop, {"other": "1\n"})
+    task = land(shop, {"a": "1\n"})
+    merge.refresh_queues(shop.peer)
+    homes.apply_task_event(shop.peer, task, "returned", shop.peer.clock.wall_ms())
+    run_git(shop.repo, "cherry-pick", BRANCH)
+    land(shop, {"b": "1\n"}, task=task)
+    call(shop, "task", "cancel", cancelled.id)
+    shop.cli("task", "watch", task.id, "--as", "core")
+    assert len(shop.reload(task).code.landed) == 1
+    assert call(shop, "task", "show", task.id)["merged"] is False
+    if is_rebased:
+        call(shop, "task", "rebase")
+        shop.cli("task", "watch", task.id, "--as", "core")
+    assert call(shop, "task", "merge")["merged"] == [task.id]
+    assert (shop.repo / "b").exists()
+    assert call(shop, "task", "show", task.id)["merged"] is True

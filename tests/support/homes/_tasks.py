@@ -212,3 +212,12 @@ def set_submitter(owner: HomeOwner, task: Task, submitter: str) -> Task:
     with home.transaction():
         home.task_sync.update(task.row_id, submitter=submitter)
     return home.tasks.get(task.id)
+
+
+def move_to_merge_queue(owner: HomeOwner, task: Task, queue: MergeQueue, coordinator: str) -> None:
+    """Put a task into a new copy of a merge queue, as if another peer had coordinated it."""
+    home = _get_home(owner)
+    state = replace(queue.state, id=queue.id[::-1])
+    with home.transaction():
+        home.merge_queues.put(queue._replace(coordinator=coordinator, state=state))
+        home.tasks.set_code(task, replace(task.code, queue=state.id, authors=(coordinator,)))
