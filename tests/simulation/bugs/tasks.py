@@ -111,7 +111,7 @@ BUGS = (
         "Stores a record of an earlier term or a former coordinator.",
         (
             Edit(
-                "peer.tasks.replica:_find_record_problem",
+                "peer.tasks.replica:_find_update_problem",
                 "(task.coordinator, task.term) != (author, record.term)",
                 "not task.coordinator",
             ),
