@@ -134,6 +134,7 @@ class TasksApi(RuntimeApi):
                 and unfinished_ids.isdisjoint(other.id for other in store.list_dependencies(row))
             ]
             if not active:
+                self._update_user_branches(rows)
                 return [self._as_task(self._mark_seen(store.get(task.id))) for task in tasks]
             remaining_ms = deadline_ms - clock.monotonic_ms()
             if remaining_ms <= 0:
@@ -194,7 +195,9 @@ class TasksApi(RuntimeApi):
         def is_over(row: stored.Task) -> bool:
             return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
-        return self._wait_until(task, seconds, is_over, "finished")
+        task = self._wait_until(task, seconds, is_over, "finished")
+        self._update_user_branches([self.home.tasks.get(task.id)])
+        return task
 
     def wait_for_start(self, tasks: Sequence[Task], seconds: float) -> list[Task]:
         """Block until the coordinators have accepted some tasks and have run their baselines.
@@ -257,6 +260,14 @@ class TasksApi(RuntimeApi):
                 mail_checked_ms = now_ms
             sleep_ms(_POLL_INTERVAL_MS)
         return self._as_task(self._mark_seen(row))
+
+    def _update_user_branches(self, tasks: Sequence[stored.Task]) -> None:
+        """Bring the tasks' commits into the user's repository, which a worker does only later."""
+        for queue_id in {task.code.queue for task in tasks if task.code.landed}:
+            from peer.tasks.merge import update_user_branch
+
+            with suppress(OSError):  # The branch is only a convenience.
+                update_user_branch(self.context, self.home.merge_queues.get(queue_id))
 
     def _mark_seen(self, task: stored.Task) -> stored.Task:
         """Return a task, and record that the calling session needs no notice if it has ended."""

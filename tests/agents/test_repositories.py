@@ -9,7 +9,6 @@ from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse
 from tests.agents.support import for_each_agent, open_core_peer, run_task, shell_call
 from tests.support.git_repositories import run_git
-from tests.support.polling import wait_until
 
 
 @for_each_agent
@@ -31,7 +30,6 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Fix it.", engine=agent, repo=str(shop), check="sh test.sh")
         details = peer.task(task.id).more
-        wait_until(lambda: run_git(shop, "branch", "--list", "peer/*"))  # A worker creates it.
     first, second = details["attempts"]
     assert (task.state, task.result) == ("done", "Fixed.")
     assert (first["outcome"], second["outcome"]) == ("check_failed", "landed")

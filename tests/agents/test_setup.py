@@ -33,5 +33,4 @@ def test_agent_uses_the_setup_and_reaches_only_the_approved_port(
         decide_access(peer.context, request.id, is_approved=True)
         start_worker(peer.context)
         task = peer.wait_for(task, HANG_TIMEOUT_S)
-        wait_until(lambda: run_git(shop, "branch", "--list", "peer/*"))
     assert run_git(shop, "show", f"{task.commit}:result") == "package\nPING"
