@@ -150,16 +150,6 @@ class TaskHistory:
         for row in self._db.read("SELECT task FROM session WHERE n = ?", session_id):
             self.republish_usage(row[0])
 
-    def republish_usage(self, row_id: int) -> None:
-        """Have the records sent again that show the usage of a task to its submitter."""
-        self._db.write(
-            "UPDATE task SET rev = rev + 1 WHERE submitter <> '' AND coordinator = '' AND n IN"
-            " (WITH RECURSIVE chain (n, cause) AS (SELECT n, cause FROM task WHERE n = ? UNION"
-            " SELECT task.n, task.cause FROM task JOIN chain ON task.id = chain.cause)"
-            " SELECT n FROM chain)",
-            row_id,
-        )
-
     def mark_lease_expired(self, task: Task) -> None:
         """Record that a task's latest session ended because its worker did not renew in time."""
         session_id = self.list_sessions(task)[-1].row_id

@@ -664,6 +664,16 @@ class TaskStore(TaskHistory):
             ancestry.append(Task(*rows[0]))
         return ancestry
 
+    def republish_usage(self, row_id: int) -> None:
+        """Have the records sent again that show the usage of a task to its submitter."""
+        self._db.write(
+            "UPDATE task SET rev = rev + 1 WHERE submitter <> '' AND coordinator = '' AND n IN"
+            " (WITH RECURSIVE chain (n, cause) AS (SELECT n, cause FROM task WHERE n = ? UNION"
+            " SELECT task.n, task.cause FROM task JOIN chain ON task.id = chain.cause)"
+            " SELECT n FROM chain)",
+            row_id,
+        )
+
     def list_by_plan(self, plan: str) -> list[Task]:
         """Return the tasks of a plan, each after its dependencies."""
         rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY n", plan)

@@ -134,7 +134,7 @@ def forge_record(
     submitter: str, method: str = "agent", text: str = "make", **fields: Any
 ) -> TaskRecord:
     """Return the record of a task that its submitter has never validated."""
-    defaults = {"id": "a" * 26, "term": 1, "rev": 1, "state": "waiting"}
+    defaults: dict[str, Any] = {"id": "a" * 26, "term": 1, "rev": 1, "state": "waiting"}
     return TaskRecord(submitter=submitter, method=method, text=text, **defaults | fields)
 
 
@@ -148,7 +148,7 @@ def forge_assignment(
     coordinator: Context, worker: Context, attempt: int = 1, submitter: str = "", **fields: Any
 ) -> TaskState:
     """Return a message that assigns an attempt. By default, the coordinator is the submitter."""
-    fields = {"options": SharedOptions(squad="dev"), "rev": attempt} | fields
+    fields = {"options": SharedOptions(squad="dev"), "rev": attempt, **fields}
     record = forge_record(
         submitter or coordinator.address,
         state="running",

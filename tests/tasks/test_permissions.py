@@ -153,7 +153,7 @@ def test_agent_shell_task_needs_approval_even_if_shell_tasks_are_enabled(
         user_home.kay("tick", "--as", "core")
         done = peer.wait_for(task, HANG_TIMEOUT_S)
         assert (done.state, done.held) == ("failed", False)
-        assert "sandbox" in done.reason
+        assert "sandbox" in (done.reason or "")
         assert not list(user_home.kay.home.rglob("made"))
 
 
@@ -246,7 +246,7 @@ def test_agent_environment_names_its_task_home_and_sender(
     user_home.kay("config", "set", "engines.script", path, "--as", name)
     with user_home.open(name) as peer:
         done = peer.do("who are you?", options=TaskOptions(engine="script"), wait=HANG_TIMEOUT_S)
-        environment = json.loads(done.result or done.reason)
+        environment = json.loads(done.result or done.reason or "")
         assert environment["PEER_TASK"] == f"{peer.address}/{done.id}:1"
     assert environment["PEER_AGENT"].startswith(sender_prefix)
     assert bool(environment["PEER_AGENT"]) == bool(sender_prefix)
