@@ -32,7 +32,6 @@ from tests.sandbox.targets import (
     plant_targets,
 )
 from tests.support.git_repositories import run_git
-from tests.support.polling import wait_until
 
 # A small real package whose source distribution includes its tests.
 PACKAGE = "six==1.17.0"
@@ -96,7 +95,7 @@ def run_remote_task(
             assert time.monotonic() < deadline, peer.task(task.id)
             account("tick", "--all")
             time.sleep(1)
-        return peer.task(task.id)
+        return peer.task(peer.wait_for(task, HANG_TIMEOUT_S).id)  # This updates the branch.
 
 
 def create_repository(path: Path, files: dict[str, str], links: dict[str, Path]) -> None:
@@ -233,7 +232,6 @@ def test_remote_task_runs_a_real_test_suite_and_cannot_escape_the_sandbox(
     metadata = task.more["made"]
     assert (task.state, metadata["sandbox"], metadata["check"]["sandbox"]) == ("done", "on", "on")
     assert (metadata["changed"], metadata["files"]) == (["NOTES"], ["NOTES"])
-    wait_until(lambda: run_git(repository, "branch", "--list", "peer/*"))  # A worker creates it.
     assert run_git(repository, "show", f"{task.commit}:NOTES") == "tested"
     assert run_git(repository, "rev-parse", "main") == main_before
 
