@@ -60,11 +60,7 @@ class MergeQueueStore:
         """Add or replace a queue."""
         previous = self.find(queue.id)
         if queue.path and previous is not None and previous.state.tip != queue.state.tip:
-            self._db.write(
-                "INSERT INTO merge_queue_change (queue) VALUES (?)"
-                " ON CONFLICT (queue) DO UPDATE SET changes = changes + 1",
-                queue.id,
-            )
+            self.mark_changed(queue.id)
         self._db.write(
             "INSERT INTO merge_queue VALUES (?1, ?2, ?3, ?4, ?5, NULL) ON CONFLICT (id) DO UPDATE"
             " SET submitter = ?2, coordinator = ?3, path = ?4, state = ?5",
@@ -73,6 +69,14 @@ class MergeQueueStore:
             queue.coordinator,
             queue.path,
             canonical.encode(wire.dump(queue.state)).decode(),
+        )
+
+    def mark_changed(self, queue_id: str) -> None:
+        """Have a worker bring a queue's branch in the user's repository up to date."""
+        self._db.write(
+            "INSERT INTO merge_queue_change (queue) VALUES (?)"
+            " ON CONFLICT (queue) DO UPDATE SET changes = changes + 1",
+            queue_id,
         )
 
     def list_changed(self) -> dict[str, int]:

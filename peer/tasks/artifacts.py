@@ -494,6 +494,9 @@ def _unpack_transfer(peer: Context, transfer: PendingTransfer) -> None:
             if transfer.purpose != "rebase":  # That says nothing about the task's own attachments.
                 peer.home.transfers.set_error(task.id, refusal)
         if peer.home.transfers.delete_pending(transfer):
+            if queue is not None and queue.path and queue.coordinator:
+                # The commits may have arrived later than the record that moved the tip.
+                peer.home.merge_queues.mark_changed(queue.id)
             peer.home.attachments.release([transfer.item])
 
 

@@ -131,7 +131,7 @@ def run_checks(
     if not any(commands):
         return CheckResult()
     try:
-        copies = load_copies(peer, queue, task)
+        copies = load_copies(peer, queue, task, *included)
     except UsageError as error:
         raise CheckBlockedError(str(error)) from error
     tree = require_mirror(peer, queue).git.resolve_tree(commit)

@@ -54,9 +54,10 @@ def list_copied_files(repository_path: str, config: RepositoryConfig) -> list[st
         return []
     top = _find_top(repository_path)
     git = Git.with_user_config(top)
-    # A tracked file may be decrypted in the working tree, also in a submodule.
-    tracked = set(split_paths(git.run("ls-files", "-z", "--recurse-submodules")))
-    names = [name for name in _list_files(top, config.copy) if name not in tracked]
+    # A tracked file may be decrypted in the working tree, also in a submodule. The file system
+    # may ignore case.
+    tracked = set(split_paths(git.run("ls-files", "-z", "--recurse-submodules").casefold()))
+    names = [name for name in _list_files(top, config.copy) if name.casefold() not in tracked]
     if unignored := split_paths(
         git.run(
             "--literal-pathspecs", "ls-files", "-z", "-o", "--exclude-standard", "--", *config.copy
@@ -103,8 +104,8 @@ def is_copied_path(path: str, config: RepositoryConfig) -> bool:
     return any(f"{path}/".startswith(f"{entry.removesuffix('/')}/") for entry in config.copy)
 
 
-def load_copies(peer: Context, queue: MergeQueue, task: Task | None) -> list[CopiedFile]:
-    """Read the files to copy into the checkout of a task or of a queue's commit.
+def load_copies(peer: Context, queue: MergeQueue, *tasks: Task | None) -> list[CopiedFile]:
+    """Read the files to copy into a checkout that holds the work of some tasks, or of none.
 
     The output of a check goes back to the peer that wrote the result, so without `--send-copies`
     a task that involves another peer gets none of the user's files, even on the user's machine.
@@ -118,7 +119,9 @@ def load_copies(peer: Context, queue: MergeQueue, task: Task | None) -> list[Cop
     if queue.submitter:
         top = locate_repository_data(peer, queue, COPIES)
         names = _list_files(top, config.copy)
-    elif task is not None and list_involved_peers(peer, task) and not task.options.send_copies:
+    elif any(
+        list_involved_peers(peer, task) and not task.options.send_copies for task in tasks if task
+    ):
         return []
     else:
         top = _find_top(queue.path)

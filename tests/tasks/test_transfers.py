@@ -213,6 +213,28 @@ def test_copied_files_reach_other_peers_only_on_request_and_encrypted(
     assert any(received) == send_copies
 
 
+def test_check_during_a_merge_gives_another_peers_code_no_copied_files(squad: RemoteSquad) -> None:
+    """XFER-8: the check fails wherever the task's file meets the secret."""
+    check = "! { test -e size && test -e key.log; }"
+    squad.shop.commit_files({".peer.toml": f'copy = ["key.log"]\ncheck = "{check}"\n'})
+    (squad.shop.repo / "key.log").write_text("copper")
+    squad.run_night(squad.submit("echo 1 > size"))
+    squad.shop.commit_files({"mine": "b"})
+    assert merge_and_read(squad, "size") == "1"
+
+
+def test_integration_branch_appears_once_missing_commits_have_arrived(squad: RemoteSquad) -> None:
+    for name in "ab":
+        squad.run_night(squad.submit(f"echo {name} > {name}"))
+        if name == "a":
+            squad.step(squad.submitter)
+    delete_mirrors(squad.submitter)
+    for _ in range(3):
+        squad.step(squad.submitter, squad.coordinator)
+    [branch] = run_git(squad.shop.repo, "branch", "--list", "peer/*").split()
+    assert run_git(squad.shop.repo, "show", f"{branch}:b").strip() == "b"
+
+
 def test_task_fails_if_its_worker_ignores_a_git_filter(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
