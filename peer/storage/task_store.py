@@ -447,6 +447,11 @@ class TaskStore(TaskHistory):
             return False
         if state in tasks.FINISHED_STATES:
             self._release_dependents(task, state, now_ms)
+        elif state in ("waiting", "open") and event != "retried":
+            # A dependency that was done may have been cancelled during this task's attempt.
+            for dependency in self.list_dependencies(task):
+                if dependency.state in ("failed", "cancelled"):
+                    self._release_dependents(dependency, dependency.state, now_ms)
         return True
 
     def _change_state(
@@ -664,14 +669,34 @@ class TaskStore(TaskHistory):
             ancestry.append(Task(*rows[0]))
         return ancestry
 
-    def republish_usage(self, row_id: int) -> None:
-        """Have the records sent again that show the usage of a task to its submitter."""
-        self._db.write(
-            "UPDATE task SET rev = rev + 1 WHERE submitter <> '' AND coordinator = '' AND n IN"
-            " (WITH RECURSIVE chain (n, cause) AS (SELECT n, cause FROM task WHERE n = ? UNION"
-            " SELECT task.n, task.cause FROM task JOIN chain ON task.id = chain.cause)"
-            " SELECT n FROM chain)",
-            row_id,
+    def start_session(
+        self, task: Task, engine: str, model: str, handle: str | None, now_ms: int
+    ) -> int:
+        """Record the start of an agent session, and return its row id.
+
+        Args:
+            task: The running task.
+            engine: The engine's name, or the address of a remote worker.
+            model: The model's name, or "".
+            handle: The engine's id of an earlier session that is being resumed, or None.
+            now_ms: The current time.
+        """
+        # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
+        shared = (each for each in self.list_ancestry(task) if each.submitter or each.coordinator)
+        owner = next(shared, task)
+        return self._db.insert(
+            "INSERT INTO session (task, attempt, engine, model, handle, began, own, allowance)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?,"
+            " (SELECT n FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
+            task.row_id,
+            task.attempt,
+            engine,
+            model,
+            handle,
+            now_ms,
+            not (task.submitter and "@" in engine),
+            owner.submitter,
+            owner.coordinator,
         )
 
     def list_by_plan(self, plan: str) -> list[Task]:

@@ -65,6 +65,9 @@ def _is_commanded(task: Task, author: str, event: TaskEvent) -> bool:
 
 
 def _receive_command(peer: Context, task: Task | None, author: str, event: TaskEvent) -> str | None:
+    if task is not None and not task.submitter and event.action == "sync":
+        takeover.repeat_announcement(peer, task, author, event.term)
+        return None
     if task is not None and task.submitter != author:
         return f"task {task.id[:8]} was not submitted by {author}"
     if task is not None and _is_commanded(task, author, event):

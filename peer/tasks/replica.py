@@ -52,6 +52,10 @@ def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
         peer.home.attachments.release([item.id])
         if message.assignment is not None:
             assignee.reply_to_assignment(peer, author, record, "decline", problem)
+            if task is not None and task.submitter and record.term > task.term:
+                # A restored home may have lost the announcement of that term.
+                question = TaskEvent(task=task.id, term=task.term, action="sync")
+                updates.send_update(peer, task.submitter, question)
         return f"task {record.id[:8]}: {problem}"
     if task is None:
         task = _add_replica(peer, record, author)

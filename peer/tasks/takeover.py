@@ -33,6 +33,7 @@ from soma_protocol.task_messages import TaskEvent
 from soma_protocol.tasks import State
 
 _OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
+_MIN_TERM_KEY = "task-min-term"  # Since the last new epoch, all new terms exceed this one.
 _SILENCE_KEY = "coordinator-silence"
 _RESIGNED_KEY_PREFIX = "resigned:"  # Followed by a coordinator: the highest term that it knows.
 _MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
@@ -71,6 +72,7 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
         raise UsageError("--from and --to name the same peer; choose another coordinator")
     if new != peer.address and not dispatch.can_assign_to(peer, new):
         raise UsageError(f"{destination} cannot be sent tasks; update it, or check the charter")
+    check_own_epoch(peer)
     if peer.folder is not None:
         artifacts.unpack_all(peer)  # A result of the old term is dropped unless it is unpacked.
     with peer.home.transaction():
@@ -142,6 +144,7 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
         The peers that were told. The new coordinator gets its batch from `dispatch_pending`.
     """
     store = peer.home.tasks
+    min_term = max(min_term, peer.home.state.get_int(_MIN_TERM_KEY))
     recipients = list[str]()
     opened_queues = set[str]()
     for task in tasks:
@@ -197,18 +200,40 @@ def _get_checkpoint_state(peer: Context, task: Task) -> State:
 
 def _announce_term(peer: Context, task: Task, new: str, term: int) -> list[str]:
     """Tell every peer that may know a task about its new term, and return their addresses."""
+    addresses = sorted(_list_informed_peers(peer, task) - {new})
+    for address in addresses:
+        _send_announcement(peer, address, task, new, term)
+    return addresses
+
+
+def repeat_announcement(peer: Context, task: Task, worker: str, known_term: int) -> None:
+    """Tell a worker that asks for it the current term of one of the user's tasks.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        task: The task.
+        worker: The full address of the peer that asks.
+        known_term: The latest term that this peer knows.
+    """
+    if known_term < task.term and worker in _list_informed_peers(peer, task) - {task.coordinator}:
+        _send_announcement(peer, worker, task, task.coordinator or peer.address, task.term)
+
+
+def _list_informed_peers(peer: Context, task: Task) -> set[str]:
+    """Return the addresses of the other peers that may know a task."""
     members = dispatch.list_squad_members(peer, task.options.squad)
-    addresses = {
+    return {
         *peer.home.task_sync.list_subscribers(task.row_id),
         *(attempt.worker for attempt in peer.home.tasks.list_attempts(task)),
         *map(peer.full_address, members),
-    } - {"", peer.address, new}
-    event = TaskEvent(task=task.id, term=term, action="move", data={"coordinator": new})
-    for address in sorted(addresses):
-        if "@" in peer.short_name(address) or get_authorization(peer).admits(address):
-            # The highest priority lets it precede the new coordinator's first assignment.
-            updates.send_update(peer, address, event, priority=0)
-    return sorted(addresses)
+    } - {"", peer.address}
+
+
+def _send_announcement(peer: Context, to: str, task: Task, new: str, term: int) -> None:
+    if "@" in peer.short_name(to) or get_authorization(peer).admits(to):
+        event = TaskEvent(task=task.id, term=term, action="move", data={"coordinator": new})
+        # The highest priority lets it precede the new coordinator's first assignment.
+        updates.send_update(peer, to, event, priority=0)
 
 
 def _open_queue(peer: Context, task: Task, new: str, opened: set[str]) -> str:
@@ -262,6 +287,7 @@ def check_own_epoch(peer: Context) -> None:
         replica.request_records(peer, [task for task in tasks if task.coordinator])
         # A backup does not show which terms have been used since it was made.
         min_term = peer.clock.wall_ms() // 1_000
+        state.put(_MIN_TERM_KEY, min_term)
         for task in tasks:
             if not task.coordinator and task.state != "done":
                 _fence_own_task(peer, task, max(task.term, min_term) + 1)

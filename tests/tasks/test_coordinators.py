@@ -232,6 +232,18 @@ def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> 
     assert night.get(task, "scout").coordinator == night["core"].address
 
 
+def test_worker_that_has_missed_a_new_term_asks_the_submitter(night: Night) -> None:
+    """TEAM-74."""
+    task = night.submit("paint it", options=TaskOptions(squad="dev", on="librarian"))
+    night.tick("scout", "librarian", "core")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(takeover, "_announce_term", lambda *_: [])
+        takeover.move_tasks(night["core"], "scout", "core")
+    night.tick("librarian", "core", rounds=3)
+    assert night.work("librarian", "core") == ["paint it"]
+    assert night.get(task).state == "done"
+
+
 def test_pending_command_survives_a_move(night: Night) -> None:
     """TEAM-75."""
     task, running = night.start("paint it")
@@ -332,6 +344,19 @@ def test_restored_coordinator_stops_and_gets_the_replica_again(night: Night) -> 
     night.tick("scout", "librarian", "core", rounds=2)
     assert night.work("scout", "librarian", "core", rounds=5) == ["second"]
     assert (night.get(second).state, night.get(second).term) == ("done", 2)
+
+
+def test_restored_submitter_does_not_give_one_term_to_two_coordinators(night: Night) -> None:
+    """TEAM-77."""
+    task = night.submit("paint it")
+    night.tick("scout", "core")
+    backup, saved_settings = night.network.backup("core"), night["core"].settings
+    [forgotten] = takeover.move_tasks(night["core"], "scout", "librarian")
+    night.tick("librarian")
+    night.network.restart("core", backup).settings = saved_settings
+    night.network.repair("core")
+    takeover.move_tasks(night["core"], "scout", "core")
+    assert night.get(task).term > forgotten.term
 
 
 def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: Night) -> None:

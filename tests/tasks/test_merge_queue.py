@@ -12,6 +12,7 @@ import pytest
 from peer.storage.tasks import Task
 from peer.tasks import integration, merge, submit
 from peer.tasks.paths import get_task_dir
+from peer.tasks.queue import interrupt_attempt
 from peer.tick.phases import run_tick
 from peer.worker.merge_queue import run_merge_queues
 from tests.support import homes
@@ -317,6 +318,19 @@ def test_cancelling_a_landed_task_removes_it_and_fails_its_dependents(shop: Repo
     shop.command(cancelled, "retry")
     shop.run_until_idle("echo ok")
     assert list_branch_tasks(shop) == [earlier.id, later.id, cancelled.id, dependent.id]
+
+
+def test_running_task_whose_predecessor_was_cancelled_fails_instead_of_waiting(
+    shop: RepositoryPeer,
+) -> None:
+    predecessor = shop.add_task("touch a")
+    shop.run_until_idle(OBEY)
+    shop.add_task("touch b", predecessor)
+    running = homes.claim_task(shop.peer, 0, shop.peer.clock.wall_ms())
+    assert running is not None
+    shop.command(predecessor, "cancel")
+    interrupt_attempt(shop.peer, running, "interrupted")
+    assert list_states(shop, running) == ["failed"]
 
 
 def test_rebuild_keeps_a_later_task_that_the_user_has_merged(shop: RepositoryPeer) -> None:
