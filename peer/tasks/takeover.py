@@ -33,7 +33,6 @@ from soma_protocol.task_messages import TaskEvent
 from soma_protocol.tasks import State
 
 _OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
-_MIN_TERM_KEY = "task-min-term"  # Since the last new epoch, all new terms exceed this one.
 _SILENCE_KEY = "coordinator-silence"
 _RESIGNED_KEY_PREFIX = "resigned:"  # Followed by a coordinator: the highest term that it knows.
 _MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
@@ -144,7 +143,6 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
         The peers that were told. The new coordinator gets its batch from `dispatch_pending`.
     """
     store = peer.home.tasks
-    min_term = max(min_term, peer.home.state.get_int(_MIN_TERM_KEY))
     recipients = list[str]()
     opened_queues = set[str]()
     for task in tasks:
@@ -157,7 +155,7 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
         state = _get_checkpoint_state(peer, task)
-        term = max(task.term, min_term) + 1
+        term = _choose_term(peer, max(task.term, min_term))
         recipients += _announce_term(peer, task, new, term)
         peer.home.task_sync.update(row_id, term=term, slot=None, held=0, rev=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
@@ -183,6 +181,15 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
             coordinator.apply_command_event(peer, current, event, peer.address)
     store.promote_due(peer.clock.wall_ms())
     return list(dict.fromkeys(recipients))
+
+
+def _choose_term(peer: Context, last_term: int) -> int:
+    """Return a new term, which is at least the Unix time in seconds.
+
+    A home that was restored from a backup, and may not know that yet, would otherwise give a term
+    that it has forgotten to a second coordinator.
+    """
+    return max(last_term + 1, peer.clock.wall_ms() // 1_000)
 
 
 def _get_checkpoint_state(peer: Context, task: Task) -> State:
@@ -285,12 +292,9 @@ def check_own_epoch(peer: Context) -> None:
             coordinator.send_resignation(peer, task.submitter, task.id, task.term, task.term)
         tasks = _select_movable(peer, peer.home.tasks.list_own_remote())
         replica.request_records(peer, [task for task in tasks if task.coordinator])
-        # A backup does not show which terms have been used since it was made.
-        min_term = peer.clock.wall_ms() // 1_000
-        state.put(_MIN_TERM_KEY, min_term)
         for task in tasks:
             if not task.coordinator and task.state != "done":
-                _fence_own_task(peer, task, max(task.term, min_term) + 1)
+                _fence_own_task(peer, task, _choose_term(peer, task.term))
 
 
 def _fence_own_task(peer: Context, task: Task, term: int) -> None:

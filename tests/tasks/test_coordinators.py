@@ -251,7 +251,8 @@ def test_pending_command_survives_a_move(night: Night) -> None:
     night.tick("librarian", "scout", "core")
     commands.answer_question(night["core"], task.id, "blue")
     [moved] = takeover.move_tasks(night["core"], "scout", "librarian")
-    assert (moved.id, moved.term) == (task.id, 2)
+    assert moved.id == task.id
+    assert moved.term > task.term
     assert night.work("librarian", "core") == ["paint it"]
     assert (night.get(task).state, night.get(task).pending_action) == ("done", None)
     night.tick("scout")
@@ -343,7 +344,8 @@ def test_restored_coordinator_stops_and_gets_the_replica_again(night: Night) -> 
     night.network.repair("scout")
     night.tick("scout", "librarian", "core", rounds=2)
     assert night.work("scout", "librarian", "core", rounds=5) == ["second"]
-    assert (night.get(second).state, night.get(second).term) == ("done", 2)
+    assert night.get(second).state == "done"
+    assert night.get(second).term > second.term
 
 
 def test_restored_submitter_does_not_give_one_term_to_two_coordinators(night: Night) -> None:
