@@ -23,7 +23,7 @@ MAX_SENT_ATTEMPTS = 32  # Per message.
 _FILES = (LOG, TRANSCRIPT)
 _INDEX = "attempts.json"
 _LOCK = "attempts.lock"
-_MEMBER_NAME = re.compile(rf"(\d{{1,9}})\.(\d{{1,9}})/{LOG}")
+_MEMBER_NAME = re.compile(rf"(\d{{1,13}})\.(\d{{1,13}})/{LOG}")
 
 _Index = dict[str, list[int]]
 

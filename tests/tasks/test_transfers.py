@@ -184,7 +184,7 @@ def test_moved_tasks_keep_their_landed_and_saved_work_without_the_old_coordinato
 
 
 def test_result_that_has_not_been_unpacked_survives_a_move(squad: RemoteSquad) -> None:
-    task = squad.submit("echo a > a")
+    task = squad.submit("echo a > a; echo $((6 * 7))")
     takeover.move_tasks(squad.submitter, "scout", "core")
     for _ in range(2):
         squad.step(squad.submitter)
@@ -195,6 +195,8 @@ def test_result_that_has_not_been_unpacked_survives_a_move(squad: RemoteSquad) -
     squad.run_night(task)
     assert squad.shop.list_outcomes(task) == ["landed"]
     assert merge_and_read(squad, "a") == "a"
+    log = (squad.shop.get_task_dir(task) / "log").read_text()
+    assert "42" in log.splitlines(), "the transcript of a later term has arrived"
 
 
 @pytest.mark.parametrize("send_copies", [False, True])
