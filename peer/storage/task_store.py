@@ -447,7 +447,7 @@ class TaskStore(TaskHistory):
             return False
         if state in tasks.FINISHED_STATES:
             self._release_dependents(task, state, now_ms)
-        elif state in ("waiting", "open") and event != "retried":
+        elif state in ("waiting", "open") and event != "retried" and task.method != "aggregate":
             # A dependency that was done may have been cancelled during this task's attempt.
             for dependency in self.list_dependencies(task):
                 if dependency.state in ("failed", "cancelled"):
@@ -520,7 +520,8 @@ class TaskStore(TaskHistory):
         """Recount the open dependencies of a task's dependents, and return how many there are."""
         return self._db.write(
             f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE n IN (SELECT task FROM task_after "
-            "WHERE before = ?)",
+            # An aggregate that is done never runs again.
+            "WHERE before = ?) AND NOT (method = 'aggregate' AND state = 'done')",
             task.row_id,
         )
 

@@ -160,6 +160,8 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
     Returns:
         The addresses that now have queued messages. Pass them to `flush_outbox`.
     """
+    if leases.is_stale_coordinator(peer):
+        return []
     now_ms = peer.clock.wall_ms()
     if (due_ms := peer.home.tasks.get_next_due_ms(now_ms)) is not None and due_ms <= now_ms:
         # Local workers also promote due tasks, but they may all be busy.

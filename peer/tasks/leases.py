@@ -19,6 +19,7 @@ from soma_protocol.peer_documents import Capacity
 MIN_LEASE_MS = 30 * 60_000
 HEARTBEATS_PER_LEASE = 3
 _CROSS_CLUSTER_LEASE_MS = 7 * DAY_MS
+OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
 _LEASE_AGES_KEY = "silent"  # Stored in existing databases; do not rename without a migration.
 
 
@@ -57,6 +58,13 @@ def find_epoch(peer: Context, address: str) -> str | None:
     if neighbour is not None:
         return neighbour.epoch
     return next(iter(peer.home.receipts.list_epochs(address)), None)
+
+
+def is_stale_coordinator(peer: Context) -> bool:
+    """Return whether this peer has a new epoch, and no tick has given up other peers' tasks yet."""
+    state = peer.home.state
+    is_new_epoch = state.get_text(OWN_EPOCH_KEY) not in (None, state.epoch)
+    return is_new_epoch and bool(peer.home.tasks.list_coordinated_for_others())
 
 
 def get_assigned_epoch(peer: Context, task: Task) -> str | None:

@@ -32,7 +32,6 @@ from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent
 from soma_protocol.tasks import State
 
-_OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
 _SILENCE_KEY = "coordinator-silence"
 _RESIGNED_KEY_PREFIX = "resigned:"  # Followed by a coordinator: the highest term that it knows.
 _MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
@@ -279,17 +278,22 @@ def check_own_epoch(peer: Context) -> None:
     coordinates them, and otherwise their coordinators are asked for the current records.
     """
     state = peer.home.state
-    known_epoch = state.get_text(_OWN_EPOCH_KEY)
+    known_epoch = state.get_text(leases.OWN_EPOCH_KEY)
     if known_epoch == state.epoch:
         return
+    may_send = get_authorization(peer).may_act
     with peer.home.db.atomic(durable=True):
-        state.put(_OWN_EPOCH_KEY, state.epoch)
+        if known_epoch is None or may_send:
+            state.put(leases.OWN_EPOCH_KEY, state.epoch)
         if known_epoch is None:
             return
         for task in peer.home.tasks.list_coordinated_for_others():
             reason = f"{peer.name} was restored or reset, and no longer coordinates it"
             replica.abandon_task(peer, task, task.submitter, task.term, reason)
-            coordinator.send_resignation(peer, task.submitter, task.id, task.term, task.term)
+            if may_send:  # Otherwise the submitter learns of the new epoch from the heartbeat.
+                coordinator.send_resignation(peer, task.submitter, task.id, task.term, task.term)
+        if not may_send:
+            return  # A halted peer does the rest once it is resumed.
         tasks = _select_movable(peer, peer.home.tasks.list_own_remote())
         replica.request_records(peer, [task for task in tasks if task.coordinator])
         for task in tasks:

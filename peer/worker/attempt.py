@@ -24,6 +24,7 @@ from peer.tasks import confinement, permissions, setup
 from peer.tasks.checks import prepare_additions
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
+from peer.tasks.leases import is_stale_coordinator
 from peer.tasks.methods import list_skills
 from peer.tasks.paths import FILES, LOG, SKILLS, get_task_dir
 from peer.tasks.process import TaskProcess
@@ -323,10 +324,12 @@ class Attempt:
 
 
 def find_work_blocker(peer: Context) -> str:
-    """Return why the peer may not run tasks now (halted or moved), or "" if it may."""
+    """Return why the peer may not run tasks now (such as a halt), or "" if it may."""
     read_local_documents(peer)
     if get_authorization(peer).halted:
         return "halted by a steward"
+    if is_stale_coordinator(peer):
+        return "restored or reset, and waiting for its next tick"
     return "moved to another machine" if peer.home.state.get_text("moved") else ""
 
 
