@@ -313,7 +313,11 @@ def end_assignment(
         detail = "" if action in ("result", "question") else f" ({one_line(text, 200)})"
         reason = f"the attempt has ended{detail}; waiting for {peer.short_name(task.coordinator)}"
         home.task_sync.update(task.row_id, worker="", slot=None, held=0, result=None, why=reason)
-        home.tasks.set_replica_state(task, "waiting", peer.clock.wall_ms())
+        options = task.options
+        is_examined = options.repo or options.check or options.review or options.reviewer
+        # Another peer's plain task needs nothing more from here, even if its coordinator sleeps.
+        is_done = action == "result" and task.submitter and not is_examined
+        home.tasks.set_replica_state(task, "done" if is_done else "waiting", peer.clock.wall_ms())
     return True
 
 

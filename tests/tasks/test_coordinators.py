@@ -90,6 +90,12 @@ def test_chain_continues_under_the_same_ids_while_the_submitter_sleeps(night: Ni
     assert night.get(second).result == "done"
 
 
+def test_worker_shows_a_plain_task_as_done_while_its_coordinator_sleeps(night: Night) -> None:
+    task, running = night.start("paint it")
+    queue.finish_attempt(night["librarian"], running, "painted")
+    assert (night.get(task, "librarian").state, night.get(task).state) == ("done", "running")
+
+
 def test_task_goes_to_its_submitter_only_if_on_names_it(night: Night) -> None:
     """TEAM-72."""
     for number in range(6):
