@@ -255,7 +255,7 @@ def encrypt_file(plaintext: bytes, context: bytes, recipient_key: str, signer: S
 
     Args:
         plaintext: The content.
-        context: The bytes that the recipient must supply too, so that nobody can replay the file.
+        context: The bytes that the recipient must supply too, which prevents a replay of the file.
         recipient_key: The recipient's X25519 public key in base64url.
         signer: The author's signing key.
     """

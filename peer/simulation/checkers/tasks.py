@@ -172,7 +172,7 @@ class TaskChecker(Checker):
             self.world.totals["tasks_double"] = len(self._duplicated_tasks)
 
     def _list_forgotten_tasks(self) -> set[str]:
-        """Return the tasks that a restored user has lost, and whose questions nobody answers."""
+        """Return the tasks that a restored user has lost, whose questions stay unanswered."""
         user = self.world.instances.get(self.world.user_name)
         return self.world.ledger.predecessors.keys() - (read_task_rows(user) if user else {}).keys()
 
