@@ -12,12 +12,29 @@ discovered a week later.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import field
 from keyword import iskeyword
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
+from peer.core.setting_checks import (
+    check_absolute_paths,
+    check_active_hours,
+    check_command,
+    check_cron_expression,
+    check_engine_list,
+    check_host_names,
+    check_labels,
+    check_price,
+    check_required_command,
+    check_textfile_path,
+    check_time_zone,
+    check_url,
+    check_variable_names,
+    in_range,
+    is_custom_name,
+    one_of,
+)
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.records import declared_defaults, field_names, record
@@ -26,7 +43,6 @@ if TYPE_CHECKING:
     from peer.core.schedule import Timetable
 
 SettingValue = str | int
-_is_custom_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch
 
 
 def define_setting(
@@ -42,137 +58,17 @@ def define_setting(
     return field(default=default, metadata={"means": description, "check": check})
 
 
-def one_of(*choices: str) -> Callable[[str], None]:
-    """Return a validator that accepts only the given values."""
-
-    def check(value: str) -> None:
-        if value not in choices:
-            raise ValueError(f"choose from {', '.join(choices)}")
-
-    return check
-
-
-def in_range(low: int, high: int) -> Callable[[int], None]:
-    """Return a validator that accepts integers from `low` to `high`, inclusive."""
-
-    def check(value: int) -> None:
-        if not low <= value <= high:
-            raise ValueError(f"use a whole number from {low} to {high}")
-
-    return check
-
-
-def _check_url(value: str) -> None:
-    """Accept an HTTP or HTTPS URL, or an empty value."""
-    from urllib.parse import urlsplit
-
-    parts = urlsplit(value)
-    if value and (parts.scheme not in ("http", "https") or not parts.hostname):
-        raise ValueError("use a URL such as https://example.org/ping/1")
-
-
-def _check_cron(value: str) -> None:
-
-    from peer.core.schedule import check_cron
-
-    check_cron(value)
-
-
-def _check_active_hours(value: str) -> None:
-
-    from peer.core.schedule import check_hours
-
-    check_hours(value)
-
-
-def _check_time_zone(value: str) -> None:
-
-    from peer.core.schedule import check_zone
-
-    check_zone(value)
-
-
-def _check_textfile_path(value: str) -> None:
-    """Check only the name, so that an unmounted drive cannot prevent a tick."""
-    if os.path.splitext(value)[1] not in ("", ".prom") and not value.endswith(("/", os.sep)):
-        raise ValueError(
-            "node-exporter reads only files that end in .prom; use such a file name, or a folder "
-            "name that ends in /"
-        )
-
-
-def _check_price(value: str) -> None:
-
-    if not re.fullmatch(r"\d+(\.\d+)?/\d+(\.\d+)?", value):
-        raise ValueError("use INPUT/OUTPUT prices, such as 3/15")
-
-
-def _check_command(value: str) -> None:
-    """Accept a command that can be split like a shell command line. No shell runs it."""
-    from peer.platform.shell import split_command
-
-    try:
-        split_command(value)
-    except ValueError as error:
-        raise ValueError(f"the command has an unclosed quote ({error})") from error
-
-
-def _check_engine_list(value: str) -> None:
-    """Accept space-separated entries of the form `ENGINE` or `ENGINE:MODEL`."""
-    for entry in value.split():
-        if not _is_custom_name(entry.partition(":")[0]):
-            raise ValueError("use engine names separated by spaces, such as claude:haiku codex")
-
-
-def _check_labels(value: str) -> None:
-    """Accept space-separated labels that are valid in a heartbeat."""
-    from peer.core.validation import validate_topics
-
-    validate_topics(value.split())
-
-
-def _check_absolute_paths(value: str) -> None:
-    from peer.platform.shell import split_command
-
-    for path in split_command(value):
-        if not os.path.isabs(os.path.expanduser(path)) or re.search(r"[*?\[\]]", path):
-            raise ValueError("use absolute paths without wildcards, such as ~/sdk '/srv/my data'")
-
-
-def _words_matching(pattern: str, advice: str) -> Callable[[str], None]:
-    """Return a check that every word of a value matches a pattern."""
-
-    def check(value: str) -> None:
-        if not all(re.fullmatch(pattern, word) for word in value.split()):
-            raise ValueError(advice)
-
-    return check
-
-
-_HOST_NAMES = _words_matching(
-    r"localhost|(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+", "use host names such as github.com *.example.org"
-)
-_VARIABLE_NAMES = _words_matching(r"[A-Za-z_]\w*\*?", "use names of variables, such as CC MY_*")
-
-
-def _check_required_command(value: str) -> None:
-
-    _check_command(value)
-    if not value.strip():
-        raise ValueError("the command is empty")
-
-
 # In these sections the user chooses the keys.
 CUSTOM_SECTIONS = {
     "methods": define_setting(
         "",
         "command that runs tasks of this method; it receives the task as JSON on stdin",
-        _check_required_command,
+        check_required_command,
     ),
     "engines": define_setting(
         "",
         "command that runs an agent; the prompt replaces {prompt} or is added as the last argument",
-        _check_required_command,
+        check_required_command,
     ),
 }
 SETTINGS_FILE = "settings.toml"
@@ -182,6 +78,7 @@ _PRIVILEGED_PREFIXES = (
     "PEER_WORK_",
     "PEER_ANSWER_",
     "PEER_API_",
+    "PEER_MEMORY_",
     "PEER_BRAIN_",
     "PEER_SESSIONS_",
     "PEER_NOTIFY_",
@@ -200,17 +97,17 @@ class ScheduleSettings:
     """The `[schedule]` settings, which determine when the peer ticks."""
 
     cron: str = define_setting(
-        "0 */6 * * *", "when to tick, as a five-field cron expression", _check_cron
+        "0 */6 * * *", "when to tick, as a five-field cron expression", check_cron_expression
     )
     zone: str = define_setting(
         "",
         "time zone for cron and active_hours; empty uses the machine's time zone",
-        _check_time_zone,
+        check_time_zone,
     )
     active_hours: str = define_setting(
         "",
         "tick only within this time range, such as 08:00-20:00; empty means all day",
-        _check_active_hours,
+        check_active_hours,
     )
     spread_s: int = define_setting(
         60,
@@ -283,7 +180,7 @@ class MetricsSettings:
         "",
         "a .prom file for node-exporter's textfile collector, written after each tick, or a "
         "folder for one file per peer; relative to the peer's directory; empty disables it",
-        _check_textfile_path,
+        check_textfile_path,
     )
 
 
@@ -291,9 +188,9 @@ class MetricsSettings:
 class PingSettings:
     """The `[ping]` settings: URLs of a dead man's switch that are called around each tick."""
 
-    start: str = define_setting("", "URL to call when a tick starts", _check_url)
-    success: str = define_setting("", "URL to call when a tick succeeds", _check_url)
-    failure: str = define_setting("", "URL to call when a tick fails", _check_url)
+    start: str = define_setting("", "URL to call when a tick starts", check_url)
+    success: str = define_setting("", "URL to call when a tick succeeds", check_url)
+    failure: str = define_setting("", "URL to call when a tick fails", check_url)
     timeout_s: int = define_setting(5, "timeout in seconds for each ping", in_range(1, 60))
 
 
@@ -320,7 +217,7 @@ class CheckSettings:
     command: str = define_setting(
         "",
         "health check command that prints one issue per line; empty disables it",
-        _check_command,
+        check_command,
     )
     timeout_s: int = define_setting(
         10, "timeout in seconds for the health check command", in_range(1, 60)
@@ -365,13 +262,13 @@ class WorkSettings:
 
     slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
     light: str = define_setting(
-        "claude:haiku codex", "agents for light tasks, cheapest first", _check_engine_list
+        "claude:haiku codex", "agents for light tasks, cheapest first", check_engine_list
     )
     normal: str = define_setting(
-        "claude:sonnet codex", "agents for normal tasks, cheapest first", _check_engine_list
+        "claude:sonnet codex", "agents for normal tasks, cheapest first", check_engine_list
     )
     hard: str = define_setting(
-        "claude:opus codex", "agents for hard tasks, cheapest first", _check_engine_list
+        "claude:opus codex", "agents for hard tasks, cheapest first", check_engine_list
     )
     tools: str = define_setting(
         "Bash Edit Write WebFetch WebSearch",
@@ -383,7 +280,7 @@ class WorkSettings:
     labels: str = define_setting(
         "",
         "accept labelled squad tasks only if they have one of these labels; empty accepts all",
-        _check_labels,
+        check_labels,
     )
     full: str = define_setting(
         "", "squads whose tasks may send messages and add tasks, like your own tasks"
@@ -394,21 +291,23 @@ class WorkSettings:
         one_of("on", "off"),
     )
     read: str = define_setting(
-        "", "additional paths that sandboxed tasks may read", _check_absolute_paths
+        "", "additional paths that sandboxed tasks may read", check_absolute_paths
     )
     hosts: str = define_setting(
-        "", "additional hosts that sandboxed tasks may connect to", _HOST_NAMES
+        "", "additional hosts that sandboxed tasks may connect to", check_host_names
     )
     env: str = define_setting(
-        "", "additional environment variables that a task's commands may see", _VARIABLE_NAMES
+        "", "additional environment variables that a task's commands may see", check_variable_names
     )
     secrets: str = define_setting(
-        "", "additional environment variables that hold an agent's credentials", _VARIABLE_NAMES
+        "",
+        "additional environment variables that hold an agent's credentials",
+        check_variable_names,
     )
     wrap: str = define_setting(
         "",
         "command that wraps every agent and command, such as your own sandbox",
-        _check_command,
+        check_command,
     )
     awake: str = define_setting(
         "yes", "no lets the machine sleep on idle while it has tasks", one_of("yes", "no")
@@ -425,7 +324,7 @@ class AnswerSettings:
     with_: str = define_setting(
         "",
         "agent that answers questions sent to this peer, such as claude; empty disables it",
-        _check_engine_list,
+        check_engine_list,
     )
     after: int = define_setting(
         10,
@@ -466,6 +365,20 @@ class SessionSettings:
 
 
 @record(kw_only=True)
+class MemorySettings:
+    """The `[memory]` settings for the insights that agents are shown and leave behind."""
+
+    inject: str = define_setting(
+        "yes", "yes adds relevant insights to the prompts of agents", one_of("yes", "no")
+    )
+    feedback: str = define_setting(
+        "yes",
+        "yes publishes which insights helped an agent and which were wrong",
+        one_of("yes", "no"),
+    )
+
+
+@record(kw_only=True)
 class BrainSettings:
     """The `[brain]` settings for the agent that periodically plans this peer's own work."""
 
@@ -490,7 +403,7 @@ class ReportSettings:
     """The `[report]` settings, which determine where scheduled reports are sent."""
 
     url: str = define_setting(
-        "", "URL that receives each scheduled report as JSON with a `text` field", _check_url
+        "", "URL that receives each scheduled report as JSON with a `text` field", check_url
     )
 
 
@@ -506,13 +419,13 @@ class ApiSettings:
         "API format: anthropic, or openai (also for Ollama, vLLM and OpenRouter)",
         one_of("anthropic", "openai"),
     )
-    url: str = define_setting("https://api.anthropic.com", "base URL of the model API", _check_url)
+    url: str = define_setting("https://api.anthropic.com", "base URL of the model API", check_url)
     key: str = define_setting(
         "ANTHROPIC_API_KEY", "environment variable or file that holds the API key"
     )
     model: str = define_setting("claude-sonnet-5", "name of the model to call")
     price: str = define_setting(
-        "3/15", "dollars per million input tokens and per million output tokens", _check_price
+        "3/15", "dollars per million input tokens and per million output tokens", check_price
     )
 
 
@@ -526,9 +439,7 @@ class TelegramSettings:
     token: str = define_setting(
         "TELEGRAM_TOKEN", "environment variable or file that holds the bot's token"
     )
-    url: str = define_setting(
-        "https://api.telegram.org", "base URL of the Telegram API", _check_url
-    )
+    url: str = define_setting("https://api.telegram.org", "base URL of the Telegram API", check_url)
 
 
 @record(kw_only=True)
@@ -552,6 +463,7 @@ class Settings:
     answer: AnswerSettings = AnswerSettings()
     sessions: SessionSettings = SessionSettings()
     api: ApiSettings = ApiSettings()
+    memory: MemorySettings = MemorySettings()
     brain: BrainSettings = BrainSettings()
     notify: NotifySettings = NotifySettings()
     report: ReportSettings = ReportSettings()
@@ -713,7 +625,7 @@ def _field_name(key: str) -> str:
 def _is_custom_setting(name: str) -> bool:
     """Return whether a name is a valid key in a section whose keys the user chooses."""
     section, _, key = name.partition(".")
-    return section in CUSTOM_SECTIONS and bool(_is_custom_name(key))
+    return section in CUSTOM_SECTIONS and bool(is_custom_name(key))
 
 
 def get_definition(name: str) -> Any:

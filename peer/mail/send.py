@@ -128,6 +128,9 @@ def build_insight(
     valid_until_ms: int | None = None,
     supersedes: tuple[str, ...] = (),
     derived: tuple[str, ...] = (),
+    repository: str | None = None,
+    squad: str | None = None,
+    task: str | None = None,
 ) -> Insight:
     """Validate user input and build the body of an insight.
 
@@ -140,6 +143,9 @@ def build_insight(
         valid_until_ms: When it expires.
         supersedes: The full ids of the insights that it replaces.
         derived: The full ids of the items that it is derived from.
+        repository: The identifier of the repository that it applies to, or None for all.
+        squad: The squad that it applies to, or None for all peers.
+        task: The id of the task whose lesson it is.
 
     Raises:
         UsageError: An argument is invalid.
@@ -164,6 +170,9 @@ def build_insight(
         valid_until=valid_until_ms,
         supersedes=supersedes,
         derived=derived,
+        repository=repository,
+        squad=squad,
+        task=task,
     )
 
 

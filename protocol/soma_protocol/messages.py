@@ -91,6 +91,10 @@ class Insight:
         valid_until: The time at which it stops applying.
         supersedes: The ids of the insights that it replaces.
         derived: The ids of the insights that it was derived from.
+        repository: The repository that it applies to: the normalised URL of its origin, or else its
+            root commit. None if it applies everywhere.
+        squad: The squad that it applies to, or None for all peers.
+        task: If it is the lesson of a task, that task's id.
     """
 
     kind: ClassVar[str] = "insight"
@@ -102,6 +106,9 @@ class Insight:
     valid_until: Millis | None = None
     supersedes: Claims = ()
     derived: Claims = ()
+    repository: Line | None = None
+    squad: Word | None = None
+    task: ItemId | None = None
 
 
 @record(kw_only=True)
