@@ -43,6 +43,8 @@ class TaskOptions:
         no_sandbox: Whether the user wants this local task to run unconfined.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
+        autonomous: Whether autonomy started the task or an ancestor, so that the daily budget of
+            autonomy pays for it.
     """
 
     engine: str = ""
@@ -69,6 +71,7 @@ class TaskOptions:
     no_sandbox: bool = False
     send_copies: bool = False
     by_agent: bool = False
+    autonomous: bool = False
 
     @property
     def is_remote(self) -> bool:

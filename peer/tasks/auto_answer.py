@@ -11,6 +11,7 @@ number of questions per day, and a broadcast question is answered only if it lis
 
 from __future__ import annotations
 
+from peer.core.autonomy import is_autonomous
 from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
@@ -58,7 +59,12 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
     if peer.home.tasks.get_by_key(QUESTION_KEY_PREFIX + item.id) is None:
         task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
         needs_approval = run_decision.verdict == "approve"
-        options = TaskOptions(engine=settings.with_, question=item.id, labels=("question",))
+        options = TaskOptions(
+            engine=settings.with_,
+            question=item.id,
+            labels=("question",),
+            autonomous=is_autonomous(peer),
+        )
         peer.home.tasks.add(
             task_id,
             text,

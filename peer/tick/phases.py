@@ -18,6 +18,7 @@ from __future__ import annotations
 from functools import partial
 
 from peer.core import lock
+from peer.core.autonomy import is_autonomous
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
@@ -167,7 +168,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
     if watcher.authorization.may_act:
         request_mentor_if_due(peer, watcher.authorization)
     _sync_remote_tasks(peer, watcher.authorization, report)
-    if peer.settings.brain.every and watcher.authorization.may_act:
+    if (peer.settings.brain.every or is_autonomous(peer)) and watcher.authorization.may_act:
         from peer.tasks.brain import schedule_cycle
 
         report.problems += filter(None, [schedule_cycle(peer)])

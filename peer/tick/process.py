@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
+from peer.core.autonomy import is_autonomous
 from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
 from peer.core.safe_call import call_safely
@@ -130,7 +131,7 @@ class HomeView:
     @property
     def has_agent(self) -> bool:
         """Whether an agent is configured to answer questions that stored knowledge cannot."""
-        return bool(self._peer.settings.answer.with_)
+        return bool(self._peer.settings.answer.with_) or is_autonomous(self._peer)
 
     def may_search_for(self, address: str) -> bool:
         """Return whether a peer's questions are still within the hourly rate limit on searches."""

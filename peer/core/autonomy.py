@@ -1,0 +1,30 @@
+"""The switch that lets a peer answer questions, pursue goals and vote without its user.
+
+It is kept in the home's database and not in the settings. Running processes therefore see a change
+at once, and neither an environment variable nor `peer config set` can turn it on.
+`peer.tasks.autonomy` changes it.
+"""
+
+from __future__ import annotations
+
+from peer.core.context import Context
+
+ENABLED_KEY = "autonomy_enabled"
+BUDGET_KEY = "autonomy_budget"
+REPOSITORY_KEY = "autonomy_repository"
+DEFAULT_BUDGET_MICRO_USD = 5_000_000
+
+
+def is_autonomous(peer: Context) -> bool:
+    """Return whether the user has turned autonomy on."""
+    return bool(peer.home.state.get_int(ENABLED_KEY))
+
+
+def get_daily_budget(peer: Context) -> int:
+    """Return how much autonomous work may cost in any 24 hours, in millionths of a dollar."""
+    return peer.home.state.get_int(BUDGET_KEY) or DEFAULT_BUDGET_MICRO_USD
+
+
+def get_autonomy_repository(peer: Context) -> str:
+    """Return the path of the repository in which autonomous tasks may change code, or ""."""
+    return peer.home.state.get_text(REPOSITORY_KEY) or ""
