@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
 from soma_protocol.errors import ShareError, UsageError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.mail.attachments import AttachmentSource
@@ -157,6 +158,9 @@ class OutboxApi(PeerBase):
         valid_until_ms: int | None = None,
         supersedes: Iterable[str] = (),
         derived_from: Iterable[str] = (),
+        repository: str | None = None,
+        squad: str | None = None,
+        everywhere: bool = False,
     ) -> Sent:
         """Publish an insight, a claim that other peers can endorse or dispute.
 
@@ -169,10 +173,20 @@ class OutboxApi(PeerBase):
             valid_until_ms: When it expires, in Unix milliseconds.
             supersedes: Ids or id prefixes of the insights that it replaces.
             derived_from: Ids or id prefixes of the insights that it was concluded from.
+            repository: The repository that it applies to: a git URL, an identifier such as
+                `github.com/team/shop`, or a directory. Defaults to that of `caller`, which only the
+                command line and the MCP server set.
+            squad: One of this peer's squads, to which it applies.
+            everywhere: Whether it applies to all repositories, whichever the caller is in.
+
+        Returns:
+            The result of publishing. Its `repository` and `squad` are the insight's scope.
 
         Raises:
             NotFoundError: An id is unknown.
+            UsageError: The scope is invalid.
         """
+        from peer.knowledge.scope import check_own_squad, resolve_repository
         from peer.mail.replies import resolve_id_prefixes
         from peer.mail.send import build_insight
 
@@ -185,8 +199,10 @@ class OutboxApi(PeerBase):
             valid_until_ms=valid_until_ms,
             supersedes=resolve_id_prefixes(self.context, supersedes),
             derived=resolve_id_prefixes(self.context, derived_from),
+            repository=resolve_repository(self.context, repository, everywhere=everywhere),
+            squad=check_own_squad(self.context, squad) if squad else None,
         )
-        return self._publish(body)
+        return replace(self._publish(body), repository=body.repository, squad=body.squad)
 
     def ask(
         self, text: str, *, topics: Iterable[str] = (), first: Iterable[str] | None = None

@@ -402,6 +402,8 @@ class Sent:
         first: The peers that a question was addressed to first; see `Peer.ask`.
         warnings: Hints that a session, or an address in another cluster, may be mistyped.
         addresses: The entries of `to`, each followed by `/SESSION` if it names a session.
+        repository: The repository to which an insight applies, or None for all; see `Peer.share`.
+        squad: The squad to which an insight applies, or None for all peers.
     """
 
     ids: tuple[str, ...]
@@ -412,6 +414,8 @@ class Sent:
     first: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
+    repository: str | None = None
+    squad: str | None = None
 
 
 def send_items(

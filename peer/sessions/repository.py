@@ -1,4 +1,4 @@
-"""Find the git repository that contains a directory, and its name and branch.
+"""Find the git repository that contains a directory, and its name, branch and identifier.
 
 `find_repository` only reads files, because `peer send` cannot afford to start git.
 """
@@ -14,6 +14,9 @@ from soma_protocol.records import record
 
 _MAX_FILE_BYTES = 256 * 1024
 _GIT_TIMEOUT_S = 2.0
+_URL = r"(?:[a-z0-9+.-]+::)?(?!file:)[a-z][a-z0-9+.-]*://(?:[^?#]*@)?([\w.-]+)(?::\d*)?/([^?#@]+)"
+# As in git, a colon before the first slash makes a location remote. One letter is a drive.
+_SCP_LOCATION = r"(?:[^/\\]*@)?([\w.-]{2,}):(?!//|:)([^?#@]+)"
 _ORIGIN_URL = r'(?m)^\s*\[remote\s+"origin"\][^\n]*\n(?:(?!\s*\[)[^\n]*\n)*?\s*url\s*=([^\n]*)'
 
 
@@ -26,11 +29,13 @@ class Repository:
             `ItemHead.repository`.
         root: The top directory of this working tree.
         branch: The checked-out branch, or "" if the head is detached.
+        origin: The normalised URL of the remote `origin`, or "" if it is missing or a local path.
     """
 
     name: str
     root: str
     branch: str
+    origin: str = ""
 
 
 def find_repository(directory: str) -> Repository | None:
@@ -51,7 +56,41 @@ def find_repository(directory: str) -> Repository | None:
     # Repositories that keep their references in a reftable have this placeholder.
     if branch == ".invalid" or not branch.isprintable():
         branch = ""
-    return Repository(to_wire_name(name), root, branch)
+    return Repository(to_wire_name(name), root, branch, normalize_url(origin[1]) if origin else "")
+
+
+def identify_repository(directory: str, *, timeout_s: float = 30.0) -> str | None:
+    """Return the identifier that all clones of a directory's repository share (SCOPE-1).
+
+    Args:
+        directory: Any directory in a working tree.
+        timeout_s: How long git may search for the first commit.
+
+    Returns:
+        The normalised URL of the origin, or else the first commit. None if the directory is outside
+        a repository, or if the repository has neither.
+    """
+    repository = find_repository(directory)
+    if repository is None:
+        return None
+    return repository.origin or find_root_commit(repository.root, timeout_s=timeout_s) or None
+
+
+def normalize_url(url: str) -> str:
+    """Reduce a git URL to `host/path` in lower case, or to "" if it is local or not understood.
+
+    The protocol, credentials, port, query and `.git` are removed, so that the SSH and HTTPS URLs of
+    one repository give the same result.
+    """
+    location = re.sub(r"\s[#;].*", "", url.strip()).strip().strip('"').lower()
+    match = re.fullmatch(rf"{_URL}(?:[?#][^@]*)?", location)
+    match = match or re.fullmatch(_SCP_LOCATION, location)
+    if match is None or match[1] in ("localhost", "127.0.0.1"):
+        return ""
+    path = match[2].strip("/").removesuffix(".git").rstrip("/")
+    normalized = f"{match[1]}/{path}"
+    is_valid = path and normalized.isprintable() and len(normalized) <= limits.line_chars_max
+    return normalized if is_valid else ""
 
 
 def to_wire_name(text: str) -> str:
@@ -64,7 +103,7 @@ def to_wire_name(text: str) -> str:
     return name[: limits.session_chars_max]
 
 
-def find_root_commit(root: str) -> str:
+def find_root_commit(root: str, *, timeout_s: float = _GIT_TIMEOUT_S) -> str:
     """Ask git for the first commit of a working tree; return "" if it is not quickly known."""
     import subprocess
 
@@ -84,7 +123,7 @@ def find_root_commit(root: str) -> str:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             env=environment,
-            timeout=_GIT_TIMEOUT_S,
+            timeout=timeout_s,
             check=True,
         )
     except (OSError, subprocess.SubprocessError):

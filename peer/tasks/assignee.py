@@ -90,9 +90,6 @@ def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
     )
     budgets.set_local_portion(peer, task, (assignment.tokens, assignment.budget))
     home.task_sync.set_context(task.row_id, assignment.context)
-    known_texts = {note.text for note in home.tasks.list_notes(task)}
-    if assignment.background and assignment.background not in known_texts:
-        home.tasks.add_note(task, task.coordinator, assignment.background, peer.clock.wall_ms())
 
 
 def reply_to_assignment(

@@ -55,7 +55,8 @@ def accept_submission(peer: Context, submitter: str, state: MergeQueueState, pat
         initial = replace(state, tip=state.root, rev=0, baseline="pending")
         peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
     else:
-        peer.home.merge_queues.put(queue._replace(coordinator="", path=path))
+        current = replace(queue.state, scope=state.scope)
+        peer.home.merge_queues.put(queue._replace(coordinator="", path=path, state=current))
         rebase_queue(peer, state)
     if not submitter:
         peer.home.merge_queues.set_origin(state)

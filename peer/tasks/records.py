@@ -162,7 +162,6 @@ def _shorten_assignment(assignment: Assignment, detail_bytes: int) -> Assignment
     file_bytes = detail_bytes // max(len(assignment.context), 1)
     return replace(
         assignment,
-        background=truncate_for_message(assignment.background, detail_bytes),
         context={
             name: truncate_for_message(text, file_bytes)
             for name, text in assignment.context.items()

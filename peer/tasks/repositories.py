@@ -10,7 +10,9 @@ import hashlib
 import os
 
 from peer.core.context import Context
+from peer.sessions.repository import identify_repository
 from peer.storage.merge_queues import MergeQueue
+from peer.storage.tasks import Task
 from peer.tasks.copies import list_copied_files
 from peer.tasks.git import infer_object_format
 from peer.tasks.git_rules import read_rules
@@ -48,6 +50,7 @@ def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueue
         root=repository.head,
         tip=repository.head,
         config=read_repository_config(repository.git, repository.head),
+        scope=identify_repository(path),
     )
     list_copied_files(path, state.config)  # Report a mistake in `copy` before any task waits.
     mirror = open_mirror(peer, MergeQueue("", coordinator, path, state))
@@ -84,6 +87,19 @@ def require_mirror(peer: Context, queue: MergeQueue) -> Mirror:
 def find_user_repository(queue: MergeQueue) -> UserRepository | None:
     """Return the user's repository for a merge queue, or None if it is not on this machine."""
     return UserRepository(queue.path) if os.path.isdir(queue.path) else None
+
+
+def identify_task_repository(peer: Context, task: Task) -> str | None:
+    """Return a task's repository as `Insight.repository` names it, or None if it has none.
+
+    The submitter determines the identifier, and the merge queue carries it to other peers. A task
+    without a repository has that of the task that created it.
+    """
+    for relative in (task, *peer.home.tasks.list_ancestry(task)):
+        if state := peer.home.merge_queues.find_origin(relative.code.queue):
+            path = peer.home.merge_queues.get(state.id).path
+            return state.scope or (identify_repository(path) if path else None)
+    return None
 
 
 def name_queue(submitter: str, coordinator: str, repository_id: str, target: str) -> str:

@@ -293,7 +293,6 @@ class Assignment:
         tokens: Its token limit, or 0 for none.
         epoch: The worker's epoch as the coordinator last saw it. In a later epoch, the worker may
             have no record of running the attempt.
-        background: Related insights, for the agent.
         context: Texts that the agent receives as files, by file name.
     """
 
@@ -301,7 +300,6 @@ class Assignment:
     budget: Count = 0
     tokens: Count = 0
     epoch: Epoch | None = None
-    background: Text = ""
     context: dict[str, Text] = field(default_factory=dict)
 
 

@@ -56,6 +56,7 @@ class MergeQueueState:
         rev: Raised by the coordinator with every change. A replica keeps the highest.
         baseline: The result of setup and the repository's check on `root`.
         config: The `.peer.toml` of `root`.
+        scope: The repository as `Insight.repository` names it, or None if it has no identifier.
     """
 
     id: ItemId
@@ -66,6 +67,7 @@ class MergeQueueState:
     rev: Count = 0
     baseline: Baseline = "pending"
     config: RepositoryConfig = RepositoryConfig()
+    scope: Line | None = None
 
 
 @record(kw_only=True)

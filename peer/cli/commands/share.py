@@ -9,6 +9,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.validation import to_permille, validate_topics
 from peer.formatting import output
+from peer.knowledge.scope import describe_scope
 
 
 @click.command(
@@ -16,6 +17,7 @@ from peer.formatting import output
         'peer share "copper conducts" --topic metal --confidence 0.9',
         'peer share "the lab is closed" --topic lab --valid-until 14d',
         'peer share "pure copper conducts" --topic metal --supersedes k3vab2c7',
+        'peer share "the VPN drops at midnight" --everywhere',
     )
 )
 @text_options
@@ -49,6 +51,10 @@ from peer.formatting import output
     metavar="DATE",
     help="When the insight expires: a date, or a duration such as 30d",
 )
+@click.option(
+    "--everywhere", is_flag=True, help="Apply it to all repositories, not only the current one"
+)
+@click.option("--squad", metavar="SQUAD", help="Apply it only to this squad of yours")
 @common_options
 def command(
     invocation: Invocation,
@@ -61,9 +67,12 @@ def command(
     supersedes: tuple[str, ...],
     valid_from: str | None,
     valid_until: str | None,
+    everywhere: bool,
+    squad: str | None,
 ) -> None:
-    """Publish something you learned, so that questions about its topics find it.
+    """Publish something you learned, for the agents and people who need it.
 
+    Inside a git repository, the insight is added only to prompts in clones of that repository.
     Replacing another peer's insight with --supersedes counts as disputing it.
     """
     insight = require_text(text)
@@ -82,5 +91,9 @@ def command(
         valid_until_ms=valid_until_ms,
         supersedes=supersedes,
         derived_from=derived,
+        squad=squad,
+        everywhere=everywhere,
     )
-    output.print_sent(invocation, sent)
+    output.print_sent(invocation, sent, repository=sent.repository, squad=sent.squad)
+    if not invocation.json:
+        output.print_note(describe_scope(sent.repository, sent.squad))

@@ -42,6 +42,7 @@ from peer.integrations.mcp.runner import (
     make_strict_tool,
 )
 from peer.integrations.mcp.team_tools import TaskSubmitter, finish_task, take_task
+from peer.knowledge.scope import describe_scope
 from peer.locator import Locator
 from peer.views.models import Session
 from peer.views.questions import omit_question_text
@@ -128,10 +129,20 @@ def _register_resources(server: MCPServer, runner: ToolRunner) -> None:
 
 
 def share_insight(
-    peer: Peer, text: str, topics: str = "", confidence: float = 0.5
+    peer: Peer,
+    text: str,
+    topics: str = "",
+    confidence: float = 0.5,
+    *,
+    squad: str = "",
+    everywhere: bool = False,
 ) -> Iterator[str]:
-    """Publish something you learned so that others can find it. `confidence` is 0 to 1."""
-    yield from format_sent(peer.share(text, topics=topics.split(), confidence=confidence))
+    """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
+    sent = peer.share(
+        text, topics=topics.split(), confidence=confidence, squad=squad, everywhere=everywhere
+    )
+    yield from format_sent(sent)
+    yield describe_scope(sent.repository, sent.squad)
 
 
 def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Iterator[str]:

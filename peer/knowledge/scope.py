@@ -1,0 +1,73 @@
+"""Choose and describe the repository and the squad to which a new insight applies."""
+
+from __future__ import annotations
+
+import os
+import re
+
+from peer.core.context import Context
+from peer.governance.authorization import get_authorization
+from peer.sessions.repository import identify_repository, normalize_url
+from soma_protocol.errors import UsageError
+from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
+
+_COMMIT = r"[0-9a-f]{40}|[0-9a-f]{64}"
+
+
+def resolve_repository(peer: Context, repository: str | None, *, everywhere: bool) -> str | None:
+    """Return the identifier of the repository to which a new insight applies, or None for all.
+
+    Args:
+        peer: The author. Its caller's repository is the default.
+        repository: A git URL, an identifier or a directory, or None for the default.
+        everywhere: Whether the insight applies to all repositories.
+
+    Raises:
+        UsageError: Both are given, or `repository` does not identify a repository.
+    """
+    if repository is None:
+        directory = None if everywhere else find_caller_directory(peer)
+        return identify_repository(directory) if directory else None
+    if everywhere:
+        raise UsageError("an insight cannot apply to one repository and everywhere; choose one")
+    if re.fullmatch(_COMMIT, repository):
+        return repository
+    if os.path.isdir(repository):
+        identifier = identify_repository(repository)
+    elif repository.startswith((".", "/", "~")) or ":" in repository:
+        identifier = normalize_url(repository)
+    else:
+        identifier = normalize_url(f"https://{repository}")
+    if not identifier:
+        raise UsageError(
+            "cannot identify the repository; give the URL of its origin, or the directory of a"
+            " clone that has an origin or a commit"
+        )
+    return identifier
+
+
+def find_caller_directory(peer: Context) -> str | None:
+    """Return the directory in which the calling user or agent works, or None for a program."""
+    session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
+    return peer.caller.directory or (session.root if session else None)
+
+
+def check_own_squad(peer: Context, squad: str) -> str:
+    """Return a squad's name, or raise UsageError if the local peer is not a member."""
+    member = get_authorization(peer).member
+    if member is None or SQUAD_ROLE_PREFIX + squad not in member.roles:
+        raise UsageError(
+            f"{peer.name} is not in the squad {squad[:40]!r}; `peer squad list` shows the squads"
+        )
+    return squad
+
+
+def describe_scope(repository: str | None, squad: str | None) -> str:
+    """Say in one line where an insight with this scope is added to prompts."""
+    if repository is None:
+        place = "every repository"
+    elif re.fullmatch(_COMMIT, repository):
+        place = f"the repository whose first commit is {repository[:8]}"
+    else:
+        place = f"the repository {repository}"
+    return f"applies to the squad {squad} in {place}" if squad else f"applies to {place}"
