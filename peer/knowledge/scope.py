@@ -48,8 +48,15 @@ def resolve_repository(peer: Context, repository: str | None, *, everywhere: boo
 
 def find_caller_directory(peer: Context) -> str | None:
     """Return the directory in which the calling user or agent works, or None for a program."""
-    session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
-    return peer.caller.directory or (session.root if session else None)
+    caller = peer.caller
+    if caller.directory or caller.session_id is None:
+        return caller.directory
+    if session := peer.home.agent_sessions.get(caller.session_id):
+        return session.root
+    try:
+        return os.getcwd()  # An agent program starts its MCP server in its own directory.
+    except OSError:
+        return None
 
 
 def check_own_squad(peer: Context, squad: str) -> str:

@@ -95,7 +95,7 @@ def identify_task_repository(peer: Context, task: Task) -> str | None:
     The submitter determines the identifier, and the merge queue carries it to other peers. A task
     without a repository has that of the task that created it.
     """
-    for relative in (task, *peer.home.tasks.list_ancestry(task)):
+    for relative in peer.home.tasks.list_ancestry(task):
         if state := peer.home.merge_queues.find_origin(relative.code.queue):
             path = peer.home.merge_queues.get(state.id).path
             return state.scope or (identify_repository(path) if path else None)
