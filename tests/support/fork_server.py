@@ -123,13 +123,19 @@ def _get_umask() -> int:
 
 @lru_cache
 def get_environment() -> dict[str, str]:
-    """Return an environment in which `peer` starts as it would when installed."""
+    """Return the fork server's environment, as it was when this function was first called."""
+    return {**os.environ, **get_overrides()}
+
+
+@lru_cache
+def get_overrides() -> dict[str, str]:
+    """Return the variables with which `peer` starts as it would when installed."""
     overrides = {"PYTHONPATH": str(ROOT)}
     if os.environ.get("PYTHONDONTWRITEBYTECODE"):  # Cache bytecode, as an installation does.
         folder = tempfile.mkdtemp(prefix="warm-bytecode-")
         atexit.register(shutil.rmtree, folder, ignore_errors=True)
         overrides |= {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": folder}
-    return {**os.environ, **overrides}
+    return overrides
 
 
 @lru_cache

@@ -81,7 +81,7 @@ class PeerCli:
             "PEER_HOME": str(self.home),
             "COLUMNS": "100",
         }
-        return {**os.environ, **fork_server.get_environment(), **defaults, **self.env}
+        return {**os.environ, **fork_server.get_overrides(), **defaults, **self.env}
 
     def __call__(
         self, *args: Argument, code: int = 0, stdin: str = "", env: dict[str, str] | None = None
