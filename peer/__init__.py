@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
+    from soma_protocol.errors import SecretError as SecretError
     from soma_protocol.errors import ShareError as ShareError
     from soma_protocol.errors import SomaError as SomaError
     from soma_protocol.errors import TimedOutError as TimedOutError
@@ -91,6 +92,7 @@ _MODULES = {
         "HomeError",
         "HumanNeededError",
         "NotFoundError",
+        "SecretError",
         "ShareError",
         "SomaError",
         "TimedOutError",

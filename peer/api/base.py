@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from _thread import get_ident
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from peer.core.caller import Caller
 from peer.storage import open_home_in
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.core.context import Context, HealthCheck
@@ -46,6 +49,20 @@ class PeerBase:
         self._caller = caller
         if self._context is not None:
             self._context.caller = caller
+
+    @contextmanager
+    def allow_secrets(self) -> Iterator[None]:
+        """Turn off the check for keys and tokens in outgoing items, within a `with` block.
+
+        Without this, sending such an item unencrypted raises `SecretError`. It has no effect if the
+        caller is an agent.
+        """
+        original = self.caller
+        self.caller = replace(original, allows_secrets=True)
+        try:
+            yield
+        finally:
+            self.caller = original
 
     def close(self) -> None:
         """Close the database. This is idempotent, and committed data is safe without it."""

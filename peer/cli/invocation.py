@@ -37,7 +37,13 @@ class Invocation(Locator):
     """
 
     def __init__(
-        self, *, home: str | None, network: str | None, name: str | None, json: bool
+        self,
+        *,
+        home: str | None,
+        network: str | None,
+        name: str | None,
+        json: bool,
+        allows_secrets: bool = False,
     ) -> None:
         # Check stderr too, because a user at a terminal may pipe text into stdin.
         is_interactive = any(is_terminal(stream) for stream in (sys.stdin, sys.stderr))
@@ -49,6 +55,7 @@ class Invocation(Locator):
             prefer_mailbox=is_interactive,
         )
         self.json = json
+        self._allows_secrets = allows_secrets
 
     def open_peer(self) -> Peer:
         """Open the selected peer. The process exits if the shared folder hangs."""
@@ -78,7 +85,7 @@ class Invocation(Locator):
             from peer.integrations.agents.current_session import find_shell_session_id
 
             session_id = find_shell_session_id(peer.home, os.environ)
-        peer.caller = Caller(session_id, directory)
+        peer.caller = Caller(session_id, directory, self._allows_secrets)
         return peer
 
     def open_context(self) -> Context:

@@ -98,6 +98,7 @@ class LazyGroup(click.Group):
 
 P = ParamSpec("P")
 R = TypeVar("R")
+_ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # Agents may not run these commands or groups, nor any command that takes a steward's passphrase.
 HUMAN_ONLY_COMMANDS = ("charter place", "config", "export", "steward", "web")
 # An agent that runs a task may not run these either: they outlast the task or create an identity.
@@ -183,6 +184,21 @@ def common_options(command: Callable[Concatenate[Invocation, P], R]) -> Callable
     return wrapped
 
 
+def allow_secret_option(command: Callable[P, R]) -> Callable[P, R]:
+    """Add `--allow-secret`, which takes effect in the peers that the `Invocation` opens."""
+
+    def store(ctx: click.Context, option: click.Parameter, value: bool) -> None:
+        ctx.meta[_ALLOW_SECRET_KEY] = value
+
+    return click.option(
+        "--allow-secret",
+        is_flag=True,
+        expose_value=False,
+        callback=store,
+        help="Send the text even if it seems to contain a key or token",
+    )(command)
+
+
 def _make_option(name: str, **attributes: Any) -> click.Option:
     """Create an option whose value is stored in the click context instead of being passed on."""
     return click.Option(
@@ -224,6 +240,10 @@ def _check_agent_access(agent: str | None, task: str) -> None:
         raise HumanNeededError(
             f"{agent or 'the caller'} is an agent and may not run `peer {command_path}`; ask your "
             "user to run it"
+        )
+    if context.meta.get(_ALLOW_SECRET_KEY):
+        raise HumanNeededError(
+            "an agent may not use --allow-secret; remove the secret, or ask your user to send it"
         )
     given = context.meta.setdefault(GIVEN_OPTIONS_KEY, {})
     attempt_id = ""
@@ -272,10 +292,12 @@ def _build_invocation() -> Invocation:
     """Build an `Invocation` from the common options stored in the click context."""
     from peer.cli.invocation import Invocation
 
-    given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
+    meta = click.get_current_context().meta
+    given = meta.get(GIVEN_OPTIONS_KEY, {})
     return Invocation(
         home=given.get("home_option"),
         network=given.get("network_option"),
         name=given.get("as_option"),
         json=given.get("json_option", False),
+        allows_secrets=meta.get(_ALLOW_SECRET_KEY, False),
     )

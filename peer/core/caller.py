@@ -17,7 +17,10 @@ class Caller:
             a user or a program. An agent reads only its own messages, and replies return to it.
         directory: The caller's working directory. Messages name the repository that contains it,
             unless a session sends them, which names its own.
+        allows_secrets: Whether the user has turned off the check for secrets. It has no effect for
+            an agent.
     """
 
     session_id: int | None = None
     directory: str | None = None
+    allows_secrets: bool = False

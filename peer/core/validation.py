@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from peer.core.secret_formats import mask_secrets
 from peer.core.text import UNITS_MS
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
@@ -40,8 +41,8 @@ def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:
     for topic in distinct:
         if len(topic) > limits.word_chars_max or not re.fullmatch(_WORD, topic):
             raise UsageError(
-                f"invalid topic {topic[:80]!r}; use up to {limits.word_chars_max} characters from "
-                "a-z, 0-9 and . _ / -, starting with a letter or digit"
+                f"invalid topic {mask_secrets(topic)[:80]!r}; use up to {limits.word_chars_max} "
+                "characters from a-z, 0-9 and . _ / -, starting with a letter or digit"
             )
     if len(distinct) > limits.topics_max:
         raise UsageError(f"too many topics ({len(distinct)}); give at most {limits.topics_max}")

@@ -26,6 +26,7 @@ from peer.governance.policy import (
     have_rules_changed,
     is_within_auto_send_limit,
 )
+from peer.governance.secret_screening import mask_body_secrets
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import (
@@ -202,7 +203,7 @@ def compose_automatic(
         priority=priority,
         attachments=attachments,
     )
-    return build_item(head, body)
+    return build_item(head, mask_body_secrets(body))
 
 
 def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:

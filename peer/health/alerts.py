@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from peer.core.context import Context
+from peer.core.secret_formats import mask_secrets
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy, find_exceeded_budget, is_within_auto_send_limit
@@ -150,7 +151,8 @@ def _publish_alert(peer: Context, text: str, severity: Severity, re: str | None)
         re=re,
         thread=re,
     )
-    item = build_item(head, Alert(text=text[: health_issues.MAX_TEXT_CHARS], severity=severity))
+    public_text = mask_secrets(text)[: health_issues.MAX_TEXT_CHARS]
+    item = build_item(head, Alert(text=public_text, severity=severity))
     peer.home.sent.add([item], ALL, now_ms)
     return item.id
 

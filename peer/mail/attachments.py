@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
+from peer.governance.secret_screening import refuse_secrets
 from peer.storage.blobs import CHUNK_BYTES
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, UsageError
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from soma_protocol.encryption import EncryptedAttachment
 
 MAX_NAME_CHARS = 200
+_OVERLAP_BYTES = 4_096  # A secret may span two chunks.
 
 
 @record
@@ -55,6 +57,21 @@ def make_file_source(path: str) -> AttachmentSource:
     name = os.fsencode(os.path.basename(path)).decode("utf-8", "replace")
     safe_name = "".join("_" if ord(char) < 32 or 127 <= ord(char) < 160 else char for char in name)
     return AttachmentSource(safe_name[-MAX_NAME_CHARS:], lambda: _read_chunks(path))
+
+
+def screen_attachment(peer: Context, source: AttachmentSource) -> AttachmentSource:
+    """Return a source that raises `SecretError` on reading a secret. Binary data is skipped."""
+
+    def read() -> Iterator[bytes]:
+        overlap = b""
+        for chunk in source.read():
+            if b"\0" not in chunk:
+                text = (overlap + chunk).decode("latin-1")
+                refuse_secrets(peer.caller, text, f"the attachment {source.name}")
+            overlap = chunk[-_OVERLAP_BYTES:]
+            yield chunk
+
+    return AttachmentSource(source.name, read)
 
 
 def store_attachments(

@@ -41,6 +41,7 @@ from peer.delivery.send import (
 )
 from peer.governance import policy
 from peer.governance.authorization import Authorization, get_authorization, get_known_paths
+from peer.governance.secret_screening import screen_body
 from peer.mail.recipients import (
     Recipient,
     describe_unknown_sessions,
@@ -453,6 +454,8 @@ def send_items(
         NotFoundError: A recipient, or a session of the local peer, is unknown.
         HumanNeededError: The peer is paused or halted, an encryption key is missing, or policy
             forbids the item.
+        SecretError: An unencrypted item for another peer contains a secret. In an automatic item,
+            secrets are masked instead.
         SomaError: A budget in the charter is exhausted.
         WrongShareError: The shared folder belongs to another network.
     """
@@ -477,7 +480,7 @@ def send_items(
                 thread=thread,
                 priority=priority,
                 ttl_ms=peer.resolve_ttl_ms(expires_ms),
-                files=_store_files(peer, files, encrypt),
+                files=_store_files(peer, files, recipients, encrypt),
                 depth=depth,
                 sender=describe_sender(peer) if is_message and depth == 0 else SenderFields(),
             )
@@ -488,12 +491,14 @@ def send_items(
 
 
 def _store_files(
-    peer: Context, files: Sequence[AttachmentSource], encrypt: bool
+    peer: Context, files: Sequence[AttachmentSource], recipients: list[Recipient], encrypt: bool
 ) -> list[StoredAttachment]:
     if not files:
         return []
-    from peer.mail.attachments import store_attachments
+    from peer.mail.attachments import screen_attachment, store_attachments
 
+    if not encrypt and any(recipient.address != peer.address for recipient in recipients):
+        files = [screen_attachment(peer, file) for file in files]
     return store_attachments(peer, files, encrypted=encrypt)
 
 
@@ -619,6 +624,8 @@ def _compose_all(
         addressed = replace(options, to_session=recipient.session) if recipient.session else options
         if encrypt:
             return compose_encrypted_item(peer, body, addressed, recipient.address)
+        if recipient.address != peer.address:
+            body = screen_body(peer.caller, body, is_automatic=options.depth > 0)
         return compose_item(peer, body, addressed)
 
     return {recipient: [compose(body, recipient) for body in bodies] for recipient in recipients}

@@ -26,6 +26,7 @@ from peer.governance.policy import (
     RATE_LIMIT_NOTICE_KEY,
     is_within_auto_send_limit,
 )
+from peer.governance.secret_screening import mask_body_secrets
 from peer.mail import encryption
 from peer.storage import ingest, votes
 from soma_protocol import canonical, limits
@@ -173,7 +174,7 @@ def _compose_reply(
     """Build the reply item, and also return its plaintext if it is encrypted."""
     head = _build_reply_head(peer, effect.body, item)
     if not encrypted:
-        return build_item(head, effect.body), None
+        return build_item(head, mask_body_secrets(effect.body)), None
     assert isinstance(effect, Send)
     key = encryption.find_encryption_key(peer, effect.to)
     assert key is not None

@@ -3,6 +3,7 @@
     SomaError                       1
     ├── RuleError                   1   input from another peer breaks a rule of SPEC.md
     ├── UsageError                  2   invalid input from the user
+    │   └── SecretError                 an outgoing text contains a credential
     ├── NotFoundError               3   no such peer, item or document
     ├── TimedOutError               4   a wait timed out
     ├── ShareError                  5   the shared folder, or one file in it
@@ -80,6 +81,10 @@ class UsageError(SomaError):
     """The user's input is invalid, such as an unknown option, a bad name or conflicting options."""
 
     exit_code = 2
+
+
+class SecretError(UsageError):
+    """An outgoing text contains a credential in a known format, so it was not sent."""
 
 
 class NotFoundError(SomaError):

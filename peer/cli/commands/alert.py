@@ -8,7 +8,7 @@ import click
 
 from peer.cli.arguments import parse_item_id, require_text, text_options
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.formatting import output
 from soma_protocol.messages import Severity
 
@@ -32,6 +32,7 @@ from soma_protocol.messages import Severity
     callback=parse_item_id,
     help="Mark this earlier alert as resolved",
 )
+@allow_secret_option
 @common_options
 def command(invocation: Invocation, text: str | None, severity: str, over: str | None) -> None:
     """Alert all peers to a problem, or mark an alert as resolved with --over ID.

@@ -6,7 +6,7 @@ import click
 
 from peer.cli.arguments import require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import validate_goal_ids, validate_topics
 from peer.formatting import output
 
@@ -26,6 +26,7 @@ from peer.formatting import output
     metavar="ID",
     help="The goal that the work serves (`peer goal list`); repeatable",
 )
+@allow_secret_option
 @common_options
 def command(
     invocation: Invocation,

@@ -6,7 +6,7 @@ import click
 
 from peer.cli.arguments import parse_peer, require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import validate_topics
 from peer.formatting import output
 
@@ -20,6 +20,7 @@ from peer.formatting import output
     metavar="NAME",
     help="Peer to ask first; repeatable  [default: the likely experts]",
 )
+@allow_secret_option
 @common_options
 def command(
     invocation: Invocation,

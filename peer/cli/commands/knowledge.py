@@ -9,7 +9,7 @@ import click
 
 from peer.cli.arguments import because_option, id_argument, parse_peer, require_text, topic_option
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count
 from peer.core.validation import parse_duration_ms, validate_topics
 from peer.formatting import output
@@ -139,6 +139,7 @@ def endorse_claim(invocation: Invocation, id: str) -> None:
 )
 @id_argument
 @because_option("What is wrong with the item", required=True)
+@allow_secret_option
 @common_options
 def dispute_claim(invocation: Invocation, id: str, because: str) -> None:
     """Publicly dispute an item that another peer published, giving a reason."""
@@ -151,6 +152,7 @@ def dispute_claim(invocation: Invocation, id: str, because: str) -> None:
 )
 @id_argument
 @because_option("Why you retract the item")
+@allow_secret_option
 @common_options
 def retract_claim(invocation: Invocation, id: str, because: str) -> None:
     """Publicly retract an item that you published.

@@ -6,7 +6,7 @@ import click
 
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.formatting import output
 
 
@@ -18,6 +18,7 @@ from peer.formatting import output
 @id_argument
 @text_options
 @click.option("--only", is_flag=True, help="Reply only to the sender of a forwarded question")
+@allow_secret_option
 @common_options
 def command(invocation: Invocation, id: str, text: str | None, only: bool) -> None:
     """Reply to a message in the same thread and mark the message as read.

@@ -8,7 +8,7 @@ import click
 
 from peer.cli.arguments import parse_item_id, require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import parse_duration_ms, validate_timeout, validate_topics
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     metavar="SECONDS",
     help="Time limit for --wait  [default: 60]",
 )
+@allow_secret_option
 @common_options
 def command(
     invocation: Invocation,

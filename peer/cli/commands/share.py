@@ -6,7 +6,7 @@ import click
 
 from peer.cli.arguments import parse_timestamp_ms, require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import to_permille, validate_topics
 from peer.formatting import output
 from peer.knowledge.scope import describe_scope
@@ -55,6 +55,7 @@ from peer.knowledge.scope import describe_scope
     "--everywhere", is_flag=True, help="Apply it to all repositories, not only the current one"
 )
 @click.option("--squad", metavar="SQUAD", help="Apply it only to this squad of yours")
+@allow_secret_option
 @common_options
 def command(
     invocation: Invocation,

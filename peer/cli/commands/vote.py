@@ -8,7 +8,7 @@ import click
 
 from peer.cli.arguments import because_option, parse_item_id
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count, format_minute
 from peer.formatting import output
 from peer.voting.proposals import ProposalStatus
@@ -34,6 +34,7 @@ def command(invocation: Invocation) -> None:
 @click.argument("key")
 @click.argument("value")
 @because_option("Why the others should agree")
+@allow_secret_option
 @common_options
 def propose_value(invocation: Invocation, key: str, value: str, because: str) -> None:
     """Publicly propose VALUE for KEY.

@@ -1,0 +1,127 @@
+"""Recognise credentials in known formats, to keep them out of the shared folder.
+
+Only formats with a distinctive prefix or structure are recognised, so that commit ids, hashes and
+prose cause no false alarms. A bare password cannot be recognised.
+
+Every message passes through this module. A pattern is therefore compiled only if the text contains
+one of the format's literal markers, which ordinary text does not.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+MASK = "[secret]"  # It is shorter than any secret, so a masked text stays within its size limit.
+
+_WORD_START = r"(?<![A-Za-z0-9])"
+_PRIVATE_KEY = (
+    r"-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY(?: BLOCK)?-----"
+    # Key material must follow, since documentation often quotes the first line alone.
+    r"(?:(?:[ \t\r]|\\r)*(?:\n|\\n)[\s>#\"']*[A-Za-z0-9+/]{3}|\s*[A-Za-z0-9+/]{20})"
+    r"[\s\S]*?(?:-----END [A-Z0-9 ]{0,40}-----|\Z)"
+)
+_PLACEHOLDER_PASSWORD = (
+    r"(?i:(?:my|your|the|some|db)?[_-]?(?:pass(?:word|wd)?|secret|token)|changeme|example|redacted)"
+    r"|[A-Z]+(?:_[A-Z]+)+"
+)
+_URL_PASSWORD = (
+    rf"://(?P<user>[^\s:/@]{{0,100}}):(?!(?:(?P=user)|{_PLACEHOLDER_PASSWORD})@)"
+    r"(?![$%*.\[])(?P<secret>[^\s/@<>{}\"'`]{6,500})@(?!localhost\b|127\.0\.0\.1\b)\w"
+)
+
+# Each entry has a description, literal markers of which a match contains one, and a pattern. If the
+# pattern has a group named `secret`, only that part is masked.
+_FORMATS: tuple[tuple[str, tuple[str, ...], str], ...] = (
+    ("a private key", ("PRIVATE KEY",), _PRIVATE_KEY),
+    ("an age key", ("AGE-SECRET-KEY-1",), r"AGE-SECRET-KEY-1[0-9A-Z]{58}"),
+    (
+        "a GitHub token",
+        ("ghp_", "gho_", "ghu_", "ghs_", "ghr_", "github_pat_"),
+        r"gh[pousr]_[A-Za-z0-9]{30,}|github_pat_[A-Za-z0-9]{20,}\w*",
+    ),
+    ("a GitLab token", ("glpat-", "glrt-", "gldt-", "glptt-"), r"gl(?:pat|rt|dt|ptt)-[\w-]{20,}"),
+    ("an AWS access key", ("AKIA", "ASIA"), rf"{_WORD_START}A[KS]IA[A-Z0-9]{{16}}(?![A-Za-z0-9])"),
+    (
+        "an AWS secret key",
+        ("secret_access_key", "SECRET_ACCESS_KEY", "ecretAccessKey"),
+        r"(?i:secret_?access_?key)[\s\"':=]{1,8}(?P<secret>[A-Za-z0-9+/]{40,})",
+    ),
+    ("an Anthropic key", ("sk-ant-",), r"sk-ant-(?:[a-z]+\d\d-[\w-]{20}|[\w-]{32})[\w-]*"),
+    (
+        "an API key",
+        ("sk-",),
+        rf"{_WORD_START}sk-(?:(?:proj|svcacct|admin|or-v1)-[\w-]{{32,}}|[A-Za-z0-9]{{32,}})",
+    ),
+    ("an API key", ("gsk_", "xai-", "pplx-"), r"(?:gsk_|xai-|pplx-)[A-Za-z0-9]{48,}"),
+    (
+        "a Google credential",
+        ("AIza", "GOCSPX-", "ya29."),
+        rf"{_WORD_START}(?:AIza[\w-]{{35,}}|GOCSPX-[\w-]{{28,}}|ya29\.[\w.-]{{50,}})",
+    ),
+    (
+        "an Azure key",
+        ("AccountKey=", "SharedAccessKey="),
+        r"(?:Account|SharedAccess)Key=(?P<secret>[A-Za-z0-9+/]{43,}=*)",
+    ),
+    ("a Slack token", ("xox", "xapp-"), r"(?:xox[abeprs]|xapp)-\d[A-Za-z0-9-]{18,}"),
+    (
+        "a webhook's secret URL",
+        ("hooks.slack.com/", "/api/webhooks/"),
+        r"(?:hooks\.slack\.com/services/T\w+/B\w+|discord(?:app)?\.com/api/webhooks/\d+)"
+        r"/(?P<secret>[\w-]{20,})",
+    ),
+    ("a Telegram bot token", (":AA",), r"\d{8,12}:AA[\w-]{32,}"),
+    (
+        "a Stripe key",
+        ("k_live_", "k_test_", "whsec_"),
+        rf"{_WORD_START}(?:[sr]k_(?:live|test)|whsec)_[A-Za-z0-9]{{20,}}",
+    ),
+    ("a SendGrid key", ("SG.",), r"SG\.[\w-]{22}\.[\w-]{43,}"),
+    ("an npm token", ("npm_",), r"npm_[A-Za-z0-9]{36,}"),
+    ("a PyPI token", ("pypi-Ag",), r"pypi-Ag[\w-]{50,}"),
+    ("a Hugging Face token", ("hf_",), rf"{_WORD_START}hf_[A-Za-z0-9]{{34,}}"),
+    ("a Docker token", ("dckr_pat_",), r"dckr_pat_[\w-]{27,}"),
+    ("a DigitalOcean token", ("_v1_",), r"do[opr]_v1_[0-9a-f]{64}"),
+    ("a Shopify token", ("shpat_", "shpss_"), r"shp(?:at|ss)_[0-9a-fA-F]{32}"),
+    ("a Vault token", ("hvs.",), r"hvs\.[A-Za-z0-9]{20}[\w-]{4,}"),
+    ("a Tailscale key", ("tskey-",), r"tskey-[a-z]+-\w{6,20}-\w{20,}"),
+    ("a JSON Web Token", (".eyJ",), r"(?<![\w-])eyJ[\w-]{10,}\.eyJ[\w-]{10,}\.[\w-]{16,}"),
+    ("a password in a URL", ("@",), _URL_PASSWORD),
+)
+_MARKERS = tuple(marker for _, markers, _ in _FORMATS for marker in markers)
+
+
+def find_secret(text: str) -> str | None:
+    """Return a description of a secret in a text, such as "a GitHub token", or None."""
+    return next((description for description, _, _ in _locate_secrets(text)), None)
+
+
+def mask_secrets(text: str) -> str:
+    """Return a text in which each secret is replaced by `MASK`."""
+    parts = []
+    position = 0
+    for start, end in sorted((start, end) for _, start, end in _locate_secrets(text)):
+        if start >= position:
+            parts += [text[position:start], MASK]
+        position = max(position, end)
+    return "".join([*parts, text[position:]])
+
+
+def _locate_secrets(text: str) -> Iterator[tuple[str, int, int]]:
+    """Yield the description, start and end of each secret. They may overlap."""
+    if not any(map(text.__contains__, _MARKERS)):
+        return
+    for description, markers, pattern in _FORMATS:
+        if not any(map(text.__contains__, markers)):
+            continue
+        for match in re.finditer(pattern, text, re.ASCII):
+            group = "secret" if "secret" in match.re.groupindex else 0
+            if not _is_placeholder(match[group]):
+                yield description, *match.span(group)
+
+
+def _is_placeholder(candidate: str) -> bool:
+    """Return whether a match is the kind of stand-in that documentation uses."""
+    lowered = candidate.lower()
+    return lowered.endswith(("xxxxxx", "-here", "_here"))
