@@ -6,7 +6,6 @@ pure rules in `soma_protocol` (`knowledge`, `opinion`, `reputation`, `expertise`
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property
@@ -28,11 +27,11 @@ from soma_protocol.knowledge import (
     IncomingEdge,
     compute_belief,
     extract_keywords,
-    separate_cjk,
 )
 from soma_protocol.messages import Announcement, Answer, Insight, Question
 from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
+from soma_protocol.words import split_query
 
 CLAIM_KINDS = (Insight.kind, Answer.kind)
 MAX_CANDIDATES = 200  # Full-text matches that are re-ranked by belief.
@@ -366,9 +365,4 @@ def _extract_keywords(node: KnowledgeNode) -> frozenset[str]:
 
 def split_query_words(text: str) -> list[str]:
     """Split a search query into distinct lowercase words, up to the limit for one query."""
-    tokens = [
-        word
-        for word in re.findall(r"\w+", separate_cjk(text))
-        if any(char.isalnum() for char in word)
-    ]
-    return list(dict.fromkeys(word.lower() for word in tokens))[:_MAX_QUERY_WORDS]
+    return split_query(text)[:_MAX_QUERY_WORDS]

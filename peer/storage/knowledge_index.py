@@ -13,10 +13,10 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from peer.storage.database import Database, Row
-from peer.storage.tokenizer import extract_body_text
+from peer.storage.tokenizer import STEMMING_TOKENIZER, extract_body_text
 from soma_protocol import canonical
-from soma_protocol.knowledge import separate_cjk
 from soma_protocol.messages import Announcement, Answer, Insight, Question
+from soma_protocol.words import expand_for_index
 
 # Opinions are not searched; they are shown with the item that they judge.
 SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
@@ -105,6 +105,22 @@ class NodeFilter:
                 *muted,
                 *muted,
             )
+
+    def restrict_scope(self, field: str, names: Collection[str]) -> None:
+        """Exclude the insights whose `repository` or `squad` is set and is not one of `names`."""
+        value = f"json_extract(CAST(node.data AS TEXT), '$.body.{field}')"
+        placeholders = ", ".join("?" * (len(names) + 1))
+        self._add(f"coalesce({value}, '') IN ({placeholders})", "", *names)
+
+    def exclude_withdrawn(self) -> None:
+        """Exclude the nodes that their authors retracted, or superseded by an unretracted item."""
+        self._add(
+            "NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.n = edge.source"
+            " WHERE edge.target = node.id AND edge.link IN ('retracts', 'supersedes')"
+            " AND +later.author = node.author AND (edge.link = 'retracts' OR NOT EXISTS"
+            " (SELECT 1 FROM edge AS undo WHERE undo.target = later.id"
+            " AND undo.link = 'retracts')))"
+        )
 
     def _add(self, condition: str, *values: object) -> None:
         self._conditions.append(condition)
@@ -289,6 +305,16 @@ class KnowledgeIndex:
         """Return the row ids of the searchable nodes that pass a filter, newest first."""
         return self._list_row_ids(node_filter, "DESC", max_hits)
 
+    def list_supported_and_newest(self, node_filter: NodeFilter, max_each: int) -> list[int]:
+        """Return the row ids of the most endorsed and of the newest nodes that pass a filter."""
+        rows = self._db.read(
+            f"SELECT node.n FROM node WHERE node.supporters > 0{node_filter.sql}"
+            " ORDER BY node.supporters DESC, node.n DESC LIMIT ?",
+            *node_filter.values,
+            max_each,
+        )
+        return [*(row[0] for row in rows), *self.list_newest(node_filter, max_each)]
+
     def list_oldest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
         """Return the row ids of the searchable nodes that pass a filter, oldest first."""
         return self._list_row_ids(node_filter, "ASC", max_hits)
@@ -396,7 +422,7 @@ class KnowledgeIndex:
         with self._db.atomic():
             self._db.write(
                 "CREATE VIRTUAL TABLE IF NOT EXISTS known_words USING fts5(text, content = '',"
-                " tokenize = 'porter unicode61 remove_diacritics 2')"
+                f" tokenize = '{STEMMING_TOKENIZER}')"
             )
 
 
@@ -425,11 +451,11 @@ def _encode_row_ids(row_ids: Collection[int]) -> tuple[int, int, str]:
 
 def _quote_term(word: str) -> str:
     """Quote a word so that FTS5 does not treat it as query syntax."""
-    return '"' + separate_cjk(word.replace('"', " ")).strip() + '"'
+    return '"' + word.replace('"', " ") + '"'
 
 
 def _extract_index_text(data: bytes) -> str:
     value: dict[str, Any] = canonical.decode(data)
     if value["kind"] not in SEARCHABLE_KINDS:
         return ""
-    return separate_cjk(extract_body_text(value.get("body")))
+    return expand_for_index(extract_body_text(value.get("body")))

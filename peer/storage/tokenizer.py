@@ -1,19 +1,22 @@
 """Split search queries into words, and extract searchable text, for both full-text indexes.
 
-A query is plain words, never a query language. Languages written without spaces are matched by
-character.
+A query is plain words, never a query language. The words of the knowledge index are defined in
+`soma_protocol.words`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import closing
 from typing import Any
 
 from soma_protocol.errors import UsageError
 
 MAX_QUERY_WORDS = 32
 MAX_QUERY_CHARS = 1_000
+STEMMING_TOKENIZER = "porter unicode61 remove_diacritics 2"
 _SNIPPET_CHARS = 160
 _LEADING_CHARS = 40
 
@@ -30,6 +33,25 @@ def tokenize_query(text: str) -> list[str]:
     if len(words) > MAX_QUERY_WORDS or len(text) > MAX_QUERY_CHARS:
         raise UsageError(f"the search query is too long; use at most {MAX_QUERY_WORDS} words")
     return words
+
+
+def stem_words(words: Iterable[str]) -> dict[str, str]:
+    """Return the stem under which the knowledge index stores each word.
+
+    SQLite exposes its stemmer only through an index, so this builds a small one in memory.
+    """
+    distinct = list(dict.fromkeys(words))
+    stems = [""] * len(distinct)
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.executescript(
+            "CREATE VIRTUAL TABLE word USING fts5(text, content = '', columnsize = 0,"
+            f" tokenize = '{STEMMING_TOKENIZER}');"
+            "CREATE VIRTUAL TABLE stem USING fts5vocab(word, instance)"
+        )
+        connection.executemany("INSERT INTO word (rowid, text) VALUES (?, ?)", enumerate(distinct))
+        for position, stem in connection.execute("SELECT doc, term FROM stem"):
+            stems[position] += stem
+    return {word: stem or word for word, stem in zip(distinct, stems, strict=True)}
 
 
 def make_snippet(text: str, words: list[str]) -> str:

@@ -1,5 +1,8 @@
 -- Search.
 
+-- The index now holds the parts of identifiers and character pairs. The next search rebuilds it.
+DROP TABLE IF EXISTS known_words;
+
 
 -- Insights shown to agents.
 

@@ -1,0 +1,133 @@
+"""Split text into the words that knowledge is indexed and searched by.
+
+An identifier such as `getUserById` or `get_user_by_id` yields its joined form and its parts, so
+either style finds the other. Chinese, Japanese and Korean yield overlapping character pairs,
+because they have no spaces or attach particles to words. Stop words are indexed, but they are not
+content words. Stemming is left to the full-text index.
+
+Homes store these words, so a change to `expand_for_index` needs a migration that drops the index.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Iterator
+from functools import cache
+from typing import NamedTuple
+
+# English function words, the remains of contractions, and words that only frame a request.
+_STOP_WORD_TEXT = """
+    a about actually after again all also am an and another any anybody anyone anything anyway are
+    aren as at be because been before being both but by can cannot could couldn d did didn do does
+    doesn doing don each either else even ever every for from had hadn has hasn have haven having he
+    hello her here hey hi him his how however i if in into is isn it its itself just know let ll m
+    may maybe me might more most much must my myself no nor not now of oh ok okay on one only onto
+    or other our ours own please quite rather re really s shall she should shouldn so some somebody
+    someone something still such t than thank thanks that the their them then there these they this
+    those though thus to too up upon us ve very via was wasn we were weren what whatever when where
+    whether which while who whom whose why will with within won would wouldn yes yet you your
+"""
+STOP_WORDS = frozenset(_STOP_WORD_TEXT.split())
+
+# Hangul, kana and Han characters.
+_CJK = "\u3040-\u30fa\u30fc-\u30ff\u3400-\u9fff\uac00-\ud7a3\uf900-\ufaff\U00020000-\U0003ffff"
+# Chinese question words and particles. A pair that overlaps one of them is not a word.
+_CHINESE_STOP_WORDS = "为什么|什么|怎么样|怎么|怎样|如何|哪个|哪里|我们|请问|[的了吗呢是]"
+_HIRAGANA = "[\u3040-\u309f]"
+_WORD = re.compile(r"\w+")
+# Underscores, and the case changes in `getUser` and `HTTPServer` but not in `URLs`.
+_PART_BOUNDARY = re.compile(r"_+|(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z](?!s\b)[a-z])")
+
+
+class Word(NamedTuple):
+    """A word of a text, in lower case.
+
+    Attributes:
+        text: The word. For an identifier, its parts joined without underscores.
+        parts: The parts of an identifier that are not stop words.
+    """
+
+    text: str
+    parts: tuple[str, ...] = ()
+
+
+def expand_for_index(text: str) -> str:
+    """Return all the words under which a text is indexed, separated by spaces."""
+    words: list[str] = []
+    for token in _iter_tokens(text):
+        if _is_cjk(token):
+            # Single characters are indexed too, because some words have only one.
+            words += [*token, *_list_pairs(token)]
+        elif len(parts := _split_identifier(token)) > 1:
+            words += ["".join(parts), *parts]
+        else:
+            words += parts
+    return " ".join(words)
+
+
+def split_words(text: str, *, keep_stop_words: bool = False) -> list[Word]:
+    """Return a text's content words in order, with repetitions.
+
+    Args:
+        text: Any text.
+        keep_stop_words: Whether to return the stop words as well.
+    """
+    words = []
+    for token in _iter_tokens(text):
+        if _is_cjk(token):
+            pairs = (_list_pairs(token) or [token]) if keep_stop_words else _split_cjk(token)
+            words += map(Word, pairs)
+            continue
+        parts = [part.lower() for part in _split_identifier(token)]
+        if len(parts) > 1:
+            content_parts = tuple(part for part in parts if part not in STOP_WORDS)
+            words.append(Word("".join(parts), content_parts))
+        elif parts and (keep_stop_words or parts[0] not in STOP_WORDS):
+            words.append(Word(parts[0]))
+    return words
+
+
+def split_query(text: str) -> list[str]:
+    """Return the distinct words to search for. Stop words count only if there are no others."""
+    words = split_words(text) or split_words(text, keep_stop_words=True)
+    return list(dict.fromkeys(term for word in words for term in (word.text, *word.parts)))
+
+
+def _iter_tokens(text: str) -> Iterator[str]:
+    """Yield the runs of word characters, with CJK characters apart from the others."""
+    if text.isascii():
+        yield from _WORD.findall(text)
+        return
+    for token in _WORD.findall(unicodedata.normalize("NFKC", text)):
+        if token.isascii() or max(token) < "\u3040":
+            yield token
+        else:
+            yield from filter(None, _compile_cjk_run().split(token))
+
+
+@cache
+def _compile_cjk_run() -> re.Pattern[str]:
+    """Compile the pattern on first use, because its large ranges take milliseconds."""
+    return re.compile(f"([{_CJK}]+)")
+
+
+def _is_cjk(token: str) -> bool:
+    return token[0] >= "\u3040" and _compile_cjk_run().match(token) is not None
+
+
+def _split_identifier(token: str) -> list[str]:
+    if "_" not in token and token[1:].islower():
+        return [token]
+    return [part for part in _PART_BOUNDARY.split(token) if part]
+
+
+def _list_pairs(run: str) -> list[str]:
+    return [run[start : start + 2] for start in range(len(run) - 1)]
+
+
+def _split_cjk(run: str) -> list[str]:
+    """Return the character pairs of a run, without Chinese and Japanese function words."""
+    # Next to other scripts, hiragana mostly spells particles and endings.
+    pieces = re.split(f"{_CHINESE_STOP_WORDS}|{_HIRAGANA}+", run)
+    return [pair for piece in pieces if piece for pair in _list_pairs(piece) or [piece]]
