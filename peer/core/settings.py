@@ -282,6 +282,11 @@ class WorkSettings:
         "accept labelled squad tasks only if they have one of these labels; empty accepts all",
         check_labels,
     )
+    announce: str = define_setting(
+        "yes",
+        "no keeps the first line and labels of your agent tasks from other peers",
+        one_of("yes", "no"),
+    )
     full: str = define_setting(
         "", "squads whose tasks may send messages and add tasks, like your own tasks"
     )

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from peer.core.labels import parse_label
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import UNITS_MS
 from soma_protocol import limits
@@ -35,9 +36,11 @@ def validate_text(text: str) -> str:
 def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:
     """Return the topics without duplicates, or raise UsageError if they are invalid or too many.
 
-    A single string counts as one topic.
+    A single string counts as one topic. Labels are topics too, and `pillar:NAME` and
+    `department:NAME` are returned in their stored form.
     """
-    distinct = tuple(dict.fromkeys([topics] if isinstance(topics, str) else topics))
+    given = [topics] if isinstance(topics, str) else topics
+    distinct = tuple(dict.fromkeys(map(parse_label, given)))
     for topic in distinct:
         if len(topic) > limits.word_chars_max or not re.fullmatch(_WORD, topic):
             raise UsageError(

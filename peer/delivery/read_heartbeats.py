@@ -14,7 +14,7 @@ from typing import Any
 from peer.core.clock import ClockReading, read_clock
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
-from peer.delivery import remote_epochs
+from peer.delivery import announced_tasks, remote_epochs
 from peer.delivery.verify_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
 from peer.governance.authorization import Authorization
@@ -66,6 +66,7 @@ def read_member_heartbeats(
     compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
     with peer.home.transaction(durable=False):
         peers_with_sessions = peer.home.presence.list_remote_peers()
+        peers_with_tasks = set(announced_tasks.list_announcers(peer))
         for member, data, neighbour in updates:
             if isinstance(data, bytes):
                 heartbeat = _verify_heartbeat(peer, member, data, neighbour, report)
@@ -76,6 +77,8 @@ def read_member_heartbeats(
                         _check_witnessed_page(peer, heartbeat.seen, compared)
                     if heartbeat.sessions or member.name in peers_with_sessions:
                         store_remote_sessions(peer, member.name, heartbeat, neighbour)
+                    if heartbeat.tasks or member.name in peers_with_tasks:
+                        announced_tasks.store_remote_tasks(peer, member.name, heartbeat)
                     changed.append(
                         _build_neighbour(peer, member.name, heartbeat, data, neighbour, now)
                     )

@@ -7,7 +7,7 @@ from typing import Any
 
 from peer.core import version
 from peer.core.context import Context
-from peer.delivery import key_state
+from peer.delivery import announced_tasks, key_state
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
 from soma_protocol import canonical, limits, peer_documents
@@ -37,18 +37,22 @@ def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) ->
         key_state.require_not_exported(peer)
         heartbeat = build_heartbeat(peer, lifecycle, state.get_int("beat_seq") + 1, halted)
         sessions = announcements.describe_local_sessions(peer)
-        data = _sign_with_sessions(peer, heartbeat, sessions)
+        data = _sign_with_announcements(peer, heartbeat, sessions)
         state.put_all({"beat_seq": heartbeat.seq, "beat": data})
     peer_folder.write_heartbeat(peer.share, peer.name, data)
     announcements.record_announcement(peer, sessions)
     return heartbeat.seq
 
 
-def _sign_with_sessions(
+def _sign_with_announcements(
     peer: Context, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
 ) -> bytes:
-    """Sign a heartbeat with as many sessions and edits as its size limit leaves room for."""
+    """Sign a heartbeat with as many tasks, sessions and edits as its size limit leaves room for."""
     data = peer_documents.sign_peer_document(heartbeat, peer.signer)
+    free_bytes = limits.document_bytes_max - len(data) - len(',"tasks":[]')
+    if tasks := announced_tasks.take_own_tasks(peer, free_bytes):
+        heartbeat = replace(heartbeat, tasks=tasks)
+        data = peer_documents.sign_peer_document(heartbeat, peer.signer)
     free_bytes = limits.document_bytes_max - len(data) - len(',"sessions":[]')
     if fitting := announcements.fit_sessions(sessions, free_bytes):
         return peer_documents.sign_peer_document(replace(heartbeat, sessions=fitting), peer.signer)

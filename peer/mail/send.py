@@ -84,6 +84,7 @@ from soma_protocol.messages import (
 )
 from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
+from soma_protocol.relay import LOCAL_TOPIC
 from soma_registry import steward_documents
 
 if TYPE_CHECKING:
@@ -152,6 +153,9 @@ def build_insight(
         UsageError: An argument is invalid.
     """
     valid_topics = validate_topics(topics)
+    if squad is not None:  # Bridges of version 0.2.0 ignore `squad`, but not this topic.
+        other_topics = [topic for topic in valid_topics if topic != LOCAL_TOPIC]
+        valid_topics = (*other_topics[: limits.topics_max - 1], LOCAL_TOPIC)
     permille = to_permille(confidence)
     if valid_from_ms is not None and valid_until_ms is not None and valid_until_ms <= valid_from_ms:
         raise UsageError(

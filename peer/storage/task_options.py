@@ -45,6 +45,7 @@ class TaskOptions:
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
         autonomous: Whether autonomy started the task or an ancestor, so that the daily budget of
             autonomy pays for it.
+        private: Whether the task is kept out of the announcements in heartbeats.
     """
 
     engine: str = ""
@@ -72,6 +73,7 @@ class TaskOptions:
     send_copies: bool = False
     by_agent: bool = False
     autonomous: bool = False
+    private: bool = False
 
     @property
     def is_remote(self) -> bool:

@@ -184,6 +184,26 @@ class TaskStore(TaskHistory):
         rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY n DESC", since_ms)
         return [Task(*row) for row in rows]
 
+    def list_announceable(self, since_ms: int) -> list[Task]:
+        """Return candidates for announcements: started tasks, then queued, then completed ones.
+
+        These are the local user's tasks, and the running attempts at other peers' tasks.
+
+        Args:
+            since_ms: The earliest completion time of a completed task.
+        """
+        conditions = (
+            "state = 'running' AND (submitter = '' OR worker IS NULL)",
+            "state IN ('needs_input', 'merging', 'reviewing', 'review') AND submitter = ''",
+            "state IN ('submitted', 'waiting', 'open') AND submitter = ''",
+            f"{_FINISHED} AND since >= {since_ms:d} AND state = 'done' AND submitter = ''",
+        )
+        return [
+            Task(*row)
+            for condition in conditions
+            for row in self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY n DESC LIMIT 100")
+        ]
+
     def has_delegated(self) -> bool:
         """Return whether another peer coordinates or runs a task that this peer has submitted."""
         where = "submitter = '' AND (coordinator != '' OR worker != '')"

@@ -8,6 +8,7 @@ the replica then waits for the coordinator's next record.
 from __future__ import annotations
 
 from peer.core.context import Context
+from peer.core.validation import validate_topics
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
 from peer.tasks import access, budgets, integration, permissions, queue
@@ -209,7 +210,7 @@ def get_local_capacity(peer: Context) -> Capacity:
     return Capacity(
         free=max(work.slots - tasks.count_local_active(), 0),
         methods=tuple(methods[: limits.held_tasks_max]),
-        labels=tuple(work.labels.split()),
+        labels=validate_topics(work.labels.split()),
         holds=tuple(lease_ids[: limits.held_tasks_max]),
         version=WORK_VERSION,
     )

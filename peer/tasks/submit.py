@@ -20,6 +20,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import budgets, integration, permissions, repositories, submissions
+from peer.tasks.announcements import is_announcing
 from peer.tasks.dispatch import select_coordinator, validate_remote_task
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.integration import has_unmerged_commits
@@ -187,6 +188,10 @@ def prepare_task(
     """
     if parent is not None or is_called_by_agent():
         options = replace(options, by_agent=True)
+    if options.labels:
+        options = replace(options, labels=validate_topics(options.labels))
+    if options.is_remote and not is_announcing(peer):  # The worker would announce it otherwise.
+        options = replace(options, private=True)
     text, method = _validate_task(peer, text, method, options, priority)
     if parent is not None and not options.engine and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
@@ -305,7 +310,6 @@ def _validate_task(
     """Return the validated text and method of a new task, or raise UsageError."""
     if not 0 <= priority <= 4:
         raise UsageError(f"invalid priority {priority}; use 0 (most urgent) to 4")
-    validate_topics(options.labels)
     method = method or tasks.infer_method(text)
     if method not in tasks.TEXTLESS_METHODS or text:
         text = validate_text(text)

@@ -302,7 +302,15 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
     if in_squad or statistics.has_any_task(peer.home.db):
-        from peer.tasks import allowances, assignee, claims, dispatch, leases, takeover
+        from peer.tasks import (
+            allowances,
+            announcements,
+            assignee,
+            claims,
+            dispatch,
+            leases,
+            takeover,
+        )
 
         takeover.check_own_epoch(peer)
         claims.release_orphaned_tasks(peer)
@@ -314,6 +322,7 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
             allowances.top_up_empty_allowances(peer)
             claims.advertise_tasks(peer)
             dispatch.dispatch_pending(peer, may_pack=False)
+        announcements.record_announcements(peer)
 
 
 def _count_votes(peer: Context) -> list[str]:

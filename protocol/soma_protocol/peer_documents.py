@@ -265,6 +265,23 @@ class AnnouncedSession:
 
 
 @record(kw_only=True)
+class AnnouncedTask:
+    """A heartbeat's description of a task that its author has submitted or is running.
+
+    Attributes:
+        title: The start of the task's first line.
+        state: `queued`, `running` or `done`. Newer versions may use other words.
+        repository: The SHA-256 hash of its repository's identifier.
+    """
+
+    id: ItemId
+    title: Line
+    state: Word
+    labels: Topics = ()
+    repository: Hash | None = None
+
+
+@record(kw_only=True)
 class Heartbeat:
     """A peer's signed status, which it rewrites after each tick.
 
@@ -281,6 +298,7 @@ class Heartbeat:
             detect equivocation.
         work: The peer's capacity for tasks.
         sessions: The peer's live agent sessions.
+        tasks: The peer's current and recently completed tasks.
     """
 
     type: Literal["soma/heartbeat/1"] = HEARTBEAT
@@ -302,6 +320,7 @@ class Heartbeat:
     seen: dict[str, Any] | None = None
     work: Capacity | None = None
     sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
+    tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
 
 
 @memoized

@@ -59,6 +59,7 @@ class SharedOptions:
         squad: The squad whose members may run it.
         by_agent: Whether an agent, not a person, created the task.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
+        private: Whether its worker must not announce it.
     """
 
     level: Level = "normal"
@@ -75,6 +76,7 @@ class SharedOptions:
     squad: Word | None = None
     by_agent: bool = False
     send_copies: bool = False
+    private: bool = False
 
 
 @record(kw_only=True)

@@ -1,0 +1,69 @@
+"""Store the tasks that heartbeats announce. `peer.tasks.announcements` selects and uses them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.core.context import Context
+from soma_protocol import canonical, wire
+from soma_protocol.peer_documents import AnnouncedTask, Heartbeat
+
+MAX_ANNOUNCED_BYTES = 8 * 1024
+_KEY_PREFIX = "tasks_of:"  # Followed by the short name of the local peer or a neighbour.
+_UNPUBLISHED_KEY = "tasks_unpublished"  # Present until a heartbeat has the local peer's list.
+
+
+def load_tasks(peer: Context, name: str) -> list[AnnouncedTask]:
+    """Return the tasks that the local peer or a neighbour announces, given its short name."""
+    data = peer.home.state.get_bytes(_KEY_PREFIX + name)
+    entries = canonical.decode(data)["tasks"] if data else ()
+    return [wire.trusted(AnnouncedTask, entry) for entry in entries]
+
+
+def list_announcers(peer: Context) -> list[str]:
+    """Return the short names of the peers that announce any task, including the local one."""
+    return peer.home.state.list_suffixes(_KEY_PREFIX)
+
+
+def store_own_tasks(peer: Context, tasks: Sequence[AnnouncedTask]) -> None:
+    """Set the tasks that the local peer's next heartbeat announces."""
+    if load_tasks(peer, peer.name) != list(tasks):
+        with peer.home.transaction(durable=False):
+            _store_tasks(peer, peer.name, tasks)
+            peer.home.state.put(_UNPUBLISHED_KEY, 1)
+
+
+def store_remote_tasks(peer: Context, name: str, heartbeat: Heartbeat) -> None:
+    """Replace a neighbour's tasks with those of its new heartbeat. Call inside a transaction."""
+    _store_tasks(peer, name, () if heartbeat.lifecycle == "left" else heartbeat.tasks or ())
+
+
+def has_unpublished_tasks(peer: Context) -> bool:
+    """Return whether the local peer's tasks have changed since its last heartbeat."""
+    return bool(peer.home.state.get_int(_UNPUBLISHED_KEY))
+
+
+def take_own_tasks(peer: Context, free_bytes: int) -> tuple[AnnouncedTask, ...]:
+    """Return the tasks for a new heartbeat, as many as fit. Call inside a transaction.
+
+    Args:
+        peer: The local peer.
+        free_bytes: The room in the heartbeat for the elements of `tasks`, with their commas.
+    """
+    if has_unpublished_tasks(peer):
+        peer.home.state.delete(_UNPUBLISHED_KEY)
+    free_bytes = min(free_bytes, MAX_ANNOUNCED_BYTES)
+    fitting = []
+    for task in load_tasks(peer, peer.name):
+        free_bytes -= len(canonical.encode(wire.dump(task))) + len(",")
+        if free_bytes >= 0:
+            fitting.append(task)
+    return tuple(fitting)
+
+
+def _store_tasks(peer: Context, name: str, tasks: Sequence[AnnouncedTask]) -> None:
+    if tasks:
+        encoded = canonical.encode({"tasks": [wire.dump(task) for task in tasks]})
+        peer.home.state.put(_KEY_PREFIX + name, encoded)
+    else:
+        peer.home.state.delete(_KEY_PREFIX + name)

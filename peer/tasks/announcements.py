@@ -1,0 +1,99 @@
+"""Select the tasks that the local peer announces to its cluster.
+
+Tasks are announced in heartbeats, not as items. An announcement therefore ends with its task, never
+enters an inbox or the knowledge graph, and is not forwarded over a link. The submitter announces a
+task from its submission, and so does the worker that runs it, because the submitter may be asleep.
+`peer.tasks.team_work` is the readers' side.
+
+Anyone who can read the shared folder can read a heartbeat, so only a task's first line and labels
+are disclosed (ANN-1).
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from peer.core.context import Context
+from peer.core.secret_formats import mask_secrets
+from peer.core.text import one_line
+from peer.delivery import announced_tasks
+from peer.governance.authorization import get_authorization
+from peer.governance.policy import evaluate_policy
+from peer.storage.tasks import Task
+from peer.tasks.methods import uses_agent
+from soma_protocol import DAY_MS, limits
+from soma_protocol.messages import Announcement
+from soma_protocol.page import ALL
+from soma_protocol.peer_documents import AnnouncedTask
+from soma_protocol.relay import cluster_of
+from soma_protocol.tasks import THINK
+
+MAX_TITLE_CHARS = 200
+_MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
+FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
+
+
+def extract_title(text: str) -> str:
+    """Return the first line of a task description, shortened to the length that is announced."""
+    first_line = text.strip().splitlines()[0] if text.strip() else ""
+    return one_line(mask_secrets(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)
+
+
+def digest_repository(identifier: str | None) -> str | None:
+    """Hash a repository's identifier, so that heartbeats can be compared without naming it."""
+    return sha256(identifier.encode()).hexdigest() if identifier else None
+
+
+def digest_task_repository(peer: Context, task: Task) -> str | None:
+    """Apply `digest_repository` to a task's repository, without running git."""
+    state = peer.home.merge_queues.find_origin(task.code.queue)
+    return digest_repository(state.scope if state else None)
+
+
+def is_announcing(peer: Context) -> bool:
+    """Return whether the local peer's settings and the charter let it announce tasks."""
+    if peer.settings.work.announce != "yes":
+        return False
+    return evaluate_policy(peer, [Announcement.kind], ALL).verdict in ("free", "notice")
+
+
+def _is_announceable(peer: Context, task: Task) -> bool:
+    """Return whether a task may be announced (ANN-1).
+
+    Commands, answers, reviews and brain cycles are not work that another peer could duplicate. An
+    agent's subtask is covered by its parent, and its text could carry data out of a sandbox.
+    """
+    options = task.options
+    if options.private or options.question or options.review_of:
+        return False
+    if task.method == THINK or not uses_agent(peer, task.method):
+        return False
+    if task.submitter:
+        return cluster_of(task.submitter) == peer.identity.cluster
+    ancestors = [other for other in peer.home.tasks.list_ancestry(task) if other.id != task.id]
+    return all(other.method == THINK or other.options.every for other in ancestors)
+
+
+def record_announcements(peer: Context) -> None:
+    """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
+    recent = peer.home.tasks.list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
+    selected = [task for task in recent if _is_announceable(peer, task)]
+    if selected and not (get_authorization(peer).may_act and is_announcing(peer)):
+        selected = []
+    announcements = [
+        AnnouncedTask(
+            id=task.id,
+            title=extract_title(task.text),
+            state=_summarize_state(task),
+            labels=task.options.labels,
+            repository=digest_task_repository(peer, task),
+        )
+        for task in selected[: limits.announced_tasks_max]
+    ]
+    announced_tasks.store_own_tasks(peer, announcements)
+
+
+def _summarize_state(task: Task) -> str:
+    if task.state == "done":
+        return "done"
+    return "queued" if task.state in ("submitted", "waiting", "open") else "running"
