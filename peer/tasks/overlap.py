@@ -16,7 +16,7 @@ from peer.tasks.team_work import AnnouncedWork, list_active_work
 from soma_protocol.knowledge import extract_keywords
 
 MAX_OVERLAPS = 3
-MIN_SIMILARITY = 0.65  # The Sørensen-Dice coefficient of the weighted words.
+MIN_SIMILARITY = 0.68  # The Sørensen-Dice coefficient of the weighted words.
 # A longer description also overlaps a short one if it has this share of the short one's words.
 MIN_CONTAINMENT = 0.85
 MIN_CONTAINED_WEIGHT = 2.25
