@@ -68,7 +68,7 @@ class KnowledgeApi(PeerBase):
         from peer.knowledge.recall import KnowledgeSearch, Query
 
         if topic is not None:
-            validate_topics(topic)
+            [topic] = validate_topics(topic)
         request = Query(
             text=query,
             topic=topic,
@@ -161,7 +161,7 @@ class KnowledgeApi(PeerBase):
             elif get_authorization(self.context).find_member(target) is not None:
                 target = self.context.full_address(target)
             else:
-                validate_topics(target)
+                [target] = validate_topics(target)
         except RuleError as error:
             raise UsageError(f"{error.reason}; specify a topic, a peer or an @cluster") from error
         return target, set_muted(self.home, target, remove=remove)

@@ -9,6 +9,7 @@ from click.core import ParameterSource
 
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
+from peer.cli.overlap import confirm_overlaps
 from peer.cli.progress import Progress
 from peer.cli.task_start import Waiting, report_start
 from peer.core.text import format_count
@@ -83,6 +84,7 @@ def run_plan(
     peer = invocation.open_peer()
     read_local_documents(peer.context)  # A squad or a halt may be newer than the last tick.
     plan, warnings = prepare_plan(peer.context, plan, no_repo=no_repo)
+    confirm_overlaps(invocation, peer.context, plan.tasks)
     tasks, is_new = peer.submit_plan(plan, key=key)
     if is_new:
         for repo in {task.options.repo for task in plan.tasks.values()} - {""}:

@@ -217,7 +217,7 @@ def validate_proposal(key: str, value: str, reason: str) -> tuple[str, str, str]
     Raises:
         UsageError: A field is invalid.
     """
-    validate_topics([key])
+    [key] = validate_topics([key])
     check_utf8(value, "the value")
     if not value.strip() or len(value) > limits.line_chars_max or not value.isprintable():
         raise UsageError(

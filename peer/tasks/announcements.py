@@ -44,7 +44,7 @@ def digest_repository(identifier: str | None) -> str | None:
     return sha256(identifier.encode()).hexdigest() if identifier else None
 
 
-def digest_task_repository(peer: Context, task: Task) -> str | None:
+def _digest_task_repository(peer: Context, task: Task) -> str | None:
     """Apply `digest_repository` to a task's repository, without running git."""
     state = peer.home.merge_queues.find_origin(task.code.queue)
     return digest_repository(state.scope if state else None)
@@ -86,7 +86,8 @@ def record_announcements(peer: Context) -> None:
             title=extract_title(task.text),
             state=_summarize_state(task),
             labels=task.options.labels,
-            repository=digest_task_repository(peer, task),
+            repository=_digest_task_repository(peer, task),
+            submitter=task.submitter or None,
         )
         for task in selected[: limits.announced_tasks_max]
     ]

@@ -10,6 +10,7 @@ import os
 from typing import Any
 
 from peer.core.context import Context
+from peer.core.labels import parse_label
 from peer.core.untrusted import quote_untrusted
 from peer.core.validation import validate_text
 from peer.storage.paths import make_private_folder
@@ -326,7 +327,7 @@ def drain_pending_tasks(
     states = (*queue.PENDING_STATES, "submitted")
     pending = [
         task
-        for task in peer.home.tasks.list_by_state(states, label)
+        for task in peer.home.tasks.list_by_state(states, parse_label(label))
         if task.pending_action != "cancel"
         and not (task.submitter and task.assignee is not None and task.coordinator)
     ]

@@ -8,7 +8,7 @@ because a team has many different tasks with one label.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from peer.core.context import Context
 from peer.tasks.announcements import digest_repository, extract_title
@@ -41,7 +41,6 @@ def find_overlapping_work(
     text: str,
     *,
     repository: str | None = None,
-    exclude: Collection[str] = (),
     include_finished: bool = False,
 ) -> list[AnnouncedWork]:
     """Return up to three announcements of other peers that overlap a task, the closest first.
@@ -50,14 +49,13 @@ def find_overlapping_work(
         peer: The local peer.
         text: The task description.
         repository: The identifier of its repository. Work in another repository never overlaps.
-        exclude: The ids of tasks to ignore, such as the task itself.
         include_finished: Also consider the tasks that were completed within the last day.
     """
     digest = digest_repository(repository)
     scored = [
         (measure_overlap(text, work.text), work)
         for work in list_active_work(peer, include_finished=include_finished)
-        if work.id not in exclude and (digest is None or work.repository in (None, digest))
+        if digest is None or work.repository in (None, digest)
     ]
     scored.sort(key=lambda entry: -entry[0])
     return [work for score, work in scored if score][:MAX_OVERLAPS]

@@ -18,7 +18,6 @@ from soma_protocol.messages import Announcement
 from soma_protocol.records import record
 
 _MAX_MANUAL_ANNOUNCEMENTS = 100
-# Of two announcements of one task, the one with the later state is the newer one.
 _STATE_ORDER = ("queued", "running", "done")
 
 
@@ -29,6 +28,7 @@ class AnnouncedWork:
     Attributes:
         id: The id of the task, or of the item from `peer announce`.
         peer: The short name of the announcing peer.
+        submitter: The full address of the peer that asked for the work, according to `peer`.
         text: The task's first line, or the text of the item.
         state: `queued`, `running` or `done` for a task, or `announced` for an item.
         topics: The task's labels, or the item's topics.
@@ -37,6 +37,7 @@ class AnnouncedWork:
 
     id: str
     peer: str
+    submitter: str
     text: str
     state: str
     topics: tuple[str, ...] = ()
@@ -53,7 +54,7 @@ def list_active_work(peer: Context, *, include_finished: bool = False) -> list[A
         include_finished: Also return the tasks that were completed within the last day.
     """
     work_by_id: dict[str, AnnouncedWork] = {}
-    for work in sorted(_list_tasks(peer), key=lambda work: _STATE_ORDER.index(work.state)):
+    for work in sorted(_list_tasks(peer), key=_rank_announcement):
         work_by_id[work.id] = work
     tasks = sorted(work_by_id.values(), key=lambda work: (work.state == "done", work.peer))
     return [
@@ -62,9 +63,13 @@ def list_active_work(peer: Context, *, include_finished: bool = False) -> list[A
     ]
 
 
+def _rank_announcement(work: AnnouncedWork) -> tuple[int, bool]:
+    """Rank the announcements of one task: a later state wins, and then the worker's."""
+    return _STATE_ORDER.index(work.state), work.submitter.partition("@")[0] != work.peer
+
+
 def _list_tasks(peer: Context) -> Iterator[AnnouncedWork]:
     """Yield the tasks in the heartbeats of the trusted neighbours that are still running."""
-    store = peer.home.tasks
     for name in announced_tasks.list_announcers(peer):
         neighbour = peer.home.neighbours.all().get(name)
         if (
@@ -74,13 +79,12 @@ def _list_tasks(peer: Context) -> Iterator[AnnouncedWork]:
         ):
             continue
         for task in announced_tasks.load_tasks(peer, name):
-            if task.state not in _STATE_ORDER:
+            if task.state not in _STATE_ORDER or task.submitter == peer.address:
                 continue
-            if store.exists(task.id) and not store.get(task.id).submitter:
-                continue  # That peer is working for the local one.
             yield AnnouncedWork(
                 id=task.id,
                 peer=name,
+                submitter=task.submitter or peer.full_address(name),
                 text=task.title,
                 state=task.state,
                 topics=task.labels,
@@ -101,5 +105,10 @@ def _list_manual_announcements(peer: Context) -> Iterator[AnnouncedWork]:
         if node.received_day >= first_day and name != peer.name and is_trusted_name(peer, name):
             title = extract_title(body.text)
             yield AnnouncedWork(
-                id=node.id, peer=name, text=title, state="announced", topics=body.topics
+                id=node.id,
+                peer=name,
+                submitter=node.author,
+                text=title,
+                state="announced",
+                topics=body.topics,
             )

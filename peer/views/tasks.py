@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import get_args
 
 from peer.core.context import Context
+from peer.core.labels import format_label, parse_label
 from peer.core.lock import is_held
 from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
@@ -72,7 +73,7 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, sessions),
         priority=task.priority,
-        labels=task.options.labels,
+        labels=tuple(map(format_label, task.options.labels)),
         added=format_timestamp(task.added_at),
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
@@ -101,7 +102,7 @@ def list_tasks(peer: Context, everything: bool, label: str, limit: int) -> list[
         limit: The maximum number of tasks.
     """
     states = [state for state in get_args(State) if everything or state not in HIDDEN_STATES]
-    tasks = peer.home.tasks.list_by_state(states, label, limit)
+    tasks = peer.home.tasks.list_by_state(states, parse_label(label), limit)
     if not everything:
         tasks += list_tasks_to_merge(peer, label)
     return sorted(tasks, key=lambda task: -task.row_id)[:limit]
@@ -115,7 +116,7 @@ def list_tasks_to_merge(peer: Context, label: str = "") -> list[Task]:
         if not queue.submitter
         for task in peer.home.tasks.list_by_queue(queue.id)
         if task.state == "done" and task.code.landed and not task.is_merged
-        if not label or label in task.options.labels
+        if not label or parse_label(label) in task.options.labels
     ]
 
 

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
+from peer.core.labels import format_label, select_dimension
 from peer.storage.tasks import SessionUsage
 
 
@@ -14,7 +15,8 @@ def summarize_usage(sessions: Iterable[tuple[str, SessionUsage]], by: str) -> di
 
     Args:
         sessions: The usage of each agent session, paired with the name of its peer.
-        by: The grouping: "model", "label" or "peer". A session counts towards each of its labels.
+        by: The grouping: "model", "label", "peer", or a dimension of labels such as "department".
+            A session counts towards each of its labels.
 
     Returns:
         The JSON of `peer spend`: the groups under `by`, and the total `tokens` and `cost` in
@@ -24,9 +26,7 @@ def summarize_usage(sessions: Iterable[tuple[str, SessionUsage]], by: str) -> di
     micro_usd = Counter[str]()
     total_tokens = total_micro_usd = 0
     for name, usage in sessions:
-        model = f"{usage.engine} {usage.model}".rstrip()
-        keys = {"model": (model,), "peer": (name,), "label": usage.labels or ("(none)",)}[by]
-        for key in keys:
+        for key in _list_groups(name, usage, by) or ["(none)"]:
             tokens[key] += usage.tokens
             micro_usd[key] += usage.micro_usd
         total_tokens += usage.tokens
@@ -39,3 +39,14 @@ def summarize_usage(sessions: Iterable[tuple[str, SessionUsage]], by: str) -> di
         "tokens": total_tokens,
         "cost": total_micro_usd / 1_000_000,
     }
+
+
+def _list_groups(peer_name: str, usage: SessionUsage, by: str) -> list[str]:
+    """Return the names of the groups that a session counts towards."""
+    if by == "model":
+        return [f"{usage.engine} {usage.model}".rstrip()]
+    if by == "peer":
+        return [peer_name]
+    if by == "label":
+        return [format_label(label) for label in usage.labels]
+    return [label.partition("/")[2] for label in select_dimension(usage.labels, by)]

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import cast
 
 from peer.api.peer import Peer
+from peer.core.labels import format_label
 from peer.core.text import Row, format_count
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
@@ -195,7 +196,7 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
         total_tokens += usage.tokens
         for name in (
             f"{usage.engine} {usage.model}".strip(),
-            *(f"#{label}" for label in usage.labels),
+            *(f"#{format_label(label)}" for label in usage.labels),
         ):
             micro_usd[name] += usage.micro_usd
             tokens[name] += usage.tokens

@@ -45,6 +45,7 @@ from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.outcome import AttemptOutcome
+from peer.worker.overlap import publish_announcements
 
 TaskRunner = Callable[[Context, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -106,6 +107,8 @@ def _run_until_idle(
         _dispatch_tasks(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0
+        if count:
+            publish_announcements(peer)
         merge_thread.wake()
         _notify_user(peer)
         if merge_thread.is_busy:

@@ -27,6 +27,7 @@ from peer.tasks.process import TaskProcess
 from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.outcome import AttemptOutcome
+from peer.worker.overlap import announce_attempt
 from peer.worker.select_engine import reject_task
 from peer.worker.work import run_and_save
 from soma_protocol import canonical
@@ -198,7 +199,7 @@ def _get_method_command(attempt: Attempt) -> list[str]:
 
 
 def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
-
+    announce_attempt(attempt)
     return (
         run_brain_cycle(attempt.peer, attempt.task, lambda: run_agent(attempt))
         if attempt.task.method == THINK

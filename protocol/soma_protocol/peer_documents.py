@@ -272,6 +272,7 @@ class AnnouncedTask:
         title: The start of the task's first line.
         state: `queued`, `running` or `done`. Newer versions may use other words.
         repository: The SHA-256 hash of its repository's identifier.
+        submitter: The peer that submitted it, unless that is the heartbeat's author.
     """
 
     id: ItemId
@@ -279,6 +280,7 @@ class AnnouncedTask:
     state: Word
     labels: Topics = ()
     repository: Hash | None = None
+    submitter: AddressText | None = None
 
 
 @record(kw_only=True)

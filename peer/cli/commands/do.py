@@ -8,6 +8,7 @@ from peer.api.peer import Peer
 from peer.cli.arguments import text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.cli.overlap import confirm_overlaps
 from peer.cli.plans import reject_task_options, run_plan
 from peer.cli.progress import Progress
 from peer.cli.task_start import Waiting, report_start, require_baseline
@@ -122,8 +123,13 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
     help="Peer whose agent reviews the result",
 )
 @click.option(
-    "--label", "labels", multiple=True, metavar="L", help="Label for filtering and cost reports"
+    "--label",
+    "labels",
+    multiple=True,
+    metavar="L",
+    help="Label for routing and cost reports, such as department:sales",
 )
+@click.option("--private", is_flag=True, help="Do not announce the task to other peers")
 @click.option(
     "--budget",
     type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
@@ -155,6 +161,7 @@ def command(
     review: bool,
     reviewer: str,
     labels: tuple[str, ...],
+    private: bool,
     budget: float,
     on: str,
     squad: str,
@@ -168,6 +175,8 @@ def command(
 
     Agents, checks and shell tasks run in a sandbox that hides your files. A local agent works on
     a copy of the current git repository. Give a task other input with --repo or --attach.
+
+    The first line of an agent's task is announced to your cluster, unless you add --private.
     """
     timeout_s = validate_timeout(timeout)
     if repo and no_repo:
@@ -181,6 +190,7 @@ def command(
         review=review,
         reviewer=reviewer,
         labels=labels,
+        private=private,
         budget=to_micro_usd(budget),
         every=every,
         on=on,
@@ -225,6 +235,8 @@ def _run_task(
     assignee = predict_assignee(peer.context, request.text, method, options, key)
     blocker = describe_blocker(peer.context, method, options)
     warnings = collect_warnings(peer.context, method, options, assignee)
+    if key is None or peer.home.tasks.get_by_key(key) is None:
+        confirm_overlaps(invocation, peer.context, {"": request._replace(options=options)})
     task = peer.do(
         request.text,
         method=request.method,

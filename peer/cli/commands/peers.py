@@ -8,16 +8,20 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.status import build_neighbour_rows
 from peer.governance.authorization import get_authorization
+from peer.tasks.team_work import AnnouncedWork, list_active_work
 from peer.views.models import Neighbour
+
+_TITLE_CHARS = 55
 
 
 @click.command(epilog=output.format_examples("peer peers", "peer peers --as core --json"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """List the other members and their state as of your last tick.
+    """List the other members, their state and their announced work as of your last tick.
 
     A peer that misses its announced heartbeat becomes late, then suspect, then dead. `peer
     reputation` explains the reputation column.
@@ -28,9 +32,33 @@ def command(invocation: Invocation) -> None:
     steward_lines = (
         [f"you can also message the stewards: {', '.join(stewards)}"] if stewards else []
     )
+    work = list_active_work(peer.context)
+    rows = [
+        neighbour.to_json() | {"work": _describe_work(work, neighbour.name)}
+        for neighbour in neighbours
+    ]
     output.print_result(
-        invocation, neighbours, lambda: [*_format_peers(neighbours), *steward_lines]
+        invocation, rows, lambda: [*_format_peers(neighbours), *steward_lines, *_format_work(work)]
     )
+
+
+def _describe_work(work: list[AnnouncedWork], name: str) -> list[dict[str, object]]:
+    return [
+        {"id": entry.id, "state": entry.state, "text": entry.text}
+        for entry in work
+        if entry.peer == name
+    ]
+
+
+def _format_work(work: list[AnnouncedWork]) -> Iterator[str]:
+    """Yield a table of the work that the other members have announced."""
+    if work:
+        cells = [
+            (entry.peer, entry.state, output.sanitize_line(one_line(entry.text, _TITLE_CHARS)))
+            for entry in work
+        ]
+        yield ""
+        yield from output.format_table(("NAME", "STATE", "WORK"), cells)
 
 
 def _format_peers(neighbours: list[Neighbour]) -> Iterator[str]:

@@ -11,6 +11,7 @@ from peer.cli.arguments import parse_age_ms
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.clock import SystemClock
+from peer.core.labels import DIMENSIONS
 from peer.formatting import output
 from peer.storage import open_home_in
 from peer.storage.tasks import SessionUsage
@@ -20,10 +21,14 @@ from peer.views.usage import summarize_usage
 Json = dict[str, Any]
 
 
-@click.command(epilog=output.format_examples("peer spend", "peer spend --by label --since 30d"))
+@click.command(
+    epilog=output.format_examples(
+        "peer spend", "peer spend --by label --since 30d", "peer spend --by department"
+    )
+)
 @click.option(
     "--by",
-    type=click.Choice(["model", "label", "peer"]),
+    type=click.Choice(["model", "label", *DIMENSIONS, "peer"]),
     default="model",
     help="Grouping; `peer` covers every peer of this home  [default: model]",
 )

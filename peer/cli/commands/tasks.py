@@ -8,6 +8,7 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.labels import parse_label
 from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
@@ -43,7 +44,7 @@ def command(invocation: Invocation, include_all: bool, label: str, count: bool, 
     peer.sync_tasks()
     if peer.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
-    counts = peer.home.tasks.count_by_state(label)
+    counts = peer.home.tasks.count_by_state(parse_label(label))
     if count:
         count_lines = [
             f"{number:>7}  {format_state_name(state)}" for state, number in sorted(counts.items())

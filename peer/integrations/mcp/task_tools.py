@@ -23,6 +23,7 @@ from peer.formatting.messages import format_quoted_text, format_search_hit
 from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp import server
 from peer.integrations.mcp.mail_tools import send_message
+from peer.integrations.mcp.overlap import OverlapGuard
 from peer.integrations.mcp.runner import (
     ToolHandler,
     ToolRunner,
@@ -104,6 +105,7 @@ class _AttemptTools:
         self._id, _, self._attempt = name.partition(":")
         self._owner_runner = owner_runner
         self._agent_runner = agent_runner
+        self._overlap_guard = OverlapGuard()
 
     @property
     def task(self) -> Task:
@@ -206,14 +208,21 @@ class _AttemptTools:
         """
         parent = self.task
         digest = hashlib.sha256("\0".join((text, after, method, on, squad)).encode()).hexdigest()
+        key = f"{parent.id}:{digest}"
+        options = TaskOptions(on=on, squad=squad)
+        if peer.home.tasks.get_by_key(key) is None and (
+            warning := self._overlap_guard.warn_once(peer.context, text, method, options, parent)
+        ):
+            yield from warning
+            return
         task = submit.add_task(
             peer.context,
             text,
             method=method,
             after=after.split(),
             parent=parent,
-            key=f"{parent.id}:{digest}",
-            options=TaskOptions(on=on, squad=squad),
+            key=key,
+            options=options,
         )
         yield f"{task.id[:ID_CHARS]}  {task.state}; call `read_notes` for its result"
 

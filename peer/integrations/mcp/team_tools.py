@@ -23,6 +23,7 @@ from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.formatting.tasks import describe_task_state, format_task_details
 from peer.governance.refresh import read_local_documents
+from peer.integrations.mcp.overlap import OverlapGuard
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
@@ -46,6 +47,7 @@ class TaskSubmitter:
         repository = find_repository(os.curdir)
         self._start_root = repository.root if repository else ""
         self._added_ids: set[str] = set()
+        self._overlap_guard = OverlapGuard()
 
     def add_task(
         self,
@@ -85,6 +87,9 @@ class TaskSubmitter:
         if method == AGENT and not options.is_remote:
             notes.append(confinement.describe_missing_confinement(context, options) or "")
         notes += (describe_blocker(context, method, options) or "").splitlines()
+        if warning := self._overlap_guard.warn_once(context, text, method, options):
+            yield from warning
+            return
         task = peer.do(text, options=options, after=dependencies)
         self._added_ids.add(task.id)
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"

@@ -1,0 +1,46 @@
+"""Hold back an agent's first request for a task that overlaps another peer's work."""
+
+from __future__ import annotations
+
+from peer.core.context import Context
+from peer.core.untrusted import UNTRUSTED_NOTICE
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.worker.overlap import describe_overlaps, find_overlaps_before_submission
+
+
+class OverlapGuard:
+    """Remembers the tasks about which one agent was warned, so that a repeated call adds them."""
+
+    def __init__(self) -> None:
+        self._warned_texts: set[str] = set()
+
+    def warn_once(
+        self,
+        peer: Context,
+        text: str,
+        method: str,
+        options: TaskOptions,
+        parent: Task | None = None,
+    ) -> list[str]:
+        """Return the tool's output if a task must not be added yet, or else an empty list.
+
+        Args:
+            peer: The submitting peer.
+            text: The task description.
+            method: Its method, or "" to infer it.
+            options: Its options.
+            parent: The task whose agent adds it, if any.
+        """
+        if text in self._warned_texts:
+            return []
+        overlaps = find_overlaps_before_submission(peer, {text: (text, method, options)}, parent)
+        if not overlaps:
+            return []
+        self._warned_texts.add(text)
+        return [
+            "No task was added, because it may overlap other work. To add it anyway, repeat this"
+            " call.",
+            UNTRUSTED_NOTICE,
+            *describe_overlaps(overlaps[text]),
+        ]

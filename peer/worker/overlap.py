@@ -1,0 +1,118 @@
+"""Point out overlapping work before an agent is paid for it: at submission and before each start.
+
+Heartbeats are exchanged first, within a short deadline, because the last tick may be an hour old.
+If the shared folder is unavailable, the stored announcements are used and the task goes ahead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from peer.core.context import Context
+from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.governance.authorization import get_authorization
+from peer.knowledge.visibility import is_external
+from peer.sessions.repository import identify_repository
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks.announcements import record_announcements
+from peer.tasks.methods import uses_agent
+from peer.tasks.overlap import find_overlapping_work
+from peer.tasks.readers import list_readers
+from peer.tasks.repositories import identify_task_repository
+from peer.tasks.team_work import AnnouncedWork
+from peer.tick.presence import fetch_presence, publish_presence
+from peer.worker.attempt import Attempt
+from soma_protocol.tasks import THINK, infer_method
+
+_STATE_PHRASES = {
+    "queued": "has queued a similar task",
+    "running": "is running a similar task",
+    "announced": "has announced similar work",
+}
+_AGENT_ADVICE = (
+    "Other peers may already be doing this work. If it is the same work, do not repeat it: ask the"
+    " submitter if you can, or else say so in your result."
+)
+
+
+def publish_announcements(peer: Context) -> None:
+    """Write a heartbeat now if the local peer's announced tasks have changed."""
+    if _has_other_members(peer):
+        record_announcements(peer)
+        publish_presence(peer)
+
+
+def find_overlaps_before_submission(
+    peer: Context, requests: Mapping[str, tuple[str, str, TaskOptions]], parent: Task | None = None
+) -> dict[str, list[AnnouncedWork]]:
+    """Return the overlapping work for each new agent task that has any.
+
+    Args:
+        peer: The submitting peer.
+        requests: Each task's text, method ("" to infer it) and options, under any key.
+        parent: The task whose agent submits them, if any.
+    """
+    agent_requests = {
+        name: (text, options)
+        for name, (text, method, options) in requests.items()
+        if uses_agent(peer, method or infer_method(text)) and not options.every
+    }
+    if not agent_requests or not _has_other_members(peer):
+        return {}
+    fetch_presence(peer)
+    overlaps = {}
+    for name, (text, options) in agent_requests.items():
+        matches = find_overlapping_work(peer, text)
+        if matches and options.repo:  # Identifying a repository may run git.
+            repository = identify_repository(options.repo)
+            matches = find_overlapping_work(peer, text, repository=repository)
+        if parent is not None:
+            matches = _select_for_agent(peer, parent, matches)
+        if matches:
+            overlaps[name] = matches
+    return overlaps
+
+
+def announce_attempt(attempt: Attempt) -> None:
+    """Announce an agent's task, and put any overlapping work into its log and its prompt."""
+    peer = attempt.peer
+    task = attempt.task
+    is_duplicable = not (task.method == THINK or task.options.question or task.options.review_of)
+    if not is_duplicable or not _has_other_members(peer):
+        return
+    publish_announcements(peer)
+    fetch_presence(peer)
+    repository = identify_task_repository(peer, task)
+    matches = _select_for_agent(
+        peer, task, find_overlapping_work(peer, task.text, repository=repository)
+    )
+    if matches:
+        description = "\n".join(describe_overlaps(matches))
+        attempt.write_log(description)
+        attempt.remarks.append(f"{_AGENT_ADVICE} {UNTRUSTED_NOTICE}\n{description}")
+
+
+def _select_for_agent(
+    peer: Context, task: Task, matches: Sequence[AnnouncedWork]
+) -> list[AnnouncedWork]:
+    """Return the overlapping work that a task's agent is told about.
+
+    That is none if a peer of another cluster reads its result (ANN-2). It also excludes the tasks of
+    the same submitter, which include this one and are often alike on purpose.
+    """
+    if not matches or any(is_external(peer, reader) for reader in list_readers(peer, task)):
+        return []
+    submitter = peer.home.tasks.list_ancestry(task)[-1].submitter
+    return [work for work in matches if work.submitter != submitter]
+
+
+def describe_overlaps(matches: Sequence[AnnouncedWork]) -> Iterator[str]:
+    """Yield two lines for each piece of overlapping work, with its text quoted as untrusted."""
+    for work in matches:
+        yield f"{work.peer} {_STATE_PHRASES[work.state]} ({work.id[:8]}):"
+        yield quote_untrusted(work.text)
+
+
+def _has_other_members(peer: Context) -> bool:
+    return bool(get_authorization(peer).active_members - {peer.name})
