@@ -98,7 +98,7 @@ def _select_for_agent(
 ) -> list[AnnouncedWork]:
     """Return the overlapping work that a task's agent is told about.
 
-    That is none if a peer of another cluster reads its result (ANN-2). It also excludes the tasks of
+    That is none if a peer of another cluster reads its result (ANN-2). It excludes the tasks of
     the same submitter, which include this one and are often alike on purpose.
     """
     if not matches or any(is_external(peer, reader) for reader in list_readers(peer, task)):
