@@ -10,7 +10,8 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
-from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, STEWARD_ROLE
+from peer.storage import Home
+from soma_protocol.governance.documents import STEWARD_ROLE, Member, Roster
 
 
 def is_trusted_peer(peer: Context, address: str, key: str | None) -> bool:
@@ -26,8 +27,62 @@ def is_trusted_peer(peer: Context, address: str, key: str | None) -> bool:
         return False
     author = authorization.find_member(peer.short_name(address))
     assert author is not None
-    squads = {role for role in authorization.member.roles if role.startswith(SQUAD_ROLE_PREFIX)}
-    return not squads or STEWARD_ROLE in author.roles or not squads.isdisjoint(author.roles)
+    return _is_in_circle(authorization.member, author)
+
+
+def _is_in_circle(local_member: Member, other: Member) -> bool:
+    squads = set(local_member.squads)
+    return not squads or STEWARD_ROLE in other.roles or not squads.isdisjoint(other.squads)
+
+
+class TrustCircle:
+    """The trusted peers of one home, for judging stored items that may be years old."""
+
+    def __init__(self, home: Home, address: str, roster: Roster | None) -> None:
+        """Determine the trusted peers.
+
+        Args:
+            home: The home, which stores the muted peers.
+            address: The full address of the home's peer.
+            roster: The effective roster of its cluster, if there is one.
+        """
+        self._address = address
+        cluster = address.partition("@")[2]
+        self._members = {
+            f"{member.name}@{cluster}": member for member in (roster.members if roster else ())
+        }
+        local_member = self._members.get(address)
+        self.others = frozenset(
+            other
+            for other, member in self._members.items()
+            if other != address
+            and local_member is not None
+            and member.active
+            and _is_in_circle(local_member, member)
+            and not is_muted(home, other)
+        )
+
+    def trusts(self, address: str) -> bool:
+        """Return whether the peer with a full address is trusted."""
+        return address == self._address or address in self.others
+
+    def is_valid_signer(self, address: str, key: str | None) -> bool:
+        """Return whether a stored item from this cluster can be attributed to its author.
+
+        Args:
+            address: The author's full address.
+            key: The key that signed the item. None if the home no longer knows it; then none of the
+                author's keys may be compromised.
+        """
+        member = self._members.get(address)
+        if address == self._address or member is None:
+            return address == self._address
+        if key is not None:
+            return member.get_key_state(key) in ("active", "retired")
+        return not any(
+            entry.state == "compromised" and not member.is_invitation_key(entry.key)
+            for entry in member.keys
+        )
 
 
 def is_trusted_name(peer: Context, name: str) -> bool:

@@ -281,8 +281,8 @@ class Beliefs:
         return self._trust[author]
 
     def get_reputation(self, author: str) -> Reputation:
-        """Return a peer's reputation, based on local opinions and proofs of misbehaviour."""
-        return self.evidence.get_reputation(author)
+        """Return a peer's first-hand reputation, which other peers' reports cannot change."""
+        return self.evidence.get_first_hand_reputation(author)
 
     def score_expertise(self, topics: Sequence[str]) -> dict[str, float]:
         """Return an expertise score from 0 to 1 for each rated contributor to the topics."""

@@ -85,6 +85,7 @@ _TABLES = (
     "task",
     "task_after",
     "task_note",
+    "task_result",
     "session",
     "agent_session",
     "agent_sent",

@@ -1,14 +1,19 @@
-"""Compute reputation scores from the local peer's opinions and from proofs of misbehaviour.
+"""Compute reputation scores from opinions, task results and proofs of misbehaviour.
 
-- An experience is the local peer's own opinion on an item that another peer signed. Third-party
-  opinions are listed but do not count, because any unknown peer could write them.
-- When the local peer rates a claim, the peers that had already endorsed, disputed or forwarded it
-  gain or lose reputation accordingly.
-- Of several local opinions on one item, only the newest counts.
-- Evidence belongs to the holder of a name. After `admit --reuse`, items signed by the former holder
-  no longer count.
-- A proof under a key that a steward declared compromised does not count, because the key may have
-  been stolen, restored from a backup or used by another holder.
+First-hand evidence is what the local peer observed:
+
+- Its user's opinions on items that another peer signed. The peers that had already endorsed,
+  disputed or forwarded such a claim gain or lose reputation accordingly.
+- Its agents' feedback, and the accepted and rejected results of its tasks. Both are capped.
+- Proofs of misbehaviour. A proof under a key that a steward declared compromised does not count,
+  because the key may have been stolen, restored from a backup or used by another holder.
+
+*Reports* are the opinions of trusted peers, limited as `peer.reputation.evidence` describes. They
+count for a peer's reputation, but never for the weight of that peer's own statements, so friends
+cannot promote each other. The opinions of all other peers are listed but do not count.
+
+Of one peer's opinions on one item, only the newest counts. Evidence belongs to the holder of a
+name: after `admit --reuse`, items signed by the former holder no longer count.
 
 The formula and its constants are in `soma_protocol.reputation`.
 """
@@ -16,67 +21,37 @@ The formula and its constants are in `soma_protocol.reputation`.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property
 
 from peer.governance import authorization
+from peer.governance.muting import list_muted
+from peer.governance.trusted_peers import TrustCircle
+from peer.reputation.evidence import Evidence, cap_evidence, sum_evidence, weigh_reports
 from peer.storage import Home
-from peer.storage.database import ChangeStamp
 from peer.storage.knowledge import OpinionRecord
 from peer.storage.misbehaviour import MisbehaviourProof
-from soma_protocol.governance.documents import ROOT, Member
+from soma_protocol.governance.documents import ROOT, Member, Roster
 from soma_protocol.messages import Answer
-from soma_protocol.records import record, replace
-from soma_protocol.reputation import Experience, Reputation, compute_reputation, score_stances
+from soma_protocol.records import replace
+from soma_protocol.reputation import Reputation, is_discredited, score_stances
 
 PROOF_WEIGHT = 5.0  # A proof of equivocation weighs as much as five bad experiences.
-MAX_LISTED_REMOTE_OPINIONS = 200  # The newest third-party opinions listed per peer.
-NEUTRAL_REPUTATION = Reputation()
+MAX_FEEDBACK_WEIGHT = 4.0  # For the local agents' feedback on one author.
+MAX_RESULTS_WEIGHT = 2.0  # For one worker's results, so that poor work never ranks below lying.
+MAX_REPORTS_PER_WITNESS = 200  # Only a trusted peer's newest opinions count.
+MAX_LISTED_REMOTE_OPINIONS = 200  # The newest opinions of other peers listed per peer.
 
-REASON_THIRD_PARTY = "third-party opinion"
+REASON_UNTRUSTED = "not from a trusted peer"
+REASON_TOO_OLD = "not among its author's newest opinions"
+REASON_DISCREDITED_WITNESS = "from a discredited peer"
+REASON_DISCREDITED_WORKER = "does not make up for wrong insights"
 REASON_SUPERSEDED = "replaced by a newer opinion"
 REASON_FORMER_HOLDER = "concerns an earlier peer that had the same name"
 REASON_KEY_COMPROMISED = "a steward declared the key compromised"
-_TABLES = ("node", "edge", "evidence", "document", "carried")
+_TABLES = ("node", "edge", "evidence", "document", "carried", "task_result")
 
-
-@record
-class Evidence:
-    """An opinion or a proof of misbehaviour that bears on a peer's reputation.
-
-    Attributes:
-        kind: The type of opinion or proof.
-        good: Whether it is in the peer's favour.
-        witness: The full address of the peer that gave the opinion.
-        item: The id of the opinion, or None for a proof.
-        subject: The id of the rated item, or the key that a proof is about.
-        age_days: The age of the evidence.
-        ignored_reason: Why it does not count, or empty if it counts.
-        weight: Its weight before decay; one experience weighs 1.
-    """
-
-    kind: str
-    good: bool
-    witness: str
-    item: str | None
-    subject: str
-    age_days: int
-    ignored_reason: str = ""
-    weight: float = 1.0
-
-    @property
-    def counts(self) -> bool:
-        """Whether this evidence affects the reputation score."""
-        return not self.ignored_reason
-
-    @property
-    def remaining_weight(self) -> float:
-        """The weight after decay with age, or 0 if the evidence does not count."""
-        return self.experience.decayed_weight if self.counts else 0.0
-
-    @property
-    def experience(self) -> Experience:
-        """This evidence as an input for `compute_reputation`."""
-        return Experience(self.good, self.age_days, self.weight)
+EvidenceByPeer = Mapping[str, list[Evidence]]
 
 
 class ReputationScorer:
@@ -85,37 +60,212 @@ class ReputationScorer:
     def __init__(self, home: Home, address: str) -> None:
         self.home = home
         self.address = address
-        self._cache: tuple[tuple[ChangeStamp, int], _ScoreCache, _ScoreCache] | None = None
+        self._cache: tuple[object, _Ledger] | None = None
+
+    @property
+    def circle(self) -> TrustCircle:
+        """The peers whose opinions count."""
+        return self._get_ledger().circle
 
     def get_reputation(self, author: str) -> Reputation:
-        """Return the reputation of the peer with this full address."""
-        return self._get_scores()[0].get(author)
+        """Return the reputation of the peer with this full address, from all of the evidence."""
+        return self._get_ledger().overall_scores.get(author)
+
+    def get_first_hand_reputation(self, author: str) -> Reputation:
+        """Return a peer's reputation without reports, which weights its statements."""
+        return self._get_ledger().first_hand_scores.get(author)
 
     def get_author_reputation(self, author: str) -> Reputation:
-        """Return a peer's reputation for what it wrote or forwarded, not for its own ratings."""
-        return self._get_scores()[1].get(author)
+        """Return a peer's first-hand reputation for what it wrote or forwarded."""
+        return self._get_ledger().author_scores.get(author)
+
+    def is_discredited(self, author: str) -> bool:
+        """Return whether so many of a peer's claims were wrong that none is relied on (REP-9)."""
+        return author != self.address and author in self._get_ledger().discredited
+
+    def is_credible(self, address: str) -> bool:
+        """Return whether a peer is trusted and not discredited."""
+        return self.circle.trusts(address) and not self.is_discredited(address)
+
+    def filter_credible(self, opinions: list[OpinionRecord]) -> list[OpinionRecord]:
+        """Return the opinions that were verifiably given by credible peers."""
+        verified = self._get_ledger().filter_trusted(opinions)
+        return [opinion for opinion in verified if not self.is_discredited(opinion.witness)]
 
     def list_reputations(self) -> dict[str, Reputation]:
         """Return the reputation of every peer for which there is evidence, by full address."""
-        scores = self._get_scores()[0]
-        return {author: scores.get(author) for author in scores.evidence}
+        ledger = self._get_ledger()
+        authors = {*ledger.judgements, *ledger.stances, *ledger.results, *ledger.reports}
+        return {author: ledger.overall_scores.get(author) for author in authors}
 
-    def _get_scores(self) -> tuple[_ScoreCache, _ScoreCache]:
-        """Return the overall scores and the author scores, recomputed if the home has changed."""
-        stamp = (self.home.db.get_change_stamp(*_TABLES), self.home.state.age_days)
+    def list_evidence(self, author: str) -> list[Evidence]:
+        """Return the evidence about a peer, newest first, including what does not count."""
+        ledger = self._get_ledger()
+        entries = ledger.list_overall(author)
+        listed_ids = {entry.item for entry in entries}
+        others = [
+            opinion
+            for opinion in self.home.knowledge.list_opinions_about(author)
+            if opinion.opinion not in listed_ids
+        ][-MAX_LISTED_REMOTE_OPINIONS:]
+        trusted = set(ledger.filter_trusted(others))
+        entries += [
+            ledger.convert_opinion(
+                opinion, REASON_TOO_OLD if opinion in trusted else REASON_UNTRUSTED
+            )
+            for opinion in others
+        ]
+        return sorted(
+            entries,
+            key=lambda entry: (entry.age_days, not entry.counts, entry.item or "", entry.subject),
+        )
+
+    def count_third_party_opinions(self, author: str) -> int:
+        """Count the opinions that peers other than the local one hold on an author's items."""
+        opinions = self.home.knowledge.list_opinions_about(author)
+        return sum(opinion.witness != self.address for opinion in opinions)
+
+    def convert_opinion(self, opinion: OpinionRecord) -> Evidence:
+        """Return an opinion as evidence with the weight 1."""
+        return self._get_ledger().convert_opinion(opinion, "")
+
+    def find_former_holder_items(self, opinions: list[OpinionRecord]) -> set[str]:
+        """Return the ids of rated items that were signed by an earlier holder of a reused name."""
+        return self._get_ledger().find_former_holder_items(opinions)
+
+    def _get_ledger(self) -> _Ledger:
+        """Return the evidence, which is read again if the home has changed."""
+        home = self.home
+        stamp = (home.db.get_change_stamp(*_TABLES), home.state.age_days, list_muted(home))
         if self._cache is None or self._cache[0] != stamp:
-            by_author: dict[str, list[Evidence]] = defaultdict(list)
-            own_opinions = self.home.knowledge.list_opinions_by(self.address)
-            own_evidence = self._weigh_own_opinions(own_opinions)
-            for opinion, evidence in zip(own_opinions, own_evidence, strict=True):
-                by_author[opinion.author].append(evidence)
-            for proof in self.home.misbehaviour.list_all():
-                by_author[proof.offender].append(self._from_proof(proof))
-            author_scores = _ScoreCache(self._include_bridges(by_author, own_evidence))
-            for author, derived in self._derive_endorser_evidence(own_evidence).items():
-                by_author[author] += derived
-            self._cache = (stamp, _ScoreCache(by_author), author_scores)
-        return self._cache[1:]
+            self._cache = (stamp, _Ledger(home, self.address))
+        return self._cache[1]
+
+
+class _Ledger:
+    """The evidence in one state of a home. Each kind is read when it is first needed."""
+
+    def __init__(self, home: Home, address: str) -> None:
+        self.home = home
+        self.address = address
+        self._today = home.state.age_days
+        self.overall_scores = _ScoreCache(self.list_overall)
+        self.first_hand_scores = _ScoreCache(self._list_first_hand)
+        self.author_scores = _ScoreCache(lambda author: self._authorship.get(author, ()))
+
+    @cached_property
+    def circle(self) -> TrustCircle:
+        """The trusted peers."""
+        return TrustCircle(self.home, self.address, self._roster)
+
+    def list_overall(self, author: str) -> list[Evidence]:
+        """Return all of the evidence about a peer."""
+        results = self.results.get(author, [])
+        if author in self.discredited:
+            results = [
+                replace(entry, ignored_reason=REASON_DISCREDITED_WORKER) if entry.good else entry
+                for entry in results
+            ]
+        sources = (self.judgements, self.stances, self.reports)
+        return [*(entry for source in sources for entry in source.get(author, ())), *results]
+
+    def _list_first_hand(self, author: str) -> list[Evidence]:
+        sources = (self.judgements, self.stances, self.results)
+        return [entry for source in sources for entry in source.get(author, ())]
+
+    @cached_property
+    def _own_opinions(self) -> list[tuple[OpinionRecord, Evidence]]:
+        opinions = self.home.knowledge.list_opinions_by(self.address)
+        return list(zip(opinions, self._weigh_opinions(opinions), strict=True))
+
+    @cached_property
+    def _user_evidence(self) -> list[Evidence]:
+        return [entry for opinion, entry in self._own_opinions if not opinion.is_feedback]
+
+    @cached_property
+    def judgements(self) -> EvidenceByPeer:
+        """The local peer's opinions and the proofs of misbehaviour."""
+        by_author: dict[str, list[Evidence]] = defaultdict(list)
+        feedback: dict[str, list[Evidence]] = defaultdict(list)
+        for opinion, entry in self._own_opinions:
+            (feedback if opinion.is_feedback else by_author)[opinion.author].append(entry)
+        for author, entries in feedback.items():
+            by_author[author] += cap_evidence(entries, MAX_FEEDBACK_WEIGHT)
+        for proof in self.home.misbehaviour.list_all():
+            by_author[proof.offender].append(self._from_proof(proof))
+        return by_author
+
+    @cached_property
+    def stances(self) -> EvidenceByPeer:
+        """The evidence about the peers that rated a claim before the local user did."""
+        return self._derive_endorser_evidence(self._user_evidence) if self._user_evidence else {}
+
+    @cached_property
+    def _authorship(self) -> EvidenceByPeer:
+        return self._include_bridges(self.judgements, self._user_evidence)
+
+    @cached_property
+    def results(self) -> EvidenceByPeer:
+        """The accepted and rejected results of other peers."""
+        by_worker: dict[str, list[Evidence]] = defaultdict(list)
+        for result in self.home.task_results.list_all():
+            if result.worker:
+                kind = "accepted result" if result.is_accepted else "rejected result"
+                age_days = max(self._today - result.day, 0)
+                by_worker[result.worker].append(
+                    Evidence(kind, result.is_accepted, self.address, None, result.task_id, age_days)
+                )
+        return {
+            worker: cap_evidence(entries, MAX_RESULTS_WEIGHT)
+            for worker, entries in by_worker.items()
+        }
+
+    @cached_property
+    def reports(self) -> EvidenceByPeer:
+        """The opinions of trusted peers. Those of discredited peers are marked as ignored."""
+        by_author: dict[str, list[Evidence]] = defaultdict(list)
+        for witness in sorted(self.circle.others):
+            recent = self.home.knowledge.list_recent_opinions_by(witness, MAX_REPORTS_PER_WITNESS)
+            opinions = self.filter_trusted(recent)
+            for opinion, entry in zip(opinions, self._weigh_opinions(opinions), strict=True):
+                by_author[opinion.author].append(entry)
+        reports = weigh_reports(by_author, self.judgements)
+        if not (discredited := self._find_discredited(reports)):
+            return reports
+        for entries in by_author.values():
+            entries[:] = [
+                replace(entry, ignored_reason=REASON_DISCREDITED_WITNESS)
+                if entry.witness in discredited
+                else entry
+                for entry in entries
+            ]
+        return weigh_reports(by_author, self.judgements)
+
+    @cached_property
+    def discredited(self) -> set[str]:
+        """The addresses of the discredited peers."""
+        return self._find_discredited(self.reports)
+
+    def _find_discredited(self, reports: EvidenceByPeer) -> set[str]:
+        return {
+            author
+            for author in {*reports, *self.judgements}
+            if is_discredited(
+                sum_evidence([*reports.get(author, ()), *self.judgements.get(author, ())])
+            )
+        }
+
+    def filter_trusted(self, opinions: list[OpinionRecord]) -> list[OpinionRecord]:
+        """Return the opinions that trusted peers signed with a valid key, in this cluster."""
+        trusted = [opinion for opinion in opinions if self.circle.trusts(opinion.witness)]
+        ids = [opinion.opinion for opinion in trusted]
+        keys = self.home.knowledge.get_forwarded_keys(ids)
+        keys |= self.home.knowledge.get_signing_keys(ids)
+        return [
+            opinion
+            for opinion in trusted
+            if self.circle.is_valid_signer(opinion.witness, keys.get(opinion.opinion))
+        ]
 
     def _include_bridges(
         self, by_author: Mapping[str, list[Evidence]], own_evidence: list[Evidence]
@@ -156,40 +306,10 @@ class ReputationScorer:
                     )
         return derived
 
-    def list_evidence(self, author: str) -> list[Evidence]:
-        """Return the evidence about a peer, newest first, including recent third-party opinions."""
-        opinions = self.home.knowledge.list_opinions_about(author)
-        own_opinions = [opinion for opinion in opinions if opinion.witness == self.address]
-        remote_opinions = [opinion for opinion in opinions if opinion.witness != self.address][
-            -MAX_LISTED_REMOTE_OPINIONS:
-        ]
-        today = self.home.state.age_days
-        third_party = [
-            self._from_opinion(opinion, today, REASON_THIRD_PARTY) for opinion in remote_opinions
-        ]
-        proofs = [self._from_proof(proof) for proof in self.home.misbehaviour.list_for_peer(author)]
-        own_evidence = self._weigh_own_opinions(self.home.knowledge.list_opinions_by(self.address))
-        entries = [
-            *self._weigh_own_opinions(own_opinions),
-            *third_party,
-            *proofs,
-            *self._derive_endorser_evidence(own_evidence).get(author, ()),
-        ]
-        return sorted(
-            entries,
-            key=lambda entry: (entry.age_days, not entry.counts, entry.item or "", entry.subject),
-        )
-
-    def count_third_party_opinions(self, author: str) -> int:
-        """Count the opinions that peers other than the local one hold on an author's items."""
-        opinions = self.home.knowledge.list_opinions_about(author)
-        return sum(opinion.witness != self.address for opinion in opinions)
-
-    def _weigh_own_opinions(self, opinions: list[OpinionRecord]) -> list[Evidence]:
-        """Convert the local peer's opinions, oldest first, to evidence, marking ignored ones."""
+    def _weigh_opinions(self, opinions: list[OpinionRecord]) -> list[Evidence]:
+        """Convert one peer's opinions, oldest first, to evidence, marking ignored ones."""
         newest = {opinion.target: opinion.opinion for opinion in opinions}
         former_holder_ids = self.find_former_holder_items(opinions)
-        today = self.home.state.age_days
         evidence = []
         for opinion in opinions:
             ignored_reason = ""
@@ -197,7 +317,7 @@ class ReputationScorer:
                 ignored_reason = REASON_FORMER_HOLDER
             elif newest[opinion.target] != opinion.opinion:
                 ignored_reason = REASON_SUPERSEDED
-            evidence.append(self._from_opinion(opinion, today, ignored_reason))
+            evidence.append(self.convert_opinion(opinion, ignored_reason))
         return evidence
 
     def find_former_holder_items(self, opinions: list[OpinionRecord]) -> set[str]:
@@ -221,17 +341,21 @@ class ReputationScorer:
             and member.get_key_state(keys.get(opinion.target, "")) in (None, "compromised")
         }
 
-    def _from_opinion(self, opinion: OpinionRecord, today: int, ignored_reason: str) -> Evidence:
-        kind = "dispute"
-        if opinion.is_positive:
+    def convert_opinion(self, opinion: OpinionRecord, ignored_reason: str) -> Evidence:
+        """Return an opinion as evidence with the weight 1."""
+        if opinion.is_feedback:
+            kind = "helped" if opinion.is_positive else "wrong"
+        elif opinion.is_positive:
             kind = "acceptance" if opinion.kind == Answer.kind else "endorsement"
+        else:
+            kind = "dispute"
         return Evidence(
             kind,
             opinion.is_positive,
             opinion.witness,
             opinion.opinion,
             opinion.target,
-            max(today - opinion.received_day, 0),
+            max(self._today - opinion.received_day, 0),
             ignored_reason,
         )
 
@@ -244,7 +368,7 @@ class ReputationScorer:
             self.address,
             None,
             proof.key,
-            max(self.home.state.age_days - proof.day, 0),
+            max(self._today - proof.day, 0),
             REASON_KEY_COMPROMISED if is_compromised else "",
             PROOF_WEIGHT,
         )
@@ -252,11 +376,16 @@ class ReputationScorer:
     def _find_member(self, address: str) -> Member | None:
         """Return the effective roster's entry for a peer in the local cluster."""
         name, _, cluster = address.partition("@")
-        network = self._network
-        if network is None or cluster != self.address.partition("@")[2]:
+        if self._roster is None or cluster != self.address.partition("@")[2]:
             return None
-        roster = authorization.load_effective_roster(self.home, network, cluster)
-        return None if roster is None else roster.get_member(name)
+        return self._roster.get_member(name)
+
+    @cached_property
+    def _roster(self) -> Roster | None:
+        if (network := self._network) is None:
+            return None
+        cluster = self.address.partition("@")[2]
+        return authorization.load_effective_roster(self.home, network, cluster)
 
     @property
     def _network(self) -> str | None:
@@ -277,12 +406,11 @@ class ReputationScorer:
 class _ScoreCache:
     """Lazily computed reputations for a fixed set of evidence."""
 
-    def __init__(self, evidence: Mapping[str, Iterable[Evidence]]) -> None:
-        self.evidence = evidence
+    def __init__(self, list_evidence: Callable[[str], Iterable[Evidence]]) -> None:
+        self._list_evidence = list_evidence
         self._reputations: dict[str, Reputation] = {}
 
     def get(self, author: str) -> Reputation:
-        if author in self.evidence and author not in self._reputations:
-            experiences = (entry.experience for entry in self.evidence[author] if entry.counts)
-            self._reputations[author] = compute_reputation(experiences)
-        return self._reputations.get(author, NEUTRAL_REPUTATION)
+        if author not in self._reputations:
+            self._reputations[author] = sum_evidence(self._list_evidence(author))
+        return self._reputations[author]

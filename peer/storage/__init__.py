@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from peer.storage.relays import RelayStore
     from peer.storage.retention import RetentionStore
     from peer.storage.sent import SentStore
+    from peer.storage.task_results import TaskResultStore
     from peer.storage.task_store import TaskStore
     from peer.storage.task_sync import TaskSyncStore
     from peer.storage.transfers import TransferStore
@@ -120,6 +121,7 @@ class Home:
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
     allowances: _LazyStore[AllowanceStore] = _LazyStore("allowances", "AllowanceStore")
+    task_results: _LazyStore[TaskResultStore] = _LazyStore("task_results", "TaskResultStore")
     task_sync: _LazyStore[TaskSyncStore] = _LazyStore("task_sync", "TaskSyncStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("task_store", "TaskStore")
     transfers: _LazyStore[TransferStore] = _LazyStore("transfers", "TransferStore")

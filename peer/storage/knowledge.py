@@ -109,6 +109,7 @@ class OpinionRecord(NamedTuple):
         witness: The peer that gave the opinion.
         opinion: The id of the item that states the opinion.
         received_day: The home's age in days when the opinion arrived.
+        is_feedback: Whether an agent gave the opinion, rather than a person.
     """
 
     author: str
@@ -118,6 +119,7 @@ class OpinionRecord(NamedTuple):
     witness: str
     opinion: str
     received_day: int
+    is_feedback: bool
 
     @property
     def is_positive(self) -> bool:
@@ -392,6 +394,40 @@ class KnowledgeStore:
             "opinion.author = ? AND opinion.kind IN ('dispute', 'endorsement')", witness
         )
 
+    def list_recent_opinions_by(self, witness: str, max_opinions: int) -> list[OpinionRecord]:
+        """Return the newest of the opinions that `list_opinions_by` returns, oldest first."""
+        return self._select_opinions(
+            "opinion.n IN (SELECT n FROM node WHERE author = ?"
+            " AND kind IN ('dispute', 'endorsement') ORDER BY n DESC LIMIT ?)",
+            witness,
+            max_opinions,
+        )
+
+    def list_opinions_on(self, ids: Collection[str]) -> list[OpinionRecord]:
+        """Return the unretracted endorsements and disputes of some items, oldest first for each."""
+        return [
+            opinion
+            for batch in _split_batches(sorted(ids))
+            for opinion in self._select_opinions(
+                f"target.id IN ({_make_placeholders(batch)})", *batch
+            )
+        ]
+
+    def filter_topics(self, words: Collection[str]) -> list[str]:
+        """Return the words that are the topic of at least one item, sorted."""
+        sql = "SELECT 1 FROM about WHERE topic = ? LIMIT 1"
+        return [word for word in sorted(words) if self._db.read(sql, word)]
+
+    def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, str]:
+        """Return the key that signed each item that a bridge forwarded, by id."""
+        return {
+            row[0]: row[1]
+            for batch in _split_batches(sorted(ids))
+            for row in self._db.read(
+                f"SELECT id, key FROM carried WHERE id IN ({_make_placeholders(batch)})", *batch
+            )
+        }
+
     def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
         """Return the endorsements and disputes of each claim made before `witness` rated it.
 
@@ -453,14 +489,16 @@ class KnowledgeStore:
         # The result can be arbitrarily large, so it is not cached.
         rows = self._db.read(
             "SELECT target.author, target.id, target.kind, edge.link, opinion.author, opinion.id,"
-            " opinion.seen FROM node AS target JOIN edge ON edge.target = target.id"
+            # Quotes inside a text are escaped, so a text cannot match.
+            """ opinion.seen, instr(opinion.data, CAST('"auto":true' AS BLOB))"""
+            " FROM node AS target JOIN edge ON edge.target = target.id"
             " JOIN node AS opinion ON opinion.n = edge.source"
             f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
             " AND opinion.author <> target.author"
             f" AND {_NOT_RETRACTED.format('opinion')} ORDER BY opinion.n, target.n",
             *values,
         )
-        return [OpinionRecord(*row) for row in rows]
+        return [OpinionRecord._make((*row[:-1], bool(row[-1]))) for row in rows]
 
     def count_recent_questions(self, author: str, since_day: int) -> dict[str, int]:
         """Count an author's questions since a day, by the peer that they were directed at."""

@@ -8,6 +8,7 @@ from typing import Literal
 from peer.storage.database import Database
 from peer.storage.statistics import LEASE_EXPIRED
 from peer.storage.task_options import TaskOptions
+from peer.storage.task_results import TaskResultStore
 from peer.storage.tasks import MAX_USAGE, Session, SessionUsage, Task, TaskAttempt, TaskNote
 from soma_protocol.tasks import Lifecycle, Outcome
 
@@ -27,16 +28,23 @@ class TaskHistory:
         """Add or replace an attempt at a task."""
         sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?)"
         self._db.write(sql, task.row_id, *attempt)
+        TaskResultStore(self._db).record(task, *attempt)
 
     def set_outcome(self, task: Task, outcome: Outcome) -> None:
-        """Decide a task's current attempt. Call it before `apply_event` to replace its default."""
-        self._db.write(
-            "UPDATE task_attempt SET outcome = ? WHERE task = ? AND attempt = ?"
-            " AND outcome IS NULL",
+        """Decide a task's current attempt. Call it before `apply_event` to replace its default.
+
+        An attempt is decided once, except that the submitter can return a finished task.
+        """
+        is_decided = self._db.write(
+            "UPDATE task_attempt SET outcome = ?1 WHERE task = ?2 AND attempt = ?3"
+            " AND (outcome IS NULL OR (?1 = 'returned' AND outcome IN ('done', 'landed')))",
             outcome,
             task.row_id,
             task.attempt,
         )
+        for attempt in self.list_attempts(task) if is_decided else ():
+            if attempt.attempt == task.attempt:
+                TaskResultStore(self._db).record(task, *attempt)
 
     def list_attempts(self, task: Task) -> list[TaskAttempt]:
         """Return the attempts at a task, oldest first."""

@@ -17,7 +17,8 @@ from peer.governance.authorization import Authorization, get_authorization
 from peer.governance.muting import is_muted, list_muted
 from peer.health import liveness
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, RECENT_DAYS, Beliefs
-from peer.reputation.scores import Evidence, ReputationScorer
+from peer.reputation.evidence import Evidence
+from peer.reputation.scores import ReputationScorer
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import UNRATED_SCORE
 from soma_protocol.governance.documents import Member
@@ -31,13 +32,13 @@ LOCAL_PEER_STATE = "me"
 
 @record
 class EvidenceSummary(JsonModel):
-    """One opinion or proof that bears on a peer's reputation, for display.
+    """One opinion, task result or proof that bears on a peer's reputation, for display.
 
     Attributes:
         good: Whether it is in the peer's favour.
         by: The peer that gave the opinion.
-        item: The id of the opinion, or None for a proof.
-        of: The id of the rated item, or the key that a proof is about.
+        item: The id of the opinion, or None for a result or a proof.
+        of: The id of the rated item or of the task, or the key that a proof is about.
         counts: Whether it affects the score.
         left: Its weight after decay, or 0 if it does not count.
         ignored_reason: Why it does not count.
@@ -56,7 +57,7 @@ class EvidenceSummary(JsonModel):
 
 @record
 class ReputationSummary(JsonModel):
-    """Another peer's reputation, based only on the local peer's own experience.
+    """Another peer's reputation, from the local peer's experience and trusted peers' opinions.
 
     Attributes:
         member: Whether the peer is an active member of the local cluster.
@@ -64,7 +65,8 @@ class ReputationSummary(JsonModel):
         at_least: Its 5 % lower bound; 0.05 for an unknown peer.
         good: The weight of positive experiences after decay.
         bad: The weight of negative experiences after decay.
-        third_party_opinions: The number of third-party opinions, which do not affect the score.
+        third_party_opinions: The number of other peers' opinions on its items, trusted or not.
+        discredited: Whether so many of its claims were wrong that none is shown to agents unasked.
         forwards_from: The clusters from which it forwards items, for which it is accountable.
         evidence: The individual evidence; filled only by `describe_reputation`.
     """
@@ -76,6 +78,7 @@ class ReputationSummary(JsonModel):
     good: float
     bad: float
     third_party_opinions: int
+    discredited: bool = False
     forwards_from: tuple[str, ...] = ()
     evidence: tuple[EvidenceSummary, ...] = ()
 
@@ -172,6 +175,7 @@ def _summarize_reputation(
         good=round(reputation.good, 3),
         bad=round(reputation.bad, 3),
         third_party_opinions=scorer.count_third_party_opinions(address),
+        discredited=scorer.is_discredited(address),
         forwards_from=linked_clusters(member.roles if member else ()),
     )
 

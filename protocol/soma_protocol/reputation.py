@@ -17,6 +17,7 @@ GOOD_HALF_LIFE_DAYS = 30.0
 BAD_HALF_LIFE_DAYS = 120.0
 LOWER_BOUND_QUANTILE = 0.05
 MIN_SHARED_CREDIT = 0.25  # The least credit for a correct stance that others shared.
+MAX_REPORT_WEIGHT = 2.0  # The most that another peer's opinions on one author weigh in total.
 _MAX_FRACTION_TERMS = 2_000
 _PRECISION = 1e-12
 _TINY = 1e-300
@@ -62,6 +63,15 @@ def compute_reputation(experiences: Iterable[Experience]) -> Reputation:
         fsum(experience.decayed_weight for experience in all_experiences if experience.good),
         fsum(experience.decayed_weight for experience in all_experiences if not experience.good),
     )
+
+
+def is_discredited(reputation: Reputation) -> bool:
+    """Return whether an author's record is so bad that its claims are not to be relied on.
+
+    The bad evidence must exceed half of the good evidence by more than any one other peer can
+    contribute, so a single hostile member cannot discredit an author.
+    """
+    return reputation.bad - reputation.good / 2 > MAX_REPORT_WEIGHT + 1e-6
 
 
 def score_stances(stances: Mapping[str, bool], judgement: Experience) -> dict[str, Experience]:

@@ -54,6 +54,7 @@ Outcome = Literal[
     "conflict",
     "check_failed",
     "returned",
+    "gave_up",
     "error",
     "declined",
     "lease_expired",

@@ -18,16 +18,23 @@ from peer.views.reputation import ReputationSummary
 def command(invocation: Invocation, name: str | None) -> None:
     """Show the other peers' reputation from 0 to 1, or all the evidence about NAME.
 
-    Only your own evidence counts: your endorsements, your disputes and proofs of cheating. Other
-    peers' opinions are listed but not counted. Positive evidence has a half-life of 30 days of this
-    peer's running time, and negative evidence one of 120. An unknown peer has 0.50.
+    The evidence is your endorsements and disputes, your agents' feedback on insights, the accepted
+    and rejected results of your tasks, proofs of cheating, and the opinions of trusted peers. Each
+    other peer's influence is capped. Positive evidence has a half-life of 30 days of this peer's
+    running time, and negative evidence one of 120. An unknown peer has 0.50. The insights of a
+    discredited peer are not added to your agents' prompts.
     """
-    reputations = invocation.open_peer().reputation(name)
+    peer = invocation.open_peer()
+    reputations = peer.reputation(name)
     value = reputations if name is None else reputations[0]
     output.print_result(
         invocation,
         value,
-        lambda: _format_table(reputations) if name is None else _format_details(reputations[0]),
+        lambda: (
+            _format_table(reputations)
+            if name is None
+            else _format_details(reputations[0], peer.name)
+        ),
     )
 
 
@@ -53,15 +60,14 @@ def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
 
 
 def _format_name(reputation: ReputationSummary) -> str:
-    """Format a peer's name and the clusters that it is a bridge for."""
-    return (
-        f"{reputation.name} (forwards from {', '.join(reputation.forwards_from)})"
-        if reputation.forwards_from
-        else reputation.name
-    )
+    """Format a peer's name, whether it is discredited, and the clusters that it bridges."""
+    remarks = ["discredited"] if reputation.discredited else []
+    if reputation.forwards_from:
+        remarks.append(f"forwards from {', '.join(reputation.forwards_from)}")
+    return f"{reputation.name} ({'; '.join(remarks)})" if remarks else reputation.name
 
 
-def _format_details(reputation: ReputationSummary) -> Iterator[str]:
+def _format_details(reputation: ReputationSummary, local_name: str) -> Iterator[str]:
     """Yield one peer's reputation and a table of the evidence for it."""
     name = output.bold(output.sanitize_line(_format_name(reputation)))
     yield (
@@ -85,7 +91,7 @@ def _format_details(reputation: ReputationSummary) -> Iterator[str]:
     lines = output.format_table(("EVIDENCE", "BY", "ITEM", "AGE", "WEIGHT", ""), cells)
     yield from (f"  {line}" for line in lines)
     unlisted = reputation.third_party_opinions - sum(
-        not evidence.counts for evidence in reputation.evidence
+        evidence.by != local_name for evidence in reputation.evidence
     )
     if unlisted > 0:
         yield f"  {unlisted} more opinions from other peers, which do not count"

@@ -18,6 +18,21 @@ DROP TABLE IF EXISTS known_words;
 
 -- Feedback and task outcomes.
 
+-- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer.
+-- `labels`, `keywords`: one per line. `day`: the home's age.
+CREATE TABLE task_result (
+    n        INTEGER PRIMARY KEY,
+    task     TEXT NOT NULL,
+    attempt  INTEGER NOT NULL,
+    worker   TEXT NOT NULL,
+    outcome  TEXT NOT NULL,
+    labels   TEXT NOT NULL,
+    keywords TEXT NOT NULL,
+    day      INTEGER NOT NULL,
+    UNIQUE (task, attempt, worker)
+);
+CREATE INDEX task_result_worker ON task_result (worker, n);
+
 
 -- Autonomy.
 

@@ -1,0 +1,144 @@
+"""Turn an agent's reports on the insights that it used into endorsements and disputes (TRUST-2).
+
+Feedback is an opinion that is marked as automatic. A peer gives it at most once per claim, and
+never on its own claims. The one exception is that a dispute replaces earlier positive feedback,
+because an insight can look helpful before it turns out to be wrong. Feedback never replaces the
+opinion of a person. Readers limit its weight (`peer.reputation.evidence`) and derive no trust from
+it (`peer.knowledge.trust`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Literal
+
+from peer.core.context import Context
+from peer.core.text import one_line
+from peer.knowledge.beliefs import CLAIM_KINDS
+from peer.mail.send import Sent, send_items
+from peer.storage.knowledge import KnowledgeNode, OpinionRecord
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.messages import Answer, Dispute, Endorsement, Retraction
+from soma_protocol.page import ALL
+
+MAX_REPORTED_IDS = 10  # Per verdict and call.
+MAX_REASON_CHARS = 300
+MIN_ID_CHARS = 4
+DEFAULT_REASON = "An agent tried this and reported it as wrong."
+
+Verdict = Literal["helped", "wrong"]
+
+
+def record_feedback(
+    peer: Context, helped: Iterable[str], wrong: Iterable[str], reason: str = ""
+) -> list[str]:
+    """Publish an agent's feedback, skipping whatever cannot be published.
+
+    Call it outside a transaction. It never raises because of an id, a halt or the charter.
+
+    Args:
+        peer: The agent's peer.
+        helped: The ids, or id prefixes, of the claims that helped, or one text that lists them.
+        wrong: The same for the claims that were wrong. It takes precedence over `helped`.
+        reason: Why they were wrong. It is published.
+
+    Returns:
+        The full ids of the claims on which an opinion was sent.
+    """
+    reports: tuple[tuple[Verdict, Iterable[str]], ...] = (("wrong", wrong), ("helped", helped))
+    rated_ids = []
+    for verdict, prefixes in reports:
+        for prefix in split_ids(prefixes):
+            try:
+                send_feedback(peer, prefix, verdict, reason)
+            except SomaError:
+                continue
+            rated_ids.append(find_claim(peer, prefix).id)
+    return rated_ids
+
+
+def split_ids(ids: Iterable[str]) -> list[str]:
+    """Return the distinct ids in a text or a list of texts, however an agent punctuated them."""
+    text = ids if isinstance(ids, str) else " ".join(ids)
+    words = re.findall(rf"\b[a-z0-9]{{{MIN_ID_CHARS},}}\b", text)
+    return list(dict.fromkeys(words))[:MAX_REPORTED_IDS]
+
+
+def send_feedback(peer: Context, prefix: str, verdict: Verdict, reason: str = "") -> Sent:
+    """Publish an agent's verdict on one claim. A verdict on a direct answer goes to its author.
+
+    Args:
+        peer: The agent's peer.
+        prefix: The claim's id or a prefix of it.
+        verdict: Whether the claim helped or was wrong.
+        reason: Why it was wrong.
+
+    Raises:
+        NotFoundError: No claim has that id.
+        UsageError: Feedback is disabled, the claim is the peer's own, or it is already rated.
+        HumanNeededError: The peer is halted, or the charter forbids the opinion.
+    """
+    if peer.settings.memory.feedback == "no":
+        raise UsageError(
+            "feedback from agents is disabled; the user can enable it with `peer config set "
+            "memory.feedback yes`"
+        )
+    claim = find_claim(peer, prefix)
+    if claim.author == peer.address:
+        raise UsageError(
+            f"{claim.id[:8]} was written by this peer; if it is wrong, retract or supersede it"
+        )
+    earlier = _list_own_opinions(peer, claim.id)
+    may_replace = verdict == "wrong" and all(
+        opinion.is_feedback and opinion.is_positive for opinion in earlier
+    )
+    if earlier and not may_replace:
+        raise UsageError(f"this peer has already rated {claim.id[:8]}; nothing more is needed")
+    audience = ALL if claim.is_public else claim.author
+    body: Endorsement | Dispute = Endorsement()
+    if verdict == "wrong":
+        body = Dispute(because=one_line(reason, MAX_REASON_CHARS) or DEFAULT_REASON)
+    thread = claim.item.head.thread or claim.id
+    # The claim's own depth is ignored, or its author could use it to become immune to feedback.
+    sent = send_items(peer, [audience], [body], re=claim.id, thread=thread, depth=1)
+    _retract_opinions(peer, audience, earlier)
+    return sent
+
+
+def withdraw_feedback(peer: Context, claim_id: str) -> None:
+    """Retract the feedback of this peer's agents on a claim, because its user has now rated it."""
+    claim = peer.home.knowledge.get(claim_id)
+    if claim is not None:
+        feedback = [entry for entry in _list_own_opinions(peer, claim_id) if entry.is_feedback]
+        _retract_opinions(peer, ALL if claim.is_public else claim.author, feedback)
+
+
+def find_claim(peer: Context, prefix: str) -> KnowledgeNode:
+    """Return the published insight or answer, or the direct answer, with an id prefix.
+
+    Raises:
+        NotFoundError: No such claim matches, or several do.
+    """
+    matches = peer.home.knowledge.find_by_prefix(prefix) if len(prefix) >= MIN_ID_CHARS else []
+    claims = [
+        node
+        for node in matches
+        if node.kind in CLAIM_KINDS and (node.is_public or node.kind == Answer.kind)
+    ]
+    if len(claims) != 1:
+        raise NotFoundError(
+            f"{prefix[:60]!r} does not identify an insight or answer; use the id that was shown "
+            "with it"
+        )
+    return claims[0]
+
+
+def _list_own_opinions(peer: Context, claim_id: str) -> list[OpinionRecord]:
+    opinions = peer.home.knowledge.list_opinions_on([claim_id])
+    return [opinion for opinion in opinions if opinion.witness == peer.address]
+
+
+def _retract_opinions(peer: Context, audience: str, opinions: list[OpinionRecord]) -> None:
+    for opinion in opinions:
+        send_items(peer, [audience], [Retraction()], re=opinion.opinion, depth=1)

@@ -1,0 +1,72 @@
+"""Decide which claims may reach an agent without anybody asking for them (TRUST-1).
+
+`filter_trustworthy` is the only such check. The rules, in order:
+
+1. A trusted peer wrote the claim, or the person behind a trusted peer endorsed it. An agent's
+   feedback never qualifies a claim, so an agent cannot be talked into granting trust.
+2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
+   compromised. The author is not muted.
+3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
+4. The local peer, or its agent, has not disputed it.
+5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
+   of those, so no single peer can suppress a claim for the others.
+
+Each peer's newest opinion counts. The opinions of discredited peers do not count.
+The prompt hook imports this module, so it must stay light.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from peer.core.context import Context
+from peer.governance.muting import is_muted
+from peer.governance.remote_members import get_remote_member
+from peer.reputation.scores import ReputationScorer
+from peer.storage.knowledge import KnowledgeNode, OpinionRecord
+
+
+def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the claims that may be put into an agent's prompt, in their original order.
+
+    Visibility, scope and validity are separate checks.
+    """
+    claims = list(nodes)
+    if not claims:
+        return []
+    scorer = ReputationScorer(peer.home, peer.address)
+    claim_ids = [claim.id for claim in claims]
+    opinions_by_id: dict[str, dict[str, OpinionRecord]] = defaultdict(dict)
+    for opinion in scorer.filter_credible(peer.home.knowledge.list_opinions_on(claim_ids)):
+        opinions_by_id[opinion.target][opinion.witness] = opinion
+    keys = peer.home.knowledge.get_signing_keys(claim_ids)
+    forwarded_keys = peer.home.knowledge.get_forwarded_keys(claim_ids)
+
+    def is_trustworthy(claim: KnowledgeNode) -> bool:
+        opinions = opinions_by_id[claim.id]
+        if peer.address in opinions and not opinions[peer.address].is_positive:
+            return False
+        endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
+        is_author_trusted = scorer.circle.trusts(claim.author)
+        if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
+            return False
+        if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
+            return False
+        if claim.id in forwarded_keys:
+            is_verified = _is_remote_key(peer, claim.author, forwarded_keys[claim.id])
+        else:
+            is_verified = scorer.circle.is_valid_signer(claim.author, keys.get(claim.id))
+        return (
+            is_verified
+            and not is_muted(peer.home, claim.author)
+            and not scorer.is_discredited(claim.author)
+        )
+
+    return [claim for claim in claims if is_trustworthy(claim)]
+
+
+def _is_remote_key(peer: Context, author: str, key: str) -> bool:
+    """Return whether the stewards of another cluster list a key for one of its members."""
+    member = get_remote_member(peer, author)
+    return member is not None and member.get_key_state(key) in ("active", "retired")

@@ -1,0 +1,181 @@
+"""Tests for agents' feedback, and for the choice of the claims that may reach an agent."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.core import settings
+from peer.core.context import Context
+from peer.governance.muting import set_muted
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.feedback import record_feedback
+from peer.knowledge.trust import filter_trustworthy
+from peer.views.reputation import describe_reputation, list_experts, list_reputations
+from soma_protocol.messages import Dispute, Endorsement
+from tests.support import homes
+from tests.support.links import make_linked_clusters, run_all_rounds
+from tests.support.network import Network, make_insight, make_network
+
+NAMES = ("ann", "ben", "cy", "dee", "eve")
+
+
+def publish(network: Network, author: str, count: int = 1) -> list[str]:
+    return [
+        network.send(author, "all", make_insight(f"fact {number} of {author}", "build")).ids[0]
+        for number in range(count)
+    ]
+
+
+def is_trustworthy(peer: Context, claim_id: str) -> bool:
+    node = homes.get_node(peer, claim_id)
+    assert node is not None
+    return filter_trustworthy(peer, [node]) == [node]
+
+
+def make_squad_without_eve() -> Network:
+    network = make_network(*NAMES)
+    network.roles = dict.fromkeys(NAMES[:-1], ("squad/dev",))
+    network.sign_roster(network.members())
+    network.run_rounds()
+    return network
+
+
+def list_counted_evidence(peer: Context, name: str) -> list[tuple[str, str]]:
+    evidence = describe_reputation(peer, name).evidence
+    return sorted((entry.kind, entry.by) for entry in evidence if entry.counts)
+
+
+def test_only_a_trusted_persons_endorsement_qualifies_an_outsiders_insight() -> None:
+    """TRUST-1."""
+    network = make_squad_without_eve()
+    ann = network.peers["ann"]
+    [own], [inside], [outside] = (publish(network, name) for name in ("ann", "ben", "eve"))
+    network.run_rounds()
+    for name in NAMES[:-1]:
+        assert record_feedback(network.peers[name], [outside], []) == [outside]
+    network.run_rounds()
+    assert [is_trustworthy(ann, claim) for claim in (own, inside, outside)] == [True, True, False]
+    network.send("cy", "all", Endorsement(), re=outside)
+    network.run_rounds()
+    assert is_trustworthy(ann, outside)
+    set_muted(ann.home, network.peers["cy"].address)
+    assert not is_trustworthy(ann, outside)
+
+
+def test_insight_signed_with_a_compromised_key_is_not_trustworthy() -> None:
+    """TRUST-1."""
+    network = make_network("ann", "ben")
+    [claim] = publish(network, "ben")
+    network.run_rounds()
+    network.rekey("ben", "compromised")
+    network.run_rounds()
+    assert not is_trustworthy(network.peers["ann"], claim)
+
+
+@pytest.mark.parametrize("has_pinned_roots", [True, False])
+def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
+    has_pinned_roots: bool,
+) -> None:
+    """TRUST-1."""
+    lab, eu = networks = make_linked_clusters("lab", "eu", roots=has_pinned_roots)
+    [claim] = publish(eu, "ada")
+    run_all_rounds(networks, 6)
+    assert not is_trustworthy(lab.peers["core"], claim)
+    lab.send("ada", "all", Endorsement(), re=claim)
+    run_all_rounds(networks, 1)
+    assert is_trustworthy(lab.peers["core"], claim) == has_pinned_roots
+
+
+def test_one_dispute_hides_an_insight_from_the_disputer_and_two_from_everybody() -> None:
+    """TRUST-1."""
+    network = make_squad_without_eve()
+    [claim] = publish(network, "ann")
+    network.run_rounds()
+    for name in ("ben", "eve"):
+        record_feedback(network.peers[name], [], [claim])
+    network.run_rounds()
+    assert not is_trustworthy(network.peers["ben"], claim)
+    assert is_trustworthy(network.peers["dee"], claim)
+    record_feedback(network.peers["cy"], [], [claim])
+    network.run_rounds()
+    assert not is_trustworthy(network.peers["dee"], claim)
+
+
+def test_feedback_counts_once_and_only_a_dispute_replaces_it() -> None:
+    """TRUST-2."""
+    network = make_network("ann", "ben")
+    ann, ben = network.peers["ann"], network.peers["ben"]
+    [claim] = publish(network, "ann")
+    network.run_rounds()
+    assert record_feedback(ann, [claim], []) == []
+    assert record_feedback(ben, f"[{claim[:8]}], {claim}, none", "") == [claim]
+    assert record_feedback(ben, [claim], []) == []
+    assert list_counted_evidence(ben, "ann") == [("helped", "ben")]
+    assert record_feedback(ben, [], [claim]) == [claim]
+    assert record_feedback(ben, [claim], [claim]) == []
+    network.run_rounds()
+    assert list_counted_evidence(ben, "ann") == [("wrong", "ben")]
+    node = homes.get_node(ann, claim)
+    assert node is not None
+    belief = Beliefs(ann.home, ann.address, 0).compute_beliefs([node])[claim]
+    assert (belief.supporters, belief.doubters) == ((), (ben.address,))
+
+
+def test_feedback_neither_overrides_the_user_nor_ignores_the_setting() -> None:
+    """TRUST-2."""
+    network = make_network("ann", "ben")
+    ben = network.peers["ben"]
+    endorsed, unrated = publish(network, "ann", 2)
+    network.run_rounds()
+    network.send("ben", "all", Endorsement(), re=endorsed)
+    assert record_feedback(ben, [], [endorsed]) == []
+    ben.settings = settings.build_settings({"memory.feedback": "no"})
+    assert record_feedback(ben, [], [unrated]) == []
+
+
+def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() -> None:
+    """REP-8, REP-9."""
+    network = make_network(*NAMES)
+    lies = publish(network, "eve", 4)
+    facts = [claim for name in NAMES[:3] for claim in publish(network, name, 3)]
+    network.run_rounds()
+    record_feedback(network.peers["eve"], [], facts)
+    record_feedback(network.peers["ann"], [], lies[:2])
+    record_feedback(network.peers["ben"], [facts[0]], lies[2:3])
+    newcomer = network.add_peer("fay")
+    network.sign_roster(network.members() | {"fay": {newcomer.signer.key: "active"}})
+    network.run_rounds(3)
+    for name in ("ann", "ben", "cy", "dee", "fay"):
+        peer = network.peers[name]
+        *others, lowest = list_reputations(peer)
+        assert (lowest.name, lowest.discredited) == ("eve", True)
+        assert min(row.reputation for row in others) >= 0.5
+        assert not is_trustworthy(peer, lies[3])
+        assert all(is_trustworthy(peer, claim) for claim in facts)
+    assert list_experts(newcomer, ["build"])[0].name == "ann"
+
+
+def test_member_that_disputes_everything_hides_nothing_and_outweighs_no_real_report() -> None:
+    """REP-8, REP-9."""
+    network = make_network(*NAMES)
+    facts = [claim for name in NAMES[:3] for claim in publish(network, name, 6)]
+    [lie] = publish(network, "eve")
+    network.run_rounds()
+    for claim in facts:
+        network.send("eve", "all", Dispute(because="no"), re=claim)
+    record_feedback(network.peers["ann"], [], [lie])
+    network.run_rounds()
+    dee = network.peers["dee"]
+    assert all(is_trustworthy(dee, claim) for claim in facts)
+    assert list_reputations(dee)[-1].name == "eve"
+
+
+def test_one_member_cannot_discredit_a_chosen_author() -> None:
+    """REP-8, REP-9."""
+    network = make_network("ann", "ben", "eve")
+    facts = publish(network, "ann", 9)
+    network.run_rounds()
+    record_feedback(network.peers["eve"], [], facts)
+    network.run_rounds()
+    assert describe_reputation(network.peers["ben"], "ann").bad == pytest.approx(2, abs=0.01)
+    assert is_trustworthy(network.peers["ben"], facts[0])
