@@ -96,7 +96,10 @@ def remove_if_foreign_page(
         page = verify(data, peer.identity.network)
         _verify_own_page(peer, recipient, name, page.header)
         if recipient is None:
+            from peer.delivery.renewal import recover_lasting_items  # Only after a restore.
+
             _apply_own_erasures(peer, name, page, data)
+            recover_lasting_items(peer, page)
         return True
     except MissingError:
         return False

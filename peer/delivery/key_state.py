@@ -108,8 +108,10 @@ def rotate_key(peer: Context) -> None:
     The caller must hold the home's lock and have checked `is_rotation_due`.
     """
     from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
+    from peer.delivery.renewal import discard_unproven_items
 
     assert peer.next_signer is not None
+    discard_unproven_items(peer)
     identity = peer.identity
     signer = peer.next_signer
     # The new key has signed documents only if this home is a copy from before the rotation.

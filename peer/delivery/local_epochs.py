@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from peer.core.clock import Clock, Entropy
 from peer.storage import Home
+from peer.storage.key_value import RENEW_ALL_KEY
 from peer.storage.paths import Identity
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, ShareError
@@ -138,7 +139,7 @@ def start_new_epoch(
         requeued += home.sent.requeue_published(
             home.retention.get_cutoff(day - republish_days).item
         )
-        home.state.put("greet", 1)
+        home.state.put_all({"greet": 1, RENEW_ALL_KEY: 1})
         if key is not None:
             former_epochs = " ".join(home.state.earlier_epochs)
             home.state.put_all({"key": key, "former_epochs": former_epochs, "unsettled": 1})

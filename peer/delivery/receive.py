@@ -30,7 +30,7 @@ from soma_protocol.errors import (
     ShareError,
     SpecialFileError,
 )
-from soma_protocol.page import Page, verify_page
+from soma_protocol.page import ALL, Page, verify_page
 from soma_registry import inbox, layout, outbox
 from soma_registry.layout import PageName
 
@@ -75,6 +75,7 @@ def receive_pages(
             if neighbour.name in updated_peers:
                 _schedule_receipt(peer, neighbour.name)
     _read_feeds(peer, authorization, report)
+    _read_departed_feeds(peer, authorization, report)
     for message in download_attachments(peer, pending, report):
         if _read_completed_page(peer, authorization, report, message.page_file):
             done.append(message.page_file.name)
@@ -109,6 +110,34 @@ def _read_feeds(peer: Context, authorization: Authorization, report: TickReport)
                     state.delete(f"feed:{author}")
                 else:
                     state.put(f"feed:{author}", 1)
+
+
+def _read_departed_feeds(peer: Context, authorization: Authorization, report: TickReport) -> None:
+    """Read, once, the feeds of members whose keys were retired before this peer joined (KEEP-4).
+
+    No heartbeat announces them any more, but their insights are still valid.
+    """
+    members = authorization.roster.members if authorization.roster else ()
+    if len(members) == len(authorization.active_members):
+        return
+    received = peer.home.received
+    checked = peer.home.state.list_suffixes("departed:")
+    for member in members:
+        address = peer.full_address(member.name)
+        if member.active or address in checked or member.name == peer.name:
+            continue
+        has_retired_key = any(key.state == "retired" for key in member.keys)
+        if has_retired_key and member.name not in peer.home.neighbours.all():
+            received_count = report.received
+            is_complete = pull_outbox(peer, authorization, report, member.name, None, [])
+            if not is_complete and (report.received > received_count or not peer.should_continue()):
+                continue  # The next tick reads the rest.
+        with peer.home.transaction(durable=False):
+            # Nobody will rewrite missing pages, so the items behind them must not wait.
+            epochs = tuple(stream.epoch for stream in received.list_streams(address, ALL))
+            if member.name not in peer.home.neighbours.all():
+                received.end_epochs(address, epochs, peer.home.state.age_days)
+            peer.home.state.put(f"departed:{address}", 1)
 
 
 def delete_inbox_pages(peer: Context, names: list[PageName], report: TickReport) -> None:

@@ -20,6 +20,7 @@ from peer.core.context import DEFAULT_TTL_MS, Context
 from peer.delivery import key_state
 from peer.delivery.read_receipts import is_acknowledged, read_receipt, requeue_lost_messages
 from peer.governance.policy import have_rules_changed
+from peer.storage.key_value import RENEW_ALL_KEY
 from peer.storage.sent import OutgoingStream, SentPage
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, SpecialFileError
@@ -184,6 +185,10 @@ MAX_RECEIPT_CHECKS = 3
 def deliver_pending(peer: Context, report: TickReport) -> None:
     """Send all waiting and unacknowledged items, then repair the outbox and its attachments."""
     _recheck_receipts(peer, report)
+    if peer.home.state.get_int(RENEW_ALL_KEY):
+        from peer.delivery import renewal
+
+        renewal.renew_in_new_epoch(peer)
     for audience in peer.home.sent.list_pending_audiences():
         if not peer.should_continue():
             return

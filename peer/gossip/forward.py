@@ -35,7 +35,15 @@ from peer.storage.relays import PendingForward
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareError
 from soma_protocol.knowledge import OPINION_EDGES, IncomingEdge
-from soma_protocol.messages import KNOWLEDGE_KINDS, Answer, Dispute, Question, Relay, Retraction
+from soma_protocol.messages import (
+    KNOWLEDGE_KINDS,
+    Answer,
+    Dispute,
+    Insight,
+    Question,
+    Relay,
+    Retraction,
+)
 from soma_protocol.relay import (
     OPINION_KINDS,
     cluster_of,
@@ -46,7 +54,8 @@ from soma_protocol.relay import (
 )
 
 MAX_ITEMS_PER_TICK = 1_000  # per link
-MAX_PENDING_MS = 7 * DAY_MS  # A deferred item is dropped after this time.
+# A deferred item is dropped after this time. An insight that only lacks budget joins the backlog.
+MAX_PENDING_MS = 7 * DAY_MS
 REVIEW_TICKS = 2  # Local ticks during which others can dispute a claim before it is forwarded.
 
 
@@ -150,6 +159,14 @@ class _Decision(NamedTuple):
 _FORWARD = _Decision()
 _FORWARD_EXEMPT = _Decision(budget_exempt=True)
 _DROP = _Decision(drop=True)
+_AFTER_TARGET = "the item that it refers to must be forwarded first"
+
+
+def _may_join_backlog(node: KnowledgeNode, decision: _Decision) -> bool:
+    """Return whether an item stays queued beyond `MAX_PENDING_MS`, as after a large import."""
+    if node.kind in OPINION_KINDS:
+        return decision.due_ms is None or decision.reason == _AFTER_TARGET
+    return node.kind == Insight.kind and decision.due_ms is None
 
 
 class _Forwarder:
@@ -163,6 +180,7 @@ class _Forwarder:
         self.remote = remote
         self.source = link.source
         self.age_ms = peer.age_ms
+        self.backlog_ms = self.age_ms - MAX_PENDING_MS
         self.remote_beliefs = Beliefs(remote.home, remote.address, peer.clock.wall_ms())
         self.weights: dict[str, float] = {}
         # The (claim id, kind) of each opinion forwarded in this tick.
@@ -179,7 +197,9 @@ class _Forwarder:
         relays = self.peer.home.relays
         due = {
             pending.id: pending
-            for pending in relays.list_due(self.source, self.age_ms, MAX_ITEMS_PER_TICK)
+            for pending in relays.list_due(
+                self.source, self.age_ms, MAX_ITEMS_PER_TICK, self.backlog_ms
+            )
         }
         if not due:
             return 0
@@ -191,6 +211,7 @@ class _Forwarder:
         edges_by_id = self.remote.home.knowledge.get_incoming_links(
             list(nodes), (*OPINION_EDGES, "answers")
         )
+        backlog_ids = {entry.id for entry in due.values() if entry.since_ms <= self.backlog_ms}
         chosen = list[tuple[KnowledgeNode, bool]]()
         deferred = list[tuple[str, int, str]]()
         finished_ids = [item_id for item_id in due if item_id not in nodes]
@@ -200,13 +221,13 @@ class _Forwarder:
                 if item_id in local_nodes
                 else self._decide(node, due[item_id], edges_by_id.get(item_id, []))
             )
-            if decision.drop or due[item_id].since_ms + MAX_PENDING_MS <= self.age_ms:
+            if decision.drop or (item_id in backlog_ids and not _may_join_backlog(node, decision)):
                 finished_ids.append(item_id)
             elif decision.due_ms is None:
                 chosen.append((node, decision.budget_exempt))
             else:
                 deferred.append((item_id, decision.due_ms, decision.reason))
-        to_forward, over_budget = self._split_by_budget(chosen)
+        to_forward, over_budget = self._split_by_budget(chosen, backlog_ids)
         next_ms = self.age_ms + self.peer.next_beat_ms
         deferred += [
             (node.id, next_ms, "the forwarding budget is exhausted") for node in over_budget
@@ -216,7 +237,7 @@ class _Forwarder:
             (item_id, next_ms, "the item's author has not published it yet")
             for item_id in unpaged_ids
         ]
-        unpaged = set(unpaged_ids)
+        unpaged = set(unpaged_ids) - backlog_ids
         # These were either forwarded or too large for a relay.
         finished_ids += [node.id for node in to_forward if node.id not in unpaged]
         with self.peer.home.transaction():
@@ -327,7 +348,7 @@ class _Forwarder:
         target = get_target_id(node)
         if not self._is_target_known(node):
             if self.peer.home.relays.filter_pending(self.source, [target]):
-                return self._defer("the item that it refers to must be forwarded first")
+                return self._defer(_AFTER_TARGET)
             return _DROP
         if node.kind == Retraction.kind:
             return _DROP  # Only the author can retract an item.
@@ -364,16 +385,17 @@ class _Forwarder:
         return self.weights[author]
 
     def _split_by_budget(
-        self, chosen: list[tuple[KnowledgeNode, bool]]
+        self, chosen: list[tuple[KnowledgeNode, bool]], backlog_ids: set[str]
     ) -> tuple[list[KnowledgeNode], list[KnowledgeNode]]:
         """Split items into those within the budget and the rest.
 
-        Questions come first, and authors are served round-robin.
+        Questions come first, and authors are served round-robin. The backlog comes last and leaves
+        half of the budget unused, so that it never delays new items for long.
         """
         used = self.peer.home.relays.count_forwarded(
             self.peer.address, self.source, self.peer.home.state.age_days - 7
         )
-        remaining = get_forwarding_budget(get_authorization(self.peer), self.source) - used
+        budget = get_forwarding_budget(get_authorization(self.peer), self.source)
         turns: dict[str, int] = defaultdict(int)
         ordered = []
         for node, _ in sorted(chosen, key=lambda entry: entry[0].row_id):
@@ -381,7 +403,12 @@ class _Forwarder:
             ordered.append((node.kind != Question.kind, turns[node.author], node.row_id, node))
         exempt_ids = {node.id for node, is_exempt in chosen if is_exempt}
         budgeted = [node for *_, node in sorted(ordered) if node.id not in exempt_ids]
-        to_forward = [node for node, is_exempt in chosen if is_exempt] + budgeted[
-            : max(remaining, 0)
-        ]
-        return to_forward, budgeted[max(remaining, 0) :]
+        to_forward = [node for node, is_exempt in chosen if is_exempt]
+        over_budget = []
+        for node in sorted(budgeted, key=lambda node: node.id in backlog_ids):
+            if used < budget - (budget // 2 if node.id in backlog_ids else 0):
+                to_forward.append(node)
+                used += 1
+            else:
+                over_budget.append(node)
+        return to_forward, over_budget

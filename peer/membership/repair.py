@@ -82,6 +82,7 @@ _TABLES = (
     "mentoring",
     "carried",
     "crossing",
+    "recovered_item",
     "task",
     "task_after",
     "task_note",

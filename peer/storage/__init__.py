@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from peer.storage.key_value import KeyValueStore
     from peer.storage.knowledge import KnowledgeStore
     from peer.storage.knowledge_index import KnowledgeIndex
+    from peer.storage.lasting import LastingStore
     from peer.storage.mail_index import MailIndex
     from peer.storage.mentoring import MentoringStore
     from peer.storage.merge_queues import MergeQueueStore
@@ -115,6 +116,7 @@ class Home:
     quarantine: _LazyStore[QuarantineStore] = _LazyStore("quarantine", "QuarantineStore")
     receipts: _LazyStore[ReceiptStore] = _LazyStore("receipts", "ReceiptStore")
     received: _LazyStore[ReceivedStore] = _LazyStore("received", "ReceivedStore")
+    lasting: _LazyStore[LastingStore] = _LazyStore("lasting", "LastingStore")
     relays: _LazyStore[RelayStore] = _LazyStore("relays", "RelayStore")
     retention: _LazyStore[RetentionStore] = _LazyStore("retention", "RetentionStore")
     sent: _LazyStore[SentStore] = _LazyStore("sent", "SentStore")

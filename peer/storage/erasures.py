@@ -97,9 +97,14 @@ class ErasureStore:
                         item_id,
                     )
 
-    def prune(self, before_day: int) -> None:
-        """Delete the erasure records from before a day, whose items are no longer resent."""
-        self._db.write("DELETE FROM erased WHERE day < ?", before_day)
+    def prune(self, before_day: int, local_address: str) -> None:
+        """Delete other authors' erasure records from before a day.
+
+        The local peer's stay, so that it never recovers an erased item from a replayed page.
+        """
+        self._db.write(
+            "DELETE FROM erased WHERE day < ? AND author <> ?", before_day, local_address
+        )
 
     def purge_if_needed(self) -> None:
         """Overwrite recently erased content on disk. Must be called outside a transaction."""

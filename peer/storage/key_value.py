@@ -17,6 +17,9 @@ Stored keys whose names do not explain them:
 - `crowded:ADDRESS`: set while that recipient's inbox is congested.
 - `stuck:ADDRESS`: the tick since which an attachment has blocked that author's mail.
 - `kept:PATH`: a feed page from a lost epoch that stays in the outbox.
+- `feed_extra_pages`: the pages that the feed may have for lasting items, beyond its usual limit.
+- `feed_full_since`: the day since which the lasting items have exceeded their size limit.
+- `departed:ADDRESS`: set once the feed of a member without an active key has been read.
 - `gone:HASH`: the day since which an attachment's local file has been missing.
 """
 
@@ -32,6 +35,8 @@ from soma_protocol.errors import HomeError
 # Followed by a cluster. The value is the bridge that publishes that cluster's roster and the day on
 # which it was last read. It is defined here because every tick checks it.
 MEMBERS_SOURCE_PREFIX = "members-by:"
+# Set from the start of an epoch until all lasting items have been queued for its feed.
+RENEW_ALL_KEY = "renew_all"
 _MAX_CACHED_MISSES = 200  # Beyond this many entries, absent keys are no longer cached.
 
 

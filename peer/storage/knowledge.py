@@ -2,7 +2,7 @@
 
 The graph depends only on the set of items, not on their order or on duplicates. An edge may point
 to an item that has not arrived yet. A node stays until it is erased, or until it and every item
-that references it are old.
+that references it are old. Lasting items, such as insights, do not expire with age.
 
 Many queries return authors in round-robin order, so that a prolific author cannot crowd out the
 others. The rules for belief are in `soma_protocol.knowledge`, and full-text search is in
@@ -18,6 +18,7 @@ from typing import NamedTuple, TypeVar
 
 from peer.storage import knowledge_index, vectors
 from peer.storage.database import Database
+from peer.storage.lasting_sql import LASTING_NODE_SQL
 from soma_protocol import canonical
 from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
 from soma_protocol.messages import (
@@ -636,7 +637,7 @@ class KnowledgeStore:
         return True
 
     def prune(self, before_day: int, max_nodes: int = MAX_NODES) -> None:
-        """Delete the nodes from before a day that no newer node references.
+        """Delete the nodes from before a day that are not lasting, and have no newer reference.
 
         If more than `max_nodes` remain, the oldest nodes of the most prolific authors are deleted
         too.
@@ -647,11 +648,14 @@ class KnowledgeStore:
             f"SELECT n FROM node WHERE n < coalesce(({first_recent}),"
             " (SELECT max(n) + 1 FROM node))"
             " AND NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.n = edge.source"
-            " WHERE edge.target = node.id AND later.seen >= ?1)",
+            " WHERE edge.target = node.id AND later.seen >= ?1)"
+            f" AND NOT {LASTING_NODE_SQL}",
             before_day,
         )
         self._delete_nodes([row[0] for row in rows])
-        self._db.write("DELETE FROM carried WHERE day < ?", before_day)
+        self._db.write(
+            "DELETE FROM carried WHERE day < ? AND id NOT IN (SELECT id FROM node)", before_day
+        )
         row = self._db.read_one("SELECT count(*) FROM node")
         excess = 0 if row is None else row[0] - max_nodes
         while excess > 0:

@@ -270,7 +270,7 @@ class ReceivedStore:
         self,
         stream: IncomingStream,
         seq: int,
-        items: Iterable[tuple[int, Item]],
+        items: Sequence[tuple[int, Item]],
         now_ms: int,
         *,
         processed: bool = False,
@@ -313,7 +313,7 @@ class ReceivedStore:
                 items, start=self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
             )
         ]
-        return self._db.write_many(
+        stored_count = self._db.write_many(
             "INSERT INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
             " understood, data, epoch, stream, seq, place, state, stored_at, processed_at,"
             " priority)"
@@ -324,6 +324,14 @@ class ReceivedStore:
             " processed_at = excluded.processed_at WHERE state = 'new'",
             rows,
         )
+        if stream.audience == "all" and stored_count < len(rows):
+            # A republished item is now vouched for by this page's key, not by a revoked one.
+            self._db.write_many(
+                "UPDATE item SET epoch = ?, stream = ?, seq = ?, place = ? WHERE id = ?"
+                " AND mine = 0 AND audience = 'all' AND state = 'processed'",
+                [(stream.epoch, stream.row_id, seq, position, item.id) for position, item in items],
+            )
+        return stored_count
 
     def add_direct(
         self, item: Item, audience: str, now_ms: int, *, is_internal: bool = False

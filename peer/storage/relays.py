@@ -261,6 +261,18 @@ class RelayStore:
 
     # Pending forwards.
 
+    def requeue_over_budget(self) -> None:
+        """Queue the relays that exceeded their bridge's budget for another attempt (LINK-12).
+
+        A newcomer reads everything that a bridge has ever forwarded, which may be more than that.
+        """
+        if self._db.write("DELETE FROM quarantine WHERE rule = 'LINK-12'"):
+            self._db.write(
+                "UPDATE item SET state = 'new', processed_at = NULL WHERE kind = 'relay'"
+                " AND mine = 0 AND audience = 'all' AND state = 'processed' AND understood = 1"
+                " AND id NOT IN (SELECT relay FROM carried)"
+            )
+
     def add_pending(self, source: str, ids: Iterable[str], age_ms: int) -> None:
         """Queue items from another cluster to be considered for forwarding at once.
 
@@ -275,19 +287,23 @@ class RelayStore:
             [(source, item_id, age_ms) for item_id in ids],
         )
 
-    def list_due(self, source: str, age_ms: int, max_items: int) -> list[PendingForward]:
+    def list_due(
+        self, source: str, age_ms: int, max_items: int, backlog_ms: int
+    ) -> list[PendingForward]:
         """Return the pending forwards that are due, the most overdue first.
 
         Args:
             source: The cluster that has the items.
             age_ms: The home's age.
             max_items: The maximum number of results.
+            backlog_ms: Items that were found by this home age come after all others.
         """
         rows = self._db.read(
             "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ? AND due_ms <= ?"
-            " ORDER BY due_ms, id LIMIT ?",
+            " ORDER BY since_ms <= ?, due_ms, id LIMIT ?",
             source,
             age_ms,
+            backlog_ms,
             max_items,
         )
         return [PendingForward(*row) for row in rows]

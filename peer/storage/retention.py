@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, Database
 from peer.storage.erasures import strip_content
+from peer.storage.lasting_sql import LASTING_ITEM_SQL
 from peer.storage.sent import WITHDRAWN
 
 
@@ -272,13 +273,20 @@ class RetentionStore:
         if shortened:
             self._db.write(
                 "DELETE FROM page WHERE seq < (SELECT kept FROM stream WHERE n = page.stream)"
+                # A bridge needs the header to forward an insight, possibly weeks later.
+                " AND (stream, seq) NOT IN (SELECT stream, seq FROM item WHERE audience = 'all'"
+                " AND kind IN ('insight', 'endorsement', 'dispute', 'retraction')"
+                " AND stream IS NOT NULL)"
             )
 
     def prune_items(self, cutoff: AgeCutoff) -> int:
-        """Delete finished items older than a cutoff, and return how many were unread messages."""
+        """Delete finished items older than a cutoff, and return how many were unread messages.
+
+        Lasting items are kept. Prune the knowledge graph first.
+        """
         condition = (
             "n <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
-            " 'set-aside', 'erased', 'internal')"
+            f" 'set-aside', 'erased', 'internal') AND NOT {LASTING_ITEM_SQL}"
         )
         row = self._db.read_one(
             f"SELECT count(*) FROM item WHERE {condition} AND mine = 0 AND read_at IS NULL"
@@ -328,6 +336,7 @@ class RetentionStore:
         """
         for table in ("ask", "ask_told", "matter"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
+        self._db.write("DELETE FROM recovered_item WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM ballot WHERE item NOT IN (SELECT id FROM item)")
         self._db.write(

@@ -17,6 +17,7 @@ from contextlib import contextmanager
 
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
+from peer.delivery.send import publish_feed
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
 from peer.storage import statistics
@@ -38,7 +39,9 @@ DEFAULT_TTL_DAYS = 30  # For messages without their own time to live.
 UNDELIVERED_WARNING_DAYS = 7
 RECEIVED_PAGE_DAYS = 60  # Acknowledged pages are kept for a recipient that loses its home.
 FEED_PAGE_DAYS = 90
-MAX_FEED_PAGES = 1_000
+MAX_FEED_PAGES = 1_000  # The pages that lasting items need are added to this.
+EARLY_RENEWAL_DAYS = 30  # Items that are due this soon are renewed too, so that they share pages.
+_EXTRA_PAGES_KEY = "feed_extra_pages"
 ITEM_DAYS = 365
 MAX_TRACKED_PAGES = 200  # Pages that are recorded individually, per incoming stream.
 INCOMPLETE_FILE_TICKS = 1_000
@@ -49,13 +52,15 @@ NOTICE_DAYS = 90  # For resolved notices, and for alerts without an all-clear.
 def apply_retention(peer: Context, report: TickReport) -> None:
     """Expire overdue messages and, once a day, delete old pages, items and blobs.
 
-    The peer's published pages (its feed) are pruned at once if there are too many.
+    The peer's published pages (its feed) are pruned at once if there are too many. The insights
+    in them are published again first.
     """
     _expire_by_ttl(peer, report)
     retention = peer.home.retention
     day = peer.home.state.age_days
     if day <= peer.home.state.get_int("retired_day"):
-        if len(peer.home.sent.get_page_sizes(ALL)) > MAX_FEED_PAGES * 5 // 4:
+        excess_pages = len(peer.home.sent.get_page_sizes(ALL)) - MAX_FEED_PAGES * 5 // 4
+        if excess_pages > 0 and excess_pages > peer.home.state.get_int(_EXTRA_PAGES_KEY):
             _prune_feed(peer, retention, day, report)
         return
     _report_undelivered(peer, retention.get_cutoff(day - UNDELIVERED_WARNING_DAYS))
@@ -89,10 +94,11 @@ def _prune_home(peer: Context, retention: RetentionStore, day: int) -> int:
     with peer.home.transaction():
         retention.record_day(day, ITEM_DAYS + 1)
         retention.prune_received_pages(MAX_TRACKED_PAGES, day - FEED_PAGE_DAYS)
+        peer.home.knowledge.prune(day - ITEM_DAYS)
         unread = retention.prune_items(retention.get_cutoff(day - ITEM_DAYS))
         prune_index(peer.home.db)
-        peer.home.knowledge.prune(day - ITEM_DAYS)
-        peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS)
+        peer.home.relays.requeue_over_budget()
+        peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS, peer.address)
         now_ms = peer.clock.wall_ms()
         tick = peer.home.state.get_int("tick") - INCOMPLETE_FILE_TICKS
         retention.prune_stale_rows(now_ms - NOTICE_DAYS * DAY_MS, tick)
@@ -217,14 +223,27 @@ def _format_message_count(count: int, recipient: str) -> str:
 
 
 def _prune_feed(peer: Context, retention: RetentionStore, day: int, report: TickReport) -> None:
-    old = _withdraw_pages(
-        peer,
-        retention.list_expired_feed_pages(
-            retention.get_cutoff(day - FEED_PAGE_DAYS), MAX_FEED_PAGES
-        ),
-        report,
+    """Remove old and surplus feed pages, after their lasting items are in new ones (KEEP-1)."""
+    from peer.delivery import renewal  # Deferred, because most ticks do not need it.
+
+    lasting = renewal.select_lasting_items(peer)
+    extra_pages = renewal.estimate_page_count(lasting)
+    expired = retention.list_expired_feed_pages(
+        retention.get_cutoff(day - FEED_PAGE_DAYS), MAX_FEED_PAGES + extra_pages
     )
-    if old:
+    expired_ids = {page.row_id for page in expired}
+    due = {item.row_id for item in lasting if item.page_id is None or item.page_id in expired_ids}
+    if due:
+        soon_id = retention.get_cutoff(day - FEED_PAGE_DAYS + EARLY_RENEWAL_DAYS).page
+        due.update(item.row_id for item in lasting if (item.page_id or 0) <= soon_id)
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(_EXTRA_PAGES_KEY, extra_pages)
+        peer.home.lasting.requeue(due)
+    try:
+        report.published += publish_feed(peer) if due else 0
+    except ShareError as error:  # The home has the items, and a full drive needs the space.
+        report.problems.append(f"cannot renew old insights; the next tick will retry: {error}")
+    if old := _withdraw_pages(peer, expired, report):
         with peer.home.transaction():
             retention.delete_pages([page.row_id for page in old])
 

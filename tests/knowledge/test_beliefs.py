@@ -331,12 +331,13 @@ def test_announcing_work_that_another_peer_is_already_doing_gets_one_reply_from_
     assert len(list_answer_texts(network, "warden")) == 1, "only scout still works on it"
 
 
-def test_pruning_deletes_old_claims_unless_they_were_recently_endorsed() -> None:
+def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
     """KNOW-12."""
     network = make_network("core", "scout")
     home = network.peers["scout"].home
-    old = publish_insight(network, "core", make_insight("copper conducts"))
-    endorsed = publish_insight(network, "core", make_insight("tin melts"))
+    insight = publish_insight(network, "core", make_insight("copper conducts"))
+    old = network.send("core", "all", Announcement(text="testing copper")).ids[0]
+    endorsed = network.send("core", "all", Announcement(text="melting tin")).ids[0]
     network.run_rounds(2)
     homes.age_knowledge(home, 400)
     network.send("scout", "all", Endorsement(), re=endorsed)
@@ -344,6 +345,7 @@ def test_pruning_deletes_old_claims_unless_they_were_recently_endorsed() -> None
     with home.transaction():
         home.knowledge.prune(homes.get_age_days(home) - 365)
     assert (homes.get_node(home, old), homes.get_node(home, endorsed) is None) == (None, False)
+    assert homes.get_node(home, insight) is not None
 
 
 def test_pruning_to_size_limit_deletes_oldest_claims_of_most_prolific_author() -> None:

@@ -455,7 +455,7 @@ def test_record_of_an_erased_message_is_deleted_once_it_is_old_enough() -> None:
     scout = network.peers["scout"].home
     assert len(scout.erasures.get_erased_hashes("core@lab.eu")) == 1
     with scout.transaction():
-        scout.erasures.prune(scout.state.age_days + 1)
+        scout.erasures.prune(scout.state.age_days + 1, "scout@lab.eu")
     assert scout.erasures.get_erased_hashes("core@lab.eu") == frozenset()
 
 

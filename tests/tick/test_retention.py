@@ -51,9 +51,9 @@ def list_feed_seqs(network: Network, name: str) -> list[int]:
 def test_broadcast_files_are_removed_after_ninety_days_except_the_newest() -> None:
     """AGE-2, AGE-3."""
     network = make_network()
-    network.send("core", "all", make_insight("old"))
+    network.send("core", "all", "old")
     run_days(network, 40)
-    network.send("core", "all", make_insight("younger"))
+    network.send("core", "all", "younger")
     run_days(network, 45)
     assert list_feed_seqs(network, "core") == [1, 2]
     run_days(network, 8)
@@ -71,7 +71,7 @@ def test_oldest_broadcast_files_are_removed_at_once_when_there_are_too_many(
     monkeypatch.setattr(retention, "MAX_FEED_PAGES", 20)
     network = make_network()
     for number in range(60):
-        network.send("core", "all", make_insight(f"news {number}"))
+        network.send("core", "all", f"news {number}")
     network.run_rounds(2)
     assert list_feed_seqs(network, "core") == list(range(41, 61))
     # The count depends on which peer ticks first.
@@ -83,11 +83,11 @@ def test_broadcast_files_orphaned_by_a_backup_restore_are_removed_after_ninety_d
     network = make_network("core", "scout", "smith")
     backup = network.backup("core")
     for number in range(3):
-        network.send("core", "all", make_insight(f"lost {number}"))
+        network.send("core", "all", f"lost {number}")
     network.tick("core")
     network.restart("core", backup)
     network.repair("core")
-    network.send("core", "all", make_insight("since"))
+    network.send("core", "all", "since")
     run_days(network, 85, "core", "smith")
     assert len(network.list_files(layout.feed_folder("core"))) == 4
     run_days(network, 10, "core", "smith")
@@ -96,7 +96,7 @@ def test_broadcast_files_orphaned_by_a_backup_restore_are_removed_after_ninety_d
     assert homes.list_key_suffixes(network.peers["core"], "kept:") == []
     run_days(network, 2)
     assert "core: since" in network.processed("scout")
-    network.send("core", "all", make_insight("goes on"))
+    network.send("core", "all", "goes on")
     run_days(network, 2)
     assert "core: goes on" in network.processed("scout")
     assert network.record_round_writes() == []
@@ -110,11 +110,11 @@ def test_broadcast_files_orphaned_by_a_backup_restore_are_capped_in_number(
     network = make_network()
     backup = network.backup("core")
     for number in range(24):
-        network.send("core", "all", make_insight(f"lost {number}"))
+        network.send("core", "all", f"lost {number}")
     network.tick("core")
     network.restart("core", backup)
     network.repair("core")
-    network.send("core", "all", make_insight("since"))
+    network.send("core", "all", "since")
     run_days(network, 3)
     assert list_feed_seqs(network, "core") == [1, *range(5, 25)]
     assert len(network.processed("scout")) >= 21
@@ -124,10 +124,10 @@ def test_long_absent_peer_skips_deleted_broadcasts_and_receives_newer_ones() -> 
     """AGE-3, STREAM-4."""
     network = make_network()
     for _ in range(4):
-        network.send("core", "all", make_insight("gone"))
+        network.send("core", "all", "gone")
     network.tick("core")
     run_days(network, 95, "core")
-    network.send("core", "all", make_insight("there"))
+    network.send("core", "all", "there")
     run_days(network, 2)
     assert "core: there" in network.processed("scout")
     assert network.record_round_writes() == []
@@ -296,7 +296,7 @@ def test_undeletable_page_does_not_block_removal_of_other_pages() -> None:
     network.send("core", "scout", "stays", expires_ms=DAY_MS)
     network.send("core", "scout", "goes", expires_ms=DAY_MS)
     for number in range(3):
-        network.send("core", "all", make_insight(f"news {number}"))
+        network.send("core", "all", f"news {number}")
     message, _ = network.list_files("peers/scout/inbox")
     page = network.list_files(layout.feed_folder("core"))[0]
     faults = [deny_access(path, "remove") for path in (message, page)]

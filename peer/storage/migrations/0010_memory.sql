@@ -12,6 +12,13 @@ DROP TABLE IF EXISTS known_words;
 
 -- Retained insights.
 
+-- Local items that were taken back from feed pages of a lost epoch, and the key that signed those.
+CREATE TABLE recovered_item (
+    id  TEXT PRIMARY KEY,
+    key TEXT NOT NULL
+) WITHOUT ROWID;
+CREATE INDEX recovered_item_key ON recovered_item (key);
+
 
 -- Lessons, private records and imports.
 

@@ -169,3 +169,8 @@ def list_pending_forwards(owner: HomeOwner, item_id: str) -> list[tuple[str, Pen
 def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
     """Return the stored steward documents of one type."""
     return _get_home(owner).documents.list_by_type(type_)
+
+
+def get_signing_keys(owner: HomeOwner, ids: Sequence[str]) -> dict[str, str]:
+    """Return the key that vouches for each received item, by id."""
+    return _get_home(owner).knowledge.get_signing_keys(ids)
