@@ -97,6 +97,7 @@ _TABLES = (
     "agent_wake_cause",
     "message_event",
     "agent_edit",
+    "shown_insight",
     "agent_edit_warning",
     "remote_session",
     "remote_edit",

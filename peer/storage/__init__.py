@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from peer.storage.relays import RelayStore
     from peer.storage.retention import RetentionStore
     from peer.storage.sent import SentStore
+    from peer.storage.shown_insights import ShownInsightStore
     from peer.storage.task_results import TaskResultStore
     from peer.storage.task_store import TaskStore
     from peer.storage.task_sync import TaskSyncStore
@@ -120,6 +121,9 @@ class Home:
     relays: _LazyStore[RelayStore] = _LazyStore("relays", "RelayStore")
     retention: _LazyStore[RetentionStore] = _LazyStore("retention", "RetentionStore")
     sent: _LazyStore[SentStore] = _LazyStore("sent", "SentStore")
+    shown_insights: _LazyStore[ShownInsightStore] = _LazyStore(
+        "shown_insights", "ShownInsightStore"
+    )
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
     allowances: _LazyStore[AllowanceStore] = _LazyStore("allowances", "AllowanceStore")

@@ -154,7 +154,7 @@ class Window {
     if (warning && typeof result?.output === "string") result.output += `\n\n${warning}`
   }
 
-  /** Report a prompt, and add the briefing and any reminder to it. */
+  /** Report a prompt, and add the briefing, relevant insights and any reminder to it. */
   async startTurn({ message, parts }) {
     const id = message.sessionID
     const conversation = await unwrap(this.client.session.get({ path: { id } }))
@@ -165,10 +165,11 @@ class Window {
     // The briefing quotes other peers, so a wake-up, which must be a fixed notice, goes without it.
     if (!this.briefedConversations.has(id) && prompt !== this.latestNotice) {
       this.briefedConversations.add(id)
-      outputs.push(await this.runTurnHook("SessionStart", { source: "startup" }))
+      const fields = { source: "startup", conversation_id: id }
+      outputs.push(await this.runTurnHook("SessionStart", fields))
     }
     this.turnEndEvents.set(id, "Stop")
-    outputs.push(await this.runTurnHook("UserPromptSubmit", { prompt }))
+    outputs.push(await this.runTurnHook("UserPromptSubmit", { prompt, conversation_id: id }))
     const text = outputs
       .flatMap((output) => output.hookSpecificOutput?.additionalContext ?? [])
       .join("\n\n")

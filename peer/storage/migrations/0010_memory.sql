@@ -6,6 +6,14 @@ DROP TABLE IF EXISTS known_words;
 
 -- Insights shown to agents.
 
+-- `digest` identifies an insight's text, because equal texts of several authors are shown once.
+CREATE TABLE shown_insight (
+    conversation TEXT NOT NULL,
+    digest TEXT NOT NULL,
+    shown_at INTEGER NOT NULL,
+    PRIMARY KEY (conversation, digest)
+) WITHOUT ROWID;
+
 
 -- Questions and answers.
 

@@ -130,6 +130,21 @@ class Adapter:
         """Return whether the prompt in a hook call was written by the program, not by the user."""
         return False
 
+    def read_hook_prompt(self, payload: HookPayload) -> str:
+        """Return the prompt in a hook call, without the context that earlier hooks added to it."""
+        return str(payload.get("prompt", ""))
+
+    def identify_hook_conversation(self, payload: HookPayload) -> str:
+        """Return a key for the model's context in a hook call, or "" if it is unknown.
+
+        When the context is cleared or compacted, either the key changes or the program reports the
+        start of a session.
+        """
+        if not payload.get("session_id"):
+            return ""
+        # A subagent does not see what its parent was shown.
+        return ascii((self.name, payload["session_id"], payload.get("agent_id")))
+
     def read_hook_mode(self, payload: HookPayload) -> bool | None:
         """Return whether a hook call shows that permission prompts are bypassed, or None.
 

@@ -7,7 +7,9 @@ which approval mode it uses. Both are derived from the process, by Gemini CLI's 
 
 from __future__ import annotations
 
+import mmap
 import os
+import zlib
 from functools import cached_property
 
 from peer.integrations.agents.adapters.base import Adapter, HookPayload, ProgramState
@@ -54,6 +56,22 @@ class GeminiAdapter(Adapter):
         """Return whether Gemini CLI started the hook in a run without a user."""
         return _SESSION_VARIABLE in os.environ and self._is_scripted
 
+    def read_hook_prompt(self, payload: HookPayload) -> str:
+        """Remove the briefing, which `gemini -p` puts in front of the prompt."""
+        prompt = super().read_hook_prompt(payload)
+        if prompt.startswith("<hook_context>"):
+            return prompt.partition("</hook_context>")[2]
+        return prompt
+
+    def identify_hook_conversation(self, payload: HookPayload) -> str:
+        """Include the transcript's latest summary, because no hook reports a compression.
+
+        Gemini CLI runs the hook `PreCompress` before every request, whether it compresses or not.
+        """
+        conversation = super().identify_hook_conversation(payload)
+        summary = _read_last_summary(str(payload.get("transcript_path") or ""))
+        return f"{conversation} {zlib.crc32(summary)}" if conversation and summary else conversation
+
     def read_hook_mode(self, payload: HookPayload) -> bool | None:
         """Return whether Gemini CLI was started in YOLO mode. Later switches are invisible."""
         return self._starts_in_yolo()
@@ -68,3 +86,15 @@ class GeminiAdapter(Adapter):
         options = parse_options(self._command_line)
         mode = options.get("approval-mode", "default")
         return "y" in options or "yolo" in options or mode not in _MODES_WITH_PROMPTS
+
+
+def _read_last_summary(path: str) -> bytes:
+    """Return the summary that a transcript's last compression wrote, or b"" if there is none."""
+    if not os.path.isfile(path):
+        return b""
+    try:
+        with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
+            start = text.rfind(b"<state_snapshot>")
+            return b"" if start < 0 else text[start : text.find(b"</state_snapshot>", start)]
+    except (OSError, ValueError):  # An empty file cannot be mapped.
+        return b""

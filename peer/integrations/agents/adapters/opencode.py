@@ -76,6 +76,11 @@ class OpencodeAdapter(Adapter):
         """Return whether the plugin made the call."""
         return payload.get("program") == self.name
 
+    def identify_hook_conversation(self, payload: HookPayload) -> str:
+        """Return opencode's own session id, because one window can switch between several."""
+        conversation = payload.get("conversation_id") or payload.get("session_id")
+        return super().identify_hook_conversation({"session_id": conversation})
+
     def read_hook_mode(self, payload: HookPayload) -> bool | None:
         """Return whether prompts are bypassed. The plugin reports this only when a turn ends."""
         return self._decide_mode(payload) if "bypasses" in payload else None

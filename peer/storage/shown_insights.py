@@ -1,0 +1,33 @@
+"""Store which insights each agent conversation has been shown, so that none is repeated."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from peer.storage.database import Database
+from soma_protocol import DAY_MS
+
+KEEP_MS = 30 * DAY_MS  # A conversation that is resumed later may be shown an insight again.
+
+
+class ShownInsightStore:
+    """The table `shown_insight`. Writes require a transaction."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def list_digests(self, conversation: str) -> set[str]:
+        """Return the digests of the texts that a conversation has been shown."""
+        rows = self._db.read("SELECT digest FROM shown_insight WHERE conversation = ?", conversation)
+        return {digest for (digest,) in rows}
+
+    def add(self, conversation: str, digests: Iterable[str], now_ms: int) -> None:
+        """Record the texts that a conversation is shown now, and delete old records."""
+        self._db.write("DELETE FROM shown_insight WHERE shown_at < ?", now_ms - KEEP_MS)
+        for digest in digests:
+            sql = "INSERT OR REPLACE INTO shown_insight VALUES (?, ?, ?)"
+            self._db.write(sql, conversation, digest, now_ms)
+
+    def forget(self, conversation: str) -> None:
+        """Delete the records of a conversation that has lost its context."""
+        self._db.write("DELETE FROM shown_insight WHERE conversation = ?", conversation)
