@@ -17,10 +17,16 @@ gc.set_threshold(50_000, 20, 100)
 def main() -> int:
     """Run the command in `sys.argv` and return its exit code."""
     if sys.argv[1:2] == ["hook"]:
-        from peer.integrations.agents.fast_hook import can_skip_hook
+        from peer.integrations.agents.fast_hook import PROMPT_EVENTS, can_skip_hook
 
         if can_skip_hook(sys.argv[1:]):
             return 0
+        if len(sys.argv) > 2 and sys.argv[2] in PROMPT_EVENTS:
+            from peer.integrations.agents.prompt_hook import answer_prompt_hook
+
+            if answer_prompt_hook(sys.argv[1:]):
+                gc.freeze()
+                return 0
     from peer.cli import main
 
     # Libraries such as webbrowser and matplotlib look up programs by name themselves.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 import threading
@@ -18,6 +17,7 @@ from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.integrations.agents import hooks
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.integrations.agents.monitor import run_monitor
+from peer.integrations.agents.prompt_hook import drop_inherited_settings, parse_payload
 from peer.platform.terminal import is_terminal
 from peer.sessions.waking import fail_wake
 from peer.tasks.environment import TASK_VARIABLE
@@ -27,8 +27,6 @@ from soma_protocol.errors import UsageError
 # must stay below the timeout in `peer.integrations.agents.catalog`.
 HALT_CHECK_TIMEOUT_SECONDS = 15
 MONITOR_EVENT = "Monitor"
-# These variables tell the hook who started it. All other PEER_ variables are ignored.
-_CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
 
 
 @click.command(epilog=output.format_examples("peer hook Stop --as claude"))
@@ -38,9 +36,9 @@ def command(invocation: Invocation, event: str) -> None:
     """Handle a hook event from an agent CLI; `peer connect` installs these hooks.
 
     The event's JSON is read from stdin and the response, if any, is written to stdout. A new
-    session gets a briefing, a turn that ends with new messages is extended, and a halted agent's
-    tool calls are denied. The event Monitor keeps the command running, to print a line whenever the
-    session should wake.
+    session gets a briefing, a prompt gets relevant insights, a turn that ends with new messages is
+    extended, and a halted agent's tool calls are denied. The event Monitor keeps the command
+    running, to print a line whenever the session should wake.
     """
     if event in BEFORE_TOOL_EVENTS:
         watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)
@@ -67,14 +65,8 @@ def _abort_halt_check() -> None:
 
 
 def _ignore_inherited_settings(invocation: Invocation) -> None:
-    """Drop the settings and the network that the agent's environment names.
-
-    An agent inherits them from a shell, or from the worker of another network. They could make the
-    hook or its background sync fail, and a failed halt check blocks every tool.
-    """
-    for name in list(os.environ):
-        if name.startswith("PEER_") and name not in _CALLER_VARIABLES:
-            del os.environ[name]
+    """Drop the settings and the network that the agent's environment names."""
+    drop_inherited_settings()
     if "network_option" in click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {}):
         return
     inherited_network = invocation.network
@@ -111,8 +103,4 @@ def _read_hook_input() -> dict[str, Any]:
     """Return the JSON object on stdin, or an empty one if the input is missing or invalid."""
     if is_terminal(sys.stdin):
         return {}
-    try:
-        value = json.load(sys.stdin)
-    except ValueError:
-        return {}
-    return value if isinstance(value, dict) else {}
+    return parse_payload(sys.stdin.buffer.read().decode(errors="replace"))

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")
+PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
 
 # The hook can be skipped if a tick or a hook started a sync within the last minute,
@@ -81,7 +82,7 @@ def can_skip_hook(argv: Sequence[str]) -> bool:
         try:
             if not _is_cleared(database, argv[3], folder):
                 return False
-            payload = _read_input()
+            payload = read_input()
             return "PEER_TASK" in os.environ or _handle_call(database, folder, argv[1], payload)
         finally:
             database.close()
@@ -132,7 +133,7 @@ def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
     )
 
 
-def _read_input() -> str:
+def read_input() -> str:
     """Read stdin to its end, and replace it with a copy for the full hook."""
     chunks = []
     try:
