@@ -1,0 +1,61 @@
+"""Choose the insights that hooks add to an agent's conversation.
+
+A conversation starts with the best-supported insights of its repository, and each prompt adds the
+relevant ones. Only full-text search is used, because the user waits for the hook and an embedding
+model takes a second to load.
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.context import Context
+from peer.integrations.agents.adapters.base import HookPayload
+from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, select_unseen
+from peer.knowledge.relevance import (
+    RelevantInsight,
+    Scope,
+    find_relevant_insights,
+    list_best_supported_insights,
+)
+from peer.sessions.repository import find_repository, find_root_commit
+from peer.storage.agent_sessions import AgentSession
+
+_FEEDBACK_REQUEST = "If one helps or proves wrong, say so with the tool `rate_insight`."
+
+
+def find_hook_scope(peer: Context, payload: HookPayload, session: AgentSession | None) -> Scope:
+    """Return the scope for the directory in which the agent of a hook call works now."""
+    directory = payload.get("cwd")
+    if not isinstance(directory, str) or not directory or "\0" in directory:
+        directory = session.root if session else os.getcwd()
+    repository = find_repository(directory)
+    if repository is None:
+        return build_scope(peer, None)
+    known_commit = session.root_commit if session and session.root == repository.root else ""
+    identifier = repository.origin or known_commit or find_root_commit(repository.root)
+    return build_scope(peer, identifier or None)
+
+
+def select_insights(
+    peer: Context, conversation: str, scope: Scope, prompt: str | None
+) -> list[RelevantInsight]:
+    """Return the insights to add to a conversation.
+
+    Args:
+        peer: The peer that the agent is connected as.
+        conversation: The key under which the insights that it has seen are stored.
+        scope: The repository and squads whose insights apply.
+        prompt: The user's prompt, or None at the start of the conversation.
+    """
+    if prompt is None:
+        insights = list_best_supported_insights(peer, scope, MAX_INSIGHTS)
+    else:
+        insights = find_relevant_insights(peer, prompt, scope, limit=MAX_INSIGHTS, semantic=False)
+    return select_unseen(peer, conversation, insights)
+
+
+def format_session_insights(peer: Context, insights: list[RelevantInsight], scope: Scope) -> str:
+    """Return the context that shows insights and asks for feedback, or "" if there are none."""
+    closing = _FEEDBACK_REQUEST if peer.settings.memory.feedback == "yes" else ""
+    return format_insights(insights, repository=scope.repository, closing=closing)
