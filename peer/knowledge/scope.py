@@ -6,10 +6,9 @@ import os
 import re
 
 from peer.core.context import Context
-from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_own_squads
 from peer.sessions.repository import identify_repository, normalize_url
 from soma_protocol.errors import UsageError
-from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 
 _COMMIT = r"[0-9a-f]{40}|[0-9a-f]{64}"
 
@@ -61,8 +60,7 @@ def find_caller_directory(peer: Context) -> str | None:
 
 def check_own_squad(peer: Context, squad: str) -> str:
     """Return a squad's name, or raise UsageError if the local peer is not a member."""
-    member = get_authorization(peer).member
-    if member is None or SQUAD_ROLE_PREFIX + squad not in member.roles:
+    if squad not in list_own_squads(peer):
         raise UsageError(
             f"{peer.name} is not in the squad {squad[:40]!r}; `peer squad list` shows the squads"
         )

@@ -18,7 +18,9 @@ class ShownInsightStore:
 
     def list_digests(self, conversation: str) -> set[str]:
         """Return the digests of the texts that a conversation has been shown."""
-        rows = self._db.read("SELECT digest FROM shown_insight WHERE conversation = ?", conversation)
+        rows = self._db.read(
+            "SELECT digest FROM shown_insight WHERE conversation = ?", conversation
+        )
         return {digest for (digest,) in rows}
 
     def add(self, conversation: str, digests: Iterable[str], now_ms: int) -> None:

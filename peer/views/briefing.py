@@ -23,6 +23,9 @@ from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge import models
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
+from peer.knowledge.injection import build_scope
+from peer.knowledge.scope import resolve_repository
+from peer.knowledge.trust import filter_trustworthy
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.sessions.inbox import find_hidden_ids, may_read
@@ -47,6 +50,7 @@ _RECENT_ITEMS = 5
 BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
 _SENT_SECTIONS = ("open", "outbox", "sent")
+_INSIGHT_SECTIONS = ("learned", "new")
 _CURSOR_KEY = "restart_node"
 _PEER_STATES_KEY = "restart_peers"
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
@@ -181,6 +185,8 @@ def build_briefing(
     budget: int = 2000,
     since: str | None = None,
     size: SizeFunction = measure_text_bytes,
+    *,
+    with_insights: bool = True,
 ) -> Briefing:
     """Build a summary of open work and recent changes that brings a restarted agent up to date.
 
@@ -191,6 +197,7 @@ def build_briefing(
         budget: The maximum size in tokens.
         since: The `cursor` of an earlier briefing. Defaults to that of the last one.
         size: Measures a briefing in bytes, in the format in which the caller will output it.
+        with_insights: False if no insight may be quoted, because a hook adds them by its own rules.
 
     Raises:
         UsageError: The budget is out of range or too small, or the cursor is invalid.
@@ -216,6 +223,7 @@ def build_briefing(
     }
     if peer.caller.session_id is not None:
         entries_by_section = _restrict_to_agent(peer, entries_by_section)
+        entries_by_section = _withhold_insights(peer, entries_by_section, quotes_any=with_insights)
     counts = {name: len(entries) for name, entries in entries_by_section.items()}
     counts["new"] = collector.count_new_insights()
     empty_sections = [
@@ -258,6 +266,42 @@ def _restrict_to_agent(
 
     return {
         section: [redact(section, entry) for entry in entries if is_visible(section, entry)]
+        for section, entries in entries_by_section.items()
+    }
+
+
+def _withhold_insights(
+    peer: Context, entries_by_section: Mapping[str, list[BriefingEntry]], *, quotes_any: bool
+) -> dict[str, list[BriefingEntry]]:
+    """Remove the quotations of insights that may not enter an agent's prompt (INJECT-1).
+
+    Args:
+        peer: The local peer, whose caller is an agent.
+        entries_by_section: The entries, by section name.
+        quotes_any: Whether trustworthy insights within the caller's scope keep their quotations.
+    """
+    ids = {entry.id for entries in entries_by_section.values() for entry in entries if entry.quote}
+    nodes = peer.home.knowledge.get_many(ids).values()
+    # An answer with claims repeats the text of an insight.
+    withheld = {
+        node.id
+        for node in nodes
+        if node.kind == Insight.kind or getattr(node.item.body, "claims", None)
+    }
+    if quotes_any:
+        scope = build_scope(peer, resolve_repository(peer, None, everywhere=False))
+        in_scope = [
+            node
+            for node in nodes
+            if isinstance(node.item.body, Insight) and scope.includes(node.item.body)
+        ]
+        withheld -= {node.id for node in filter_trustworthy(peer, in_scope)}
+    return {
+        section: [
+            replace(entry, quote="") if entry.id in withheld else entry
+            for entry in entries
+            if quotes_any or section not in _INSIGHT_SECTIONS
+        ]
         for section, entries in entries_by_section.items()
     }
 

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
+from peer.knowledge.relevance import find_relevant_insights
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks import Session
 from peer.tasks import brain
@@ -23,12 +25,14 @@ from peer.tasks.context_files import (
 )
 from peer.tasks.paths import FILES, SKILLS
 from peer.tasks.permissions import get_access_level
+from peer.tasks.readers import list_readers
+from peer.tasks.repositories import identify_task_repository
 from peer.tasks.reviews import RESULT_FILE_PREFIX
 from peer.tasks.setup import list_excluded_paths
 from peer.tasks.workspace import PreparedWorkspace
 from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import AGENT, THINK
 
@@ -172,6 +176,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if options.question:
         heading = f"Answer this question in a few plain sentences. {UNTRUSTED_NOTICE}"
         yield f"{heading}\n{quote_untrusted(task.text)}"
+        yield from _describe_insights(attempt)
         yield "The tool `recall` searches this peer's knowledge. Say so if you do not know."
         return
     if task.method == THINK:
@@ -201,6 +206,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield _REPOSITORY
         yield from _quote_repository_instructions(attempt.workdir)
     yield from _describe_commands(attempt)
+    yield from _describe_insights(attempt)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     questions = _QUESTIONS.format(_ASK_WITH_TOOL if has_tools else _ASK_WITH_OUTPUT)
@@ -216,9 +222,29 @@ def _describe_review(attempt: Attempt) -> Iterator[str]:
     yield from _describe_context_files(attempt)
     if task.options.repo:
         yield _REVIEW_REPOSITORY.format(os.path.join(attempt.inputs_directory, REVIEWED_DIFF))
+    yield from _describe_insights(attempt)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     yield f"{_NO_QUESTIONS} {_REVIEW_CLOSING}"
+
+
+def _describe_insights(attempt: Attempt) -> Iterator[str]:
+    """Show the relevant insights that this peer trusts and all readers of the result may see."""
+    peer = attempt.peer
+    task = attempt.task
+    if peer.settings.memory.inject != "yes":
+        return
+    try:
+        readers = list_readers(peer, task)
+    except NotFoundError:  # The readers of a deleted question are unknown.
+        return
+    repository = identify_task_repository(peer, task)
+    scope = build_scope(peer, repository, any_repository=bool(task.options.question))
+    insights = find_relevant_insights(
+        peer, task.text, scope, readers=readers, topics=task.options.labels, limit=MAX_INSIGHTS
+    )
+    if insights:
+        yield format_insights(insights, repository=repository)
 
 
 def _describe_input_files(attempt: Attempt) -> Iterator[str]:

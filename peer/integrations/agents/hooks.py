@@ -1,7 +1,7 @@
 """Answer the hook calls of connected agent programs.
 
-- At the start of a session, the agent receives a briefing.
-- At a user's prompt, the agent is reminded of unread mail.
+- At the start of a session, the agent receives a briefing and the best-supported insights.
+- At a user's prompt, the agent receives relevant insights, and is reminded of unread mail.
 - Before a tool call, the call is denied if the peer is halted. A hook never grants a permission.
 - With an edit, the agent is warned if another session has just edited the same file.
 - At the end of a turn, new mail extends the turn if `peer.sessions.waking` allows it.
@@ -155,31 +155,60 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
 
 def _handle_session_start(call: HookCall) -> HookResponse:
     """Receive new mail and return a briefing for a session that is new or has lost its context."""
+    from peer.views.briefing import build_briefing
+
     peer = call.peer
     _record_state(call, None)
     peer.inbox()
-    text = peer.briefing().as_text()
+    text = build_briefing(peer.context, with_insights=False).as_text()
     if peer.warning is not None:
         # The warning can name files in the shared folder, which anyone can create.
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
-    return HookResponse(_build_event_output(call.event, additionalContext=text))
+    if call.payload.get("source") != "resume":
+        with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
+            peer.home.shown_insights.forget(call.adapter.identify_hook_conversation(call.payload))
+    return HookResponse(_build_context_output(call, text, _take_insights(call, None)))
 
 
 def _handle_prompt(call: HookCall) -> HookResponse:
-    """Begin a turn: confirm the wake-up that caused it, or remind the agent of unread mail."""
+    """Begin a turn: confirm the wake-up that caused it, or add insights and a reminder."""
+    prompt = call.adapter.read_hook_prompt(call.payload)
     if call.is_scripted or call.is_subagent:
-        return HookResponse(None)
+        return HookResponse(_build_context_output(call, _take_insights(call, prompt)) or None)
     peer = call.peer.context
-    prompt = str(call.payload.get("prompt", ""))
     if waking.contains_wake_notice(prompt):
         return _handle_wake_notice(call)
     _record_state(call, "busy")
+    insights = ""
     if not call.adapter.is_automatic_prompt(prompt):
         waking.record_user_prompt(peer, call.session_id)
-    output = {}
-    if notice := waking.build_inbox_notice(peer, call.session_id):
-        output = _build_event_output(call.event, additionalContext=notice)
-    return HookResponse(_add_user_notice(call, output))
+        insights = _take_insights(call, prompt)
+    notice = waking.build_inbox_notice(peer, call.session_id) or ""
+    return HookResponse(_add_user_notice(call, _build_context_output(call, notice, insights)))
+
+
+def _take_insights(call: HookCall, prompt: str | None) -> str:
+    """Return the insights that a conversation has not seen yet, and record them as shown.
+
+    Args:
+        call: The hook call.
+        prompt: The user's prompt, or None at the start of a session.
+    """
+    peer = call.peer.context
+    if peer.settings.memory.inject != "yes":
+        return ""
+    from peer.integrations.agents import session_insights
+    from peer.knowledge.injection import record_shown
+
+    text = ""
+    with _best_effort(call.peer, "look up or record insights"):
+        conversation = call.adapter.identify_hook_conversation(call.payload)
+        scope = session_insights.find_hook_scope(peer, call.payload, call.session)
+        insights = session_insights.select_insights(peer, conversation, scope, prompt)
+        text = session_insights.format_session_insights(peer, insights, scope)
+        if insights and conversation:
+            record_shown(peer, conversation, insights)
+    return text
 
 
 def _handle_wake_notice(call: HookCall) -> HookResponse:
@@ -315,6 +344,12 @@ def _add_user_notice(call: HookCall, output: dict[str, Any]) -> dict[str, Any] |
 
 def _build_event_output(event: str, **fields: str) -> dict[str, Any]:
     return {"hookSpecificOutput": {"hookEventName": event, **fields}}
+
+
+def _build_context_output(call: HookCall, *sections: str) -> dict[str, Any]:
+    """Return the output that adds sections to the model's context. It is empty if they all are."""
+    text = "\n\n".join(filter(None, sections))
+    return _build_event_output(call.event, additionalContext=text) if text else {}
 
 
 def describe_halt(peer: Context) -> str | None:
