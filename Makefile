@@ -16,7 +16,7 @@ CREATED := $(VENV)/.made
 RUNTIME := $(VENV)/.runtime
 DEV     := $(VENV)/.dev
 BENCH   := $(VENV)/.bench
-MODEL   := $(BIN)/python -m peer.knowledge.embedding || echo 'no model: semantic search is not tested'
+MODEL   := $(BIN)/python -m peer knowledge index --download-only || echo 'no model: semantic search is not tested'
 SRT      = $$($(BIN)/python -c 'from peer.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
 INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
@@ -54,7 +54,7 @@ test-latest:  ## Test the integrations with the newest allowed dependencies
 	$(PYTHON) -m venv --clear $(LATEST)
 	$(LATEST)/bin/python -m pip --disable-pip-version-check install --quiet \
 	  -e '.[dev,embed,nats,plot]'
-	$(LATEST)/bin/python -m peer.knowledge.embedding
+	$(LATEST)/bin/python -m peer knowledge index --download-only
 	$(LATEST)/bin/python -m pytest -n $(TESTERS) --dist worksteal $(EXTRA_TESTS)
 
 coverage: $(DEV)  ## Run all tests and enforce the coverage thresholds

@@ -12,6 +12,7 @@ from typing import Any
 
 from peer.knowledge import embedding
 from peer.knowledge.embedding import nearest
+from peer.knowledge.embedding.model import Embedder
 from peer.storage import Home
 from peer.storage.knowledge_index import NodeFilter
 from peer.storage.vectors import NodeVector
@@ -34,10 +35,10 @@ _BATCH_SIZE = 64
 class SemanticIndex:
     """The embedding vectors of a home's knowledge, and the model that computes them."""
 
-    def __init__(self, home: Home) -> None:
-        """Load the model; raise `SomaError` if it or the `embed` extra is not installed."""
+    def __init__(self, home: Home, model: Embedder | None = None) -> None:
+        """Load the model unless it is given; raise `SomaError` if it is not installed."""
         self._home = home
-        self._model = embedding.load_embedder()
+        self._model = model or embedding.load_embedder()
 
     def embed_pending(self, max_nodes: int, progress: Progress) -> int:
         """Embed up to `max_nodes` new items, newest first, and return how many remain."""

@@ -40,6 +40,7 @@ from peer.governance.escalations import send_escalations
 from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
 from peer.health.liveness import update_liveness
+from peer.knowledge.indexing import embed_new_items
 from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
@@ -176,6 +177,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
     update_wake_notices(peer)
     peer.home.erasures.erase_orphans(peer.home.state.age_days)
     peer.home.erasures.purge_if_needed()
+    embed_new_items(peer, report)
 
 
 def _start_tick(peer: Context, report: TickReport) -> None:

@@ -242,7 +242,7 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # behaviour. The exceptions are the list of started subprocesses and the reusable NATS connections.
 ALLOWED_GLOBAL_STATE = {
     "peer/web/highlight.py": {"highlight_snippets", "_find_lexer"},  # Caches of pure functions.
-    "peer/knowledge/embedding/__init__.py": {"load_embedder"},
+    "peer/knowledge/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
     "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
     "peer/tasks/git.py": {"_read_version"},

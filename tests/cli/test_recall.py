@@ -131,7 +131,7 @@ def test_semantic_search_without_its_dependencies_prints_the_install_command(pee
     result = peer("recall", "--as", "core", "copper", "--hybrid", code=1)
     unfetched = embedding.MODEL in embedding.list_missing_requirements()
     assert (
-        embedding.__name__ if unfetched else "pip install 'soma-network[embed]'"
+        embedding.INDEX_COMMAND if unfetched else "pip install 'soma-network[embed]'"
     ) in result.stderr
 
 
@@ -142,3 +142,24 @@ def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) ->
     assert answer["unembedded"] == 0
     answer = peer("recall", "--as", "core", "--embed-all", "--json").json
     assert (answer["hits"], answer["unembedded"]) == ([], 0)
+
+
+@pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
+def test_index_command_covers_all_peers_and_ticks_keep_the_index_current(peer: PeerCli) -> None:
+    def count_indexed() -> list[int]:
+        return [entry["indexed"] for entry in peer("knowledge", "index", "--json").json["peers"]]
+
+    counts = count_indexed()
+    assert len(counts) > 1
+    assert any(counts)
+    peer("share", "--as", "core", "glass insulates")
+    peer("tick", "--all")
+    assert not any(count_indexed())
+
+
+def test_index_command_fails_cleanly_if_the_model_cannot_be_downloaded(
+    peer: PeerCli, tmp_path: Path
+) -> None:
+    peer.env |= {"HF_HUB_CACHE": str(tmp_path / "empty"), "HF_HUB_OFFLINE": "1"}
+    peer.warm = False
+    assert len(peer("knowledge", "index", code=1).stderr.splitlines()) == 1

@@ -8,6 +8,7 @@ from itertools import islice
 import click
 
 from peer.cli.arguments import because_option, id_argument, parse_peer, require_text, topic_option
+from peer.cli.commands.knowledge_index import index_knowledge
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count
@@ -37,6 +38,9 @@ def command(invocation: Invocation, ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is None:
         _print_knowledge(invocation, (), 20)
+
+
+command.add_command(index_knowledge)
 
 
 @command.command(

@@ -81,7 +81,7 @@ def command(
 
     Each hit shows its author, date and certainty; outdated hits come last. Encrypted messages are
     not searched. The output ends with a cursor: --since CURSOR without a QUERY lists newer items.
-    If the `embed` extra is installed, semantic search is used as well.
+    After `peer knowledge index`, semantic search is used as well.
     """
     if for_restart:
         _print_briefing(invocation, " ".join(query), filters, hybrid or words_only or embed_all)
@@ -104,7 +104,7 @@ def command(
     if results.unembedded:
         count = format_count(results.unembedded, "item was", "items were")
         output.print_note(
-            f"{count} searched by keyword only; add semantic search with `peer recall --embed-all`"
+            f"{count} searched by keyword only; finish the index with `peer knowledge index`"
         )
 
 

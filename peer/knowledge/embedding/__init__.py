@@ -2,7 +2,7 @@
 
 The model is all-MiniLM-L6-v2 (N. Reimers, I. Gurevych 2019; Apache 2.0): BERT with 6 layers of 384
 dimensions, mean-pooled over the tokens and scaled to unit length. The user downloads its weights
-once with `python -m peer.knowledge.embedding`. Nothing is downloaded at run time, and no text
+once with `peer knowledge index`. Nothing is downloaded at run time, and no text
 leaves the process.
 
 This package needs the `embed` extra. `peer.knowledge.semantic` decides which items are embedded and
@@ -12,7 +12,6 @@ stores the vectors.
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
@@ -20,7 +19,6 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from peer.core.version import format_install_command
-from peer.platform.shell import quote_argument
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
@@ -30,6 +28,7 @@ MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 # Stored vectors are valid only for these weights.
 REVISION = "1110a243fdf4706b3f48f1d95db1a4f5529b4d41"
 FILES = ("model.safetensors", "tokenizer.json")
+INDEX_COMMAND = "peer knowledge index"
 _PACKAGES = ("numpy", "tokenizers", "safetensors", "huggingface_hub")
 _MAX_REASON_CHARS = 200
 
@@ -53,7 +52,7 @@ def wrap_model_errors() -> Iterator[None]:
         raise ModelError(
             f"the embedding model failed ({reason}); check the packages with"
             f" `{format_install_command('embed')}` and download the model again with"
-            f" `{quote_argument(sys.executable)} -m {__name__} --force`"
+            f" `{INDEX_COMMAND}`"
         ) from error
 
 
@@ -81,12 +80,20 @@ def load_embedder() -> Embedder:
         SomaError: A required package or the model is missing.
     """
     if missing := list_missing_requirements():
-        names = ", ".join(name.replace("_", "-") for name in missing)
-        download_command = f"{quote_argument(sys.executable)} -m {__name__}"
-        command = download_command if MODEL in missing else format_install_command("embed")
-        raise SomaError(
-            f"semantic search needs {names}; run `{command}`, or use full-text search only"
-        )
+        raise make_missing_error(missing)
+    return load_model(get_model_dir())
+
+
+@lru_cache(maxsize=1)
+def load_model(model_dir: str) -> Embedder:
+    """Load the embedding model from a directory, once per process."""
     from peer.knowledge.embedding.model import Embedder
 
-    return Embedder(get_model_dir())
+    return Embedder(model_dir)
+
+
+def make_missing_error(missing: list[str]) -> SomaError:
+    """Build the error that says how to install the result of `list_missing_requirements`."""
+    names = ", ".join(name.replace("_", "-") for name in missing)
+    first_step = "" if MODEL in missing else f"`{format_install_command('embed')}`, then "
+    return SomaError(f"semantic search needs {names}", f"run {first_step}`{INDEX_COMMAND}`")

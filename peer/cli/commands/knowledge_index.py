@@ -1,0 +1,58 @@
+"""`peer knowledge index`: turn on semantic search."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import closing
+from functools import partial
+
+import click
+
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options
+from peer.cli.progress import Progress
+from peer.core.text import format_count
+from peer.formatting import output
+from peer.knowledge import embedding
+from peer.knowledge.embedding.download import install_model
+from peer.knowledge.indexing import enable_indexing
+from peer.knowledge.semantic import SemanticIndex
+from peer.storage import open_home_in
+from soma_protocol.errors import HomeError
+
+
+@click.command("index", epilog=output.format_examples("peer knowledge index"))
+@click.option("--download-only", is_flag=True, help="Only download the model; this needs no peer")
+@common_options
+def index_knowledge(invocation: Invocation, download_only: bool) -> None:
+    """Turn on semantic search: download the model and build the index.
+
+    The embedding model (90 MB) comes from huggingface.co and needs the `embed` extra. All peers of
+    this home are indexed, and ticks index new insights from then on. No text leaves this machine.
+    """
+    errors: list[HomeError] = []
+    identities = [] if download_only else invocation.identities(errors)
+    was_downloaded = install_model()
+    model_dir = os.path.abspath(embedding.get_model_dir())
+    peers = []
+    lines = [f"the embedding model {'was downloaded' if was_downloaded else 'is installed'}"]
+    for folder, identity in identities:
+        enable_indexing(folder, model_dir)
+        with closing(open_home_in(folder)) as home, Progress() as progress:
+            count = home.vectors.count_unembedded()
+            with embedding.wrap_model_errors():
+                show = partial(_show_progress, progress, identity.name)
+                SemanticIndex(home).embed_pending(sys.maxsize, show)
+        peers.append({"peer": identity.name, "indexed": count})
+        lines.append(f"{identity.name}: indexed {format_count(count, 'new item', 'new items')}")
+    if errors:
+        raise errors[0]
+    if peers:
+        lines.append("semantic search is on; new insights are indexed automatically")
+    result = {"model": model_dir, "downloaded": was_downloaded, "peers": peers}
+    output.print_committed(invocation, result, lambda: lines)
+
+
+def _show_progress(progress: Progress, name: str, done: int, total: int, label: str) -> None:
+    progress.update(f"{name} [{'#' * (20 * done // max(total, 1)):<20}] {done} of {total} {label}")
