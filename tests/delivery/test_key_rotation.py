@@ -278,7 +278,7 @@ def test_process_holding_the_old_key_signs_with_the_new_one_after_rotation(
 def test_heartbeat_stops_announcing_old_broadcast_after_key_rotation() -> None:
     """REKEY-2."""
     network = make_network()
-    network.send("core", "all", make_insight("long ago"))
+    network.send("core", "all", "long ago")
     network.run_rounds(100, hours=24)
     assert network.read_heartbeat("core")["feed"]["seq"] == 1
     network.admit_next_key("core")
