@@ -1,0 +1,121 @@
+"""Real agent programs: what one agent learned reaches another, once, and only where it applies."""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+from peer import Peer
+from peer.platform.programs import require_program
+from tests.agents.account import AgentAccount
+from tests.agents.team import OpenAgent, open_agent, wait_for_sessions
+from tests.agents.terminal import create_project
+
+Team = tuple[AgentAccount, AgentAccount]
+MARKER = "STRICT_ORDER"
+FACT = f"Upgrading the payment webhook needs {MARKER}=1, or refunds run twice."
+RELATED_PROMPT = "Upgrade the payment webhook."
+UNRELATED_PROMPT = "Rename the sidebar component."
+RULES = ("Format with black.", "Keep the changelog sorted.", "Never edit schema.sql by hand.")
+COMPACT_COMMANDS = {"gemini": "/compress"}
+CLEAR_COMMANDS = {"codex": "/new", "opencode": "/new"}
+
+
+def create_clone(account: AgentAccount, name: str, origin: str) -> Path:
+    project = create_project(account, name)
+    git = [require_program("git"), "-C", str(project)]
+    subprocess.run([*git, "remote", "add", "origin", origin], check=True)
+    return project
+
+
+def share_rules(laptop: AgentAccount, desktop: AgentAccount) -> None:
+    """Share endorsed insights, which take all places at the start of a session in the shop."""
+    with Peer.open(home=str(laptop.home), name="kay") as kay:
+        ids = [kay.share(rule, repository="example.org/team/shop").ids[0] for rule in RULES]
+    desktop("tick")
+    with Peer.open(home=str(desktop.home)) as peer:
+        for insight_id in ids:
+            peer.endorse(insight_id)
+
+
+def run_turn(agent: OpenAgent, prompt: str) -> str:
+    """Run one turn, and return everything that the model saw before it called any tool."""
+    script = agent.script
+    script.calls_by_prompt[prompt] = script.calls_by_prompt.get(prompt, ("peer_status", {}))
+    if not any(tool.endswith("peer_status") for r in agent.model.requests for tool in r.tools):
+        script.calls_by_prompt[prompt] = ("read_inbox", {})
+    finished_turns = script.finished_turns
+    first = len(agent.model.requests)
+    agent.submit(prompt)
+    agent.wait_for_turns(finished_turns + 1)
+    request = next(
+        request
+        for request in agent.model.requests[first:]
+        if any(tool.endswith("_read_inbox") for tool in request.tools)
+    )
+    return "\n".join((request.system, request.history, request.user))
+
+
+def test_codex_receives_what_claude_learned_only_in_the_same_repository(team: Team) -> None:
+    """INJECT-1, SCOPE-1."""
+    laptop, desktop = team
+    shop = create_clone(laptop, "shop", "git@example.org:team/shop.git")
+    with open_agent("claude", laptop, shop) as claude:
+        claude.script.calls_by_prompt["Fix the refunds."] = ("share_insight", {"text": FACT})
+        assert "share_insight" in run_turn(claude, "Fix the refunds."), "the instructions"
+        assert claude.script.has_read("example.org/team/shop")
+    share_rules(laptop, desktop)
+
+    clone = create_clone(desktop, "checkout", "https://example.org/team/shop")
+    with open_agent("codex", desktop, clone) as codex:
+        context = run_turn(codex, UNRELATED_PROMPT)
+        assert all(rule in context for rule in RULES)
+        assert MARKER not in context
+        assert f"| {FACT}" in run_turn(codex, RELATED_PROMPT)
+
+    firmware = create_clone(desktop, "firmware", "https://example.org/team/firmware")
+    with open_agent("codex", desktop, firmware) as codex:
+        context = run_turn(codex, RELATED_PROMPT)
+        assert "a peer of lab" in context, "the hooks have run"
+        assert not any(text in context for text in (MARKER, *RULES))
+
+
+@pytest.mark.parametrize("program", ["claude", "codex", "gemini", "opencode"])
+def test_insight_is_repeated_only_after_compacting_or_clearing(
+    machines: Team, program: str
+) -> None:
+    """INJECT-3."""
+    laptop, desktop = machines
+    desktop("connect", program)
+    laptop("share", "--as", "kay", "--everywhere", FACT)
+    share_rules(laptop, desktop)
+    shop = create_clone(desktop, "shop", "https://example.org/team/shop")
+    with open_agent(program, desktop, shop) as agent:
+        wait_for_sessions(agent.terminal, desktop, "desktop/shop")
+        context = run_turn(agent, UNRELATED_PROMPT)
+        assert context.count(RULES[0]) == 1
+        assert MARKER not in context
+        assert run_turn(agent, RELATED_PROMPT).count(MARKER) == 1
+        assert run_turn(agent, RELATED_PROMPT).count(MARKER) == 1
+
+        run_command(agent, COMPACT_COMMANDS.get(program, "/compact"))
+        remaining = run_turn(agent, UNRELATED_PROMPT).count(MARKER)
+        assert run_turn(agent, RELATED_PROMPT).count(MARKER) == remaining + 1
+        assert run_turn(agent, RELATED_PROMPT).count(MARKER) == remaining + 1
+
+        run_command(agent, CLEAR_COMMANDS.get(program, "/clear"))
+        context = run_turn(agent, RELATED_PROMPT)
+        assert UNRELATED_PROMPT not in context, "the context was cleared"
+        assert context.count(MARKER) == 1
+        assert context.count(RULES[0]) == 1
+
+
+def run_command(agent: OpenAgent, command: str) -> None:
+    """Type a slash command, and wait until the screen has stopped changing."""
+    agent.terminal.submit(command)
+    screen = ""
+    while screen != (screen := agent.terminal.read_screen()):
+        time.sleep(8)
