@@ -13,6 +13,7 @@ BENCHMARKS = (
     "receiving",
     "recall",
     "retrieval",
+    "prompt_hook",
     "attachments",
     "backlog",
     "daemon",

@@ -135,7 +135,9 @@ class _Handler(BaseHTTPRequestHandler):
             self._send(200, json.dumps({"totalTokens": 1}))
             return
         if method == "generateContent":  # Gemini CLI streams every request of the conversation.
-            self._send(200, json.dumps(_build_google_response("{}")))
+            is_summary = "<state_snapshot>" in json.dumps(body)
+            text = f"<state_snapshot>{_make_id('summary')}</state_snapshot>" if is_summary else "{}"
+            self._send(200, json.dumps(_build_google_response(text)))
             return
         answer = self.server.respond(_parse_google_request(body))
         if isinstance(answer, ErrorResponse):
@@ -252,7 +254,8 @@ def _build_google_response(answer: str | ToolCall) -> Json:
     if isinstance(answer, ToolCall):
         part = {"functionCall": {"name": answer.tool, "args": answer.arguments}}
     candidate = {"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
-    usage = {"promptTokenCount": 1, "candidatesTokenCount": 1, "totalTokenCount": 2}
+    # Gemini CLI refuses a compression that does not shorten the conversation.
+    usage = {"promptTokenCount": 50_000, "candidatesTokenCount": 1, "totalTokenCount": 50_001}
     return {"candidates": [candidate], "usageMetadata": usage}
 
 

@@ -44,9 +44,6 @@ def share_rules(laptop: AgentAccount, desktop: AgentAccount) -> None:
 def run_turn(agent: OpenAgent, prompt: str) -> str:
     """Run one turn, and return everything that the model saw before it called any tool."""
     script = agent.script
-    script.calls_by_prompt[prompt] = script.calls_by_prompt.get(prompt, ("peer_status", {}))
-    if not any(tool.endswith("peer_status") for r in agent.model.requests for tool in r.tools):
-        script.calls_by_prompt[prompt] = ("read_inbox", {})
     finished_turns = script.finished_turns
     first = len(agent.model.requests)
     agent.submit(prompt)
