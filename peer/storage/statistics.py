@@ -31,6 +31,11 @@ def has_unfinished_tasks(db: Database) -> bool:
     return db.read_one(f"{query} LIMIT 1") is not None
 
 
+def get_newest_node(db: Database) -> int:
+    """Return the row id of the newest knowledge item, or 0, without loading the knowledge store."""
+    return int(db.read("SELECT coalesce(max(n), 0) FROM node")[0][0])
+
+
 def summarize_pending_actions(db: Database) -> str:
     """Return a text that changes with the notices, tasks and approvals that need the user."""
     rows = db.read(

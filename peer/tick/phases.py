@@ -15,6 +15,7 @@ An idle tick must start quickly, so optional phases import their modules only wh
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 from peer.core import lock
@@ -40,7 +41,7 @@ from peer.governance.escalations import send_escalations
 from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
 from peer.health.liveness import update_liveness
-from peer.knowledge.indexing import embed_new_items
+from peer.knowledge.indexing import embed_new_items, index_new_items
 from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
@@ -122,6 +123,16 @@ def receive_while_locked(peer: Context) -> bool:
     return peer.should_continue()
 
 
+def process_only(peer: Context) -> None:
+    """Process the received items unless a tick is running. The next tick sends any replies."""
+    with lock.try_acquire_briefly(peer.folder) as acquired, suppress(HumanNeededError):
+        if acquired and get_authorization(peer).may_act:
+            from peer.tick.process import process_items
+
+            key_state.require_not_paused(peer)
+            process_items(peer, TickReport(peer.name), lambda: True)
+
+
 def _receive_items(
     peer: Context, report: TickReport, *, will_process: bool = False
 ) -> tuple[Authorization, list[PageName]]:
@@ -177,6 +188,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
     update_wake_notices(peer)
     peer.home.erasures.erase_orphans(peer.home.state.age_days)
     peer.home.erasures.purge_if_needed()
+    index_new_items(peer)
     embed_new_items(peer, report)
 
 

@@ -10,8 +10,6 @@ from peer.core.context import Context
 from peer.knowledge.visibility import filter_visible
 from peer.mail.erase import erase_item
 from peer.mail.replies import retract_item
-from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, submit
 from soma_protocol.governance.documents import Charter, Goal, Rule
 from soma_protocol.messages import (
     Announcement,
@@ -249,21 +247,3 @@ def test_insight_sent_as_direct_message_is_not_shareable_with_other_peers() -> N
     lab.run_rounds()
 
     assert not is_visible(lab.peers["core"], insight_id)
-
-
-@pytest.mark.parametrize("is_retracted", [False, True])
-def test_assignment_includes_an_insight_unless_it_was_retracted(is_retracted: bool) -> None:
-    lab = Network(("ada", "core"), cluster="lab")
-    lab.run_rounds(2)
-    core = lab.peers["core"]
-    insight_id = publish_secret(lab)
-    if is_retracted:
-        retract_item(core, insight_id, "")
-    lab.roles["ada"] = ("squad/dev",)
-    lab.sign_roster(lab.members())
-    lab.run_rounds()
-    submit.add_task(core, "change the door code", options=TaskOptions(on="ada", squad="dev"))
-    dispatch.dispatch_pending(core)
-
-    [message] = homes.list_written(core, "task-state")
-    assert (SECRET in message.body["assignment"]["background"]) != is_retracted

@@ -9,7 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.sessions.repository import Repository, find_repository, find_root_commit, to_wire_name
+from peer.sessions.repository import (
+    Repository,
+    find_repository,
+    find_root_commit,
+    identify_repository,
+    normalize_url,
+    to_wire_name,
+)
 from soma_protocol import limits, names
 from tests.support.git_repositories import run_git
 from tests.support.sessions import make_repository
@@ -33,7 +40,50 @@ def test_repository_is_named_after_its_origin_without_credentials(
 ) -> None:
     root = make_repository(tmp_path / "checkout", origin)
     (root / "src").mkdir()
-    assert find_repository(str(root / "src")) == Repository(name, str(root), "main")
+    repository = find_repository(str(root / "src"))
+    assert repository == Repository(name, str(root), "main", normalize_url(origin))
+
+
+@pytest.mark.parametrize(
+    "origin",
+    [
+        "git@example.org:Acme/Shop.git",
+        "example.org:/acme/shop",
+        "ssh://git@example.org:2222/acme/shop.git/",
+        "https://user:se/c@ret@Example.org/acme/shop",
+        "https://example.org/acme/shop.git?token=secret",
+        "persistent::https://example.org/acme/shop",
+        ' "git://example.org/acme/shop" # the old server',
+    ],
+)
+def test_all_urls_of_a_repository_give_one_identifier(tmp_path: Path, origin: str) -> None:
+    """SCOPE-1."""
+    root = make_repository(tmp_path / "checkout", origin)
+    assert identify_repository(str(root)) == "example.org/acme/shop"
+
+
+@pytest.mark.parametrize(
+    "origin",
+    [
+        "/home/ann/shop",
+        "../a:b/shop",
+        "file:///home/ann/shop",
+        "file://host/home/ann/shop",
+        "C:/Users/ann/shop",
+        "localhost:/home/ann/shop",
+        "https://user:1234/secret?@example.org/shop",
+        "ext::ssh -i secret example.org %S shop",
+    ],
+)
+def test_local_or_ambiguous_origin_is_replaced_by_the_first_commit(
+    tmp_path: Path, origin: str
+) -> None:
+    """SCOPE-1."""
+    run_git(tmp_path, "init", "-q")
+    run_git(tmp_path, "remote", "add", "origin", origin)
+    assert identify_repository(str(tmp_path)) is None
+    run_git(tmp_path, "commit", "-q", "--allow-empty", "-m", "first")
+    assert identify_repository(str(tmp_path)) == run_git(tmp_path, "rev-parse", "HEAD")
 
 
 def test_linked_worktree_has_the_name_of_the_main_one_and_its_own_branch(tmp_path: Path) -> None:

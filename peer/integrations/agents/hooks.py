@@ -45,6 +45,8 @@ if TYPE_CHECKING:
 
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
+_PROCESSING_MS = 2_000
+_KNOWLEDGE_KINDS = ("insight", "endorsement", "dispute", "retraction")
 _UNATTENDED_REFUSAL = (
     "peer: this session was not woken, because it now bypasses permission prompts; its messages "
     "wait for your next prompt"
@@ -160,6 +162,7 @@ def _handle_session_start(call: HookCall) -> HookResponse:
     peer = call.peer
     _record_state(call, None)
     peer.inbox()
+    _process_new_knowledge(peer)
     text = build_briefing(peer.context, with_insights=False).as_text()
     if peer.warning is not None:
         # The warning can name files in the shared folder, which anyone can create.
@@ -168,6 +171,16 @@ def _handle_session_start(call: HookCall) -> HookResponse:
         with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
             peer.home.shown_insights.forget(call.adapter.identify_hook_conversation(call.payload))
     return HookResponse(_build_context_output(call, text, _take_insights(call, None)))
+
+
+def _process_new_knowledge(peer: Peer) -> None:
+    """Make the insights and opinions that have just arrived count, without waiting for a tick."""
+    from peer.tick.phases import process_only
+
+    context = peer.context
+    if any(map(peer.home.received.has_unprocessed, _KNOWLEDGE_KINDS)):
+        with _best_effort(peer, "process new insights"):
+            process_only(context.with_deadline(context.clock.monotonic_ms() + _PROCESSING_MS))
 
 
 def _handle_prompt(call: HookCall) -> HookResponse:
