@@ -45,7 +45,7 @@ class OutboxApi(PeerBase):
 
         Args:
             to: The recipients' names, or `all`. `NAME/SESSION` addresses one agent session of a
-                peer, which may be this one.
+                peer, which may be this one. `squad:NAME` addresses the other members of a squad.
             text: The text, a body such as `Note` or `Question`, or a list of them. Sending a list
                 is much faster than one call per message.
             kind: The item kind to use for plain texts.
@@ -128,7 +128,7 @@ class OutboxApi(PeerBase):
 
         wait_for_stage(self.context, ids, stage, validate_timeout(timeout), time.sleep, receive)
 
-    def reply(self, id: str, text: str, *, only: bool = False) -> Sent:
+    def reply(self, id: str, text: str, *, only: bool = False, squad: bool = False) -> Sent:
         """Reply to an item in its thread, and mark the item as read.
 
         Args:
@@ -136,6 +136,7 @@ class OutboxApi(PeerBase):
             text: The reply.
             only: Send only to the item's author. By default, a reply to a forwarded question also
                 goes to the original asker that the author names.
+            squad: Send also to the squad to which the item was sent.
 
         Raises:
             NotFoundError: The id is unknown.
@@ -145,7 +146,7 @@ class OutboxApi(PeerBase):
         from peer.core.validation import validate_text
         from peer.mail.replies import send_reply
 
-        return send_reply(self.context, id, validate_text(text), sender_only=only)
+        return send_reply(self.context, id, validate_text(text), sender_only=only, to_squad=squad)
 
     def share(
         self,

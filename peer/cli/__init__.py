@@ -147,7 +147,7 @@ SUBCOMMANDS = {
     "goal": "add list retire",
     "charter": "diff place show sign waiting",
     "steward": "backup create delegate root rotate",
-    "squad": "add coordinator list remove",
+    "squad": "add coordinator list remove skill",
     "simulate": "levels run",
 }
 _CREATE_HINT = "`peer init DIR` creates a network"

@@ -79,7 +79,9 @@ def _format_sender(sender: str, via: Sequence[str]) -> str:
 def _format_recipient(message: Message) -> str:
     """Format the recipient with the session that has the message, or else the one that it names."""
     session = message.more.get("session") or message.more.get("to_session")
-    return sanitize_line(f"{message.to}/{session}" if session else message.to)
+    recipient = f"{message.to}/{session}" if session else message.to
+    squad = message.more.get("to_squad")
+    return sanitize_line(f"{recipient} in squad:{squad}" if squad else recipient)
 
 
 def _format_trust(message: Message) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 
@@ -18,3 +20,18 @@ def list_squads_of(peer: Context, address: str) -> tuple[str, ...]:
         return ()
     member = authorization.find_member(peer.short_name(address))
     return () if member is None else member.squads
+
+
+def list_common_squads(peer: Context, addresses: Iterable[str]) -> tuple[str, ...]:
+    """Return the local peer's squads to which all peers with these full addresses also belong."""
+    memberships = [list_squads_of(peer, address) for address in addresses]
+    return tuple(
+        squad for squad in list_own_squads(peer) if all(squad in other for other in memberships)
+    )
+
+
+def list_squad_members(peer: Context, squad: str) -> list[str]:
+    """Return the short names of a squad's active members, including the local peer."""
+    roster = get_authorization(peer).roster
+    members = roster.members if roster else ()
+    return [member.name for member in members if member.active and squad in member.squads]

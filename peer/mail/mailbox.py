@@ -35,7 +35,7 @@ _STEWARD = "steward"
 _INVITED = "invited"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
-_SESSION_FIELDS = ("to_session", "from_session", "repository", "wake_depth")
+_SESSION_FIELDS = ("to_session", "to_squad", "from_session", "repository", "wake_depth")
 _OPTIONAL_BODY_FIELDS = (
     "topics",
     "severity",
@@ -47,6 +47,7 @@ _OPTIONAL_BODY_FIELDS = (
     "value",
     "version",
     "roster",
+    "squad",
 )
 
 Progress = Callable[[int, int, str], None]

@@ -1,4 +1,4 @@
-"""Resolve the recipients of a message, which are written as `PEER` or `PEER/SESSION`."""
+"""Resolve the recipients of a message: `PEER`, `PEER/SESSION` or `squad:NAME`."""
 
 from __future__ import annotations
 
@@ -7,11 +7,14 @@ from collections.abc import Iterable, Sequence
 
 from peer.core.context import Context
 from peer.governance.authorization import Authorization
+from peer.governance.squads import list_squad_members
 from peer.storage.messages import StoredMessage
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import record
+
+SQUAD_PREFIX = "squad:"  # A peer's name cannot contain a colon.
 
 
 @record
@@ -21,10 +24,12 @@ class Recipient:
     Attributes:
         address: A peer's full address, or `all`. The sender's own stands for its home.
         session: The name of the session that should receive the message, or None.
+        squad: The squad as whose member the peer gets the message, or None.
     """
 
     address: str
     session: str | None = None
+    squad: str | None = None
 
 
 def is_own_address(peer: Context, text: str) -> bool:
@@ -46,7 +51,8 @@ def resolve_recipients(
     Args:
         peer: The sender.
         authorization: Its effective documents.
-        texts: Short names or full addresses, each with an optional `/SESSION`, or `all`.
+        texts: Short names or full addresses, each with an optional `/SESSION`; `squad:NAME` for
+            the other members of a squad; or `all`.
         parent: The message that is replied to. A reply to its author names the session that wrote
             it, unless another session is given.
 
@@ -54,7 +60,33 @@ def resolve_recipients(
         UsageError: A name is malformed, or the sender addresses itself.
         NotFoundError: There is no such member, no link to its cluster, or no such local session.
     """
-    return list(dict.fromkeys(_resolve_text(peer, authorization, text, parent) for text in texts))
+    recipients: dict[tuple[str, str | None], Recipient] = {}
+    for text in texts:
+        squad = text.removeprefix(SQUAD_PREFIX) if text.startswith(SQUAD_PREFIX) else None
+        for name in [text] if squad is None else list_other_squad_members(peer, squad):
+            resolved = _resolve_text(peer, authorization, name, parent)
+            recipient = Recipient(resolved.address, resolved.session, squad)
+            recipients.setdefault((recipient.address, recipient.session), recipient)
+    return list(recipients.values())
+
+
+def list_other_squad_members(peer: Context, squad: str) -> list[str]:
+    """Return the short names of the peers that a message to a squad goes to (SQUAD-2).
+
+    Raises:
+        NotFoundError: The squad has no member besides the local peer.
+    """
+    members = list_squad_members(peer, squad)
+    if not members:
+        raise NotFoundError(
+            f"no squad named {squad[:40]!r}; list the squads with `peer squad list`"
+        )
+    if members == [peer.name]:
+        raise NotFoundError(
+            f"the squad {squad} has no other member; ask a steward to run `peer squad add {squad} "
+            "NAME`"
+        )
+    return [name for name in members if name != peer.name]
 
 
 def describe_unknown_sessions(peer: Context, recipients: Iterable[Recipient]) -> tuple[str, ...]:
@@ -184,6 +216,8 @@ def _suggest_address(peer: Context, name: str) -> str:
     """Return advice for an unknown peer name, which may be a session's name without its peer."""
     from peer.sessions.presence import list_cluster_sessions
 
+    if list_squad_members(peer, name):
+        return f"to reach the squad of that name, use {SQUAD_PREFIX}{name}"
     addresses = [
         session.address
         for session in list_cluster_sessions(peer)

@@ -11,10 +11,13 @@ from peer.core.text import one_line
 from peer.core.validation import check_utf8, validate_text
 from peer.delivery.read_receipts import read_receipt
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_own_squads
 from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.mailbox import Mailbox
+from peer.mail.recipients import SQUAD_PREFIX
 from peer.mail.send import Sent, build_alert, send_items
 from peer.sessions.inbox import exclude_other_sessions
+from peer.sessions.routing import load_readable_head
 from peer.storage.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, SomaError, TimedOutError, UsageError
@@ -45,6 +48,7 @@ def send_reply(
     text: str,
     *,
     sender_only: bool = False,
+    to_squad: bool = False,
     auto: bool = False,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
@@ -58,6 +62,7 @@ def send_reply(
         prefix: The start of the message id.
         text: The text of the reply.
         sender_only: Whether to answer only the referring peer.
+        to_squad: Whether to reply also to the squad to which the message was sent.
         auto: Whether the reply is automatic, in which case the message stays unread.
         in_transaction: See `send_items`.
 
@@ -89,6 +94,8 @@ def send_reply(
         # The referring peer's copy of the question cannot be verified, so quote it in the answer.
         text += _quote_question(peer, message)
         validate_text(text)
+    if to_squad:
+        recipients = [_get_squad_address(peer, message), *recipients]
     body: Body = Answer(text=text) if kind == "question" else Note(text=text)
     read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(
@@ -105,6 +112,14 @@ def send_reply(
         with peer.home.transaction():
             peer.home.messages.mark_read([message.row_id], read_ms)
     return sent
+
+
+def _get_squad_address(peer: Context, message: StoredMessage) -> str:
+    """Return the address of the squad to which a message was sent, or raise UsageError."""
+    head = load_readable_head(peer, message)
+    if head is None or head.to_squad not in list_own_squads(peer):
+        raise UsageError(f"{message.id[:8]} was not sent to one of your squads; remove --squad")
+    return f"{SQUAD_PREFIX}{head.to_squad}"
 
 
 def _publish_answer(

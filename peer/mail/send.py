@@ -253,6 +253,7 @@ class ItemOptions:
         ttl_ms: The time to live, or None for the default.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         to_session: The recipient's session that should receive them.
+        to_squad: The squad to whose members they are sent.
         sender: The sending session, its repository and its wake depth.
     """
 
@@ -263,6 +264,7 @@ class ItemOptions:
     files: Sequence[StoredAttachment] = ()
     depth: int = 0
     to_session: str | None = None
+    to_squad: str | None = None
     sender: SenderFields = SenderFields()
 
 
@@ -384,6 +386,7 @@ def _build_head(
         thread=options.thread,
         attachments=attachments,
         to_session=options.to_session,
+        to_squad=options.to_squad,
         from_session=options.sender.from_session,
         repository=options.sender.repository,
         wake_depth=options.sender.wake_depth,
@@ -444,7 +447,7 @@ def send_items(
 
     Args:
         peer: The sender.
-        to: Short names or full addresses, each with an optional `/SESSION`, or `all`.
+        to: Short names or full addresses, each with an optional `/SESSION`; `squad:NAME`; or `all`.
         bodies: The item bodies.
         re: The id of the item that they reply to.
         thread: The id of their thread.
@@ -621,9 +624,10 @@ def _compose_all(
     *,
     encrypt: bool,
 ) -> dict[Recipient, list[ComposedItem]]:
-    """Build one item for each recipient and body."""
+    """Build one item for each recipient and body. The copies for a squad share one thread."""
+    squad_threads: dict[int, str] = {}  # By the position of the body.
 
-    def compose(body: Body, recipient: Recipient) -> ComposedItem:
+    def compose(position: int, body: Body, recipient: Recipient) -> ComposedItem:
         if recipient.address == peer.address and not isinstance(body, _MESSAGE_BODIES):
             raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
         addressed = replace(options, to_session=recipient.session) if recipient.session else options

@@ -6,7 +6,7 @@ goal id is never reused for a different goal, because announcements refer to goa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -16,7 +16,7 @@ from peer.stewards.describe import describe_document
 from peer.stewards.signing import SigningSession, get_pending_draft
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.governance.documents import CHARTER, Charter, Goal
+from soma_protocol.governance.documents import CHARTER, Charter, Goal, SquadSkill
 from soma_protocol.governance.effective import build_policy
 from soma_protocol.governance.verify import StewardDocument, has_unknown_fields
 from soma_protocol.names import describe_scope
@@ -44,20 +44,22 @@ def build_next_charter(
     Args:
         signing: The steward's session.
         scope: The scope that the charter applies to.
-        sections: The goals, values, policy, budgets and votable keys.
+        sections: The goals, values, policy, budgets and votable keys. Unless they also
+            include `skills`, those of `base` are kept.
         base: The current charter, or None for the first one of this scope.
 
     Raises:
         UsageError: The charter is too large.
     """
     version, prev = signing.get_next_version(base)
+    skills = base.body.skills if base and isinstance(base.body, Charter) else None
     body = Charter(
         network=signing.identity.network,
         scope=scope,
         version=version,
         prev=prev,
         at=signing.clock.wall_ms(),
-        **sections,
+        **{"skills": skills, **sections},
     )
     size = len(canonical.encode(wire.dump(body)))
     if size > limits.steward_bytes_max - _MAX_SIGNATURES_BYTES:
@@ -176,7 +178,14 @@ def compare_charters(
         scope: The scope that the charter applies to.
     """
     base = current or make_empty_charter(scope)
-    body = Charter(network=network, scope=scope, version=base.version + 1, at=0, **draft.sections)
+    body = Charter(
+        network=network,
+        scope=scope,
+        version=base.version + 1,
+        at=0,
+        skills=base.skills,
+        **draft.sections,
+    )
     return {
         "scope": scope,
         "version": body.version,
@@ -256,6 +265,27 @@ def retire_goal(
     retired = replace(existing, state="retired", because=reason or existing.because)
     changed = tuple(retired if other.id == goal_id else other for other in goals)
     return _sign_goals(signing, scope, base, changed, retired)
+
+
+def sign_skills(signing: SigningSession, skills: Sequence[SquadSkill]) -> bool:
+    """Sign a charter for the steward's cluster with these skills; return whether they changed.
+
+    Raises:
+        WaitingError: Other stewards must also sign.
+    """
+    scope = signing.identity.cluster
+    base = get_base_charter(signing, scope)
+    ordered = tuple(sorted(skills, key=lambda skill: (skill.squad, skill.name))) or None
+    if base is None and ordered is None:
+        return False
+    if base is not None and isinstance(base.body, Charter) and base.body.skills == ordered:
+        draft = CharterDraft(**_get_sections(base))
+        return _sign_if_changed(
+            signing, scope, draft, base, lambda charter: charter.skills == ordered
+        )[1]
+    sections = (_get_sections(base) if base else {}) | {"skills": ordered}
+    signing.sign(build_next_charter(signing, scope, sections, base))
+    return True
 
 
 def _get_goals(base: StewardDocument | None) -> tuple[Goal, ...]:

@@ -387,7 +387,7 @@ def _iter_member_statements(member: Member) -> Iterator[Statement]:
 
 
 def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
-    """Yield the goals, values, rules, budgets and votable keys of a charter."""
+    """Yield the goals, values, rules, budgets, votable keys and skills of a charter."""
     for goal in body.goals:
         reason = f" because {collapse_whitespace(goal.because)}" if goal.because else ""
         state = f" ({goal.state}{reason})" if reason or goal.state != "active" else ""
@@ -404,6 +404,10 @@ def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
         )
         yield Statement((rule,), f"rule {number}", text)
     yield from (Statement((budget,), "limit", _describe_budget(budget)) for budget in body.budgets)
+    for skill in body.skills or ():
+        label = f"skill {skill.name} for the agents of the squad {skill.squad}"
+        key = ("skill", skill.squad, skill.name)
+        yield Statement(key, label, collapse_whitespace(skill.text))
     for votable in body.votable:
         label = f"the peers of {votable.cluster} may vote on {votable.key}"
         voters = frozenset((votable.roster,))

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.validation import validate_text
+from peer.governance.squads import list_squad_members
 from peer.sessions.claims import list_orphaned_tasks, record_claim, record_release
 from peer.storage.tasks import Task, TaskAttempt
 from peer.tasks import dispatch, permissions, queue, updates
@@ -181,7 +182,7 @@ def advertise_tasks(peer: Context) -> None:
     pending = [task for task in home.tasks.list_awaiting_dispatch() if task.options.squad]
     busy = {peer.short_name(task.assignee or "") for task in home.tasks.list_dispatched()}
     for task in pending[:MAX_ADVERTISED_TASKS]:
-        members = dispatch.list_squad_members(peer, task.options.squad)
+        members = list_squad_members(peer, task.options.squad)
         subscribers = {peer.address, *home.task_sync.list_subscribers(task.row_id)}
         newcomers = [
             address
@@ -217,7 +218,7 @@ def handle_claim(peer: Context, task: Task, author: str) -> None:
     """
     if task.assignee == author:
         return
-    is_eligible = peer.short_name(author) in dispatch.list_squad_members(peer, task.options.squad)
+    is_eligible = peer.short_name(author) in list_squad_members(peer, task.options.squad)
     is_eligible = is_eligible and peer.full_address(task.options.on or author) == author
     is_eligible = is_eligible and _is_text_only(task) and dispatch.can_assign_to(peer, author)
     if (

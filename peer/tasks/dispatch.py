@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
+from peer.governance.squads import list_squad_members
 from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
 from peer.storage.task_options import TaskOptions
@@ -35,7 +36,6 @@ from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.squads import find_squad_coordinator
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.task_messages import TaskSubmission
@@ -45,17 +45,6 @@ from soma_protocol.tasks import BUILTIN_METHODS, LOCAL_ONLY_METHODS, WORK_VERSIO
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
 # After these outcomes, the same worker continues in its worktree and agent session.
 _CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "returned", "landed", "done")
-
-
-def list_squad_members(peer: Context, squad: str) -> list[str]:
-    """Return the short names of a squad's active members, including the local peer."""
-    roster = get_authorization(peer).roster
-    members = roster.members if roster else ()
-    return [
-        member.name
-        for member in members
-        if member.active and f"{SQUAD_ROLE_PREFIX}{squad}" in member.roles
-    ]
 
 
 def _check_pinned_worker(peer: Context, options: TaskOptions) -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_squad_members
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks.dispatch import list_squad_members
 from peer.tasks.methods import uses_agent
 from peer.tasks.permissions import list_shared_squads
 

@@ -12,6 +12,7 @@ from collections.abc import Collection, Sequence
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_squad_members
 from peer.mail.recipients import resolve_recipient
 from peer.storage.tasks import Task
 from peer.tasks import (
@@ -227,7 +228,7 @@ def repeat_announcement(peer: Context, task: Task, worker: str, known_term: int)
 
 def _list_informed_peers(peer: Context, task: Task) -> set[str]:
     """Return the addresses of the other peers that may know a task."""
-    members = dispatch.list_squad_members(peer, task.options.squad)
+    members = list_squad_members(peer, task.options.squad)
     return {
         *peer.home.task_sync.list_subscribers(task.row_id),
         *(attempt.worker for attempt in peer.home.tasks.list_attempts(task)),

@@ -25,8 +25,8 @@ from peer.tasks.checks import prepare_additions
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
 from peer.tasks.leases import is_stale_coordinator
-from peer.tasks.methods import list_skills
-from peer.tasks.paths import FILES, LOG, SKILLS, get_task_dir
+from peer.tasks.methods import Skill, find_skill
+from peer.tasks.paths import FILES, LOG, get_task_dir
 from peer.tasks.process import TaskProcess
 from peer.tasks.result_files import locate_working_directory
 from peer.tasks.runner import (
@@ -94,6 +94,11 @@ class Attempt:
         return os.path.join(self.folder, "inputs")
 
     @cached_property
+    def skill(self) -> Skill | None:
+        """The skill that the task's method names, if it is available; fixed while it runs."""
+        return find_skill(self.peer, self.task.method, self.task)
+
+    @cached_property
     def sandbox_mode(self) -> confinement.SandboxMode:
         """Whether and how this attempt's commands are sandboxed; fixed while it runs."""
         options = self.task.options
@@ -126,11 +131,8 @@ class Attempt:
         for name, text in collect_context_files(self.peer, self.task).items():
             with open(os.path.join(directory, f"{name}.txt"), "w", encoding="utf-8") as file:
                 file.write(text)
-        if (
-            self.task.method in list_skills(self.peer)
-            and permissions.get_access_level(self.peer, self.task) == "own"
-        ):
-            source = os.path.join(self.peer.folder or "", SKILLS, self.task.method)
+        source = self.skill.folder if self.skill else ""
+        if source and permissions.get_access_level(self.peer, self.task) == "own":
             shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)
 
     def run_setup(self) -> AttemptOutcome | None:

@@ -32,7 +32,7 @@ from peer.worker.select_engine import reject_task
 from peer.worker.work import run_and_save
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
-from soma_protocol.tasks import SHELL, THINK, parse_sleep_seconds
+from soma_protocol.tasks import AGENT, SHELL, THINK, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
 _SLOT_BUSY = "a process of an earlier task is still running and cannot be killed"
@@ -199,6 +199,10 @@ def _get_method_command(attempt: Attempt) -> list[str]:
 
 
 def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
+    method = attempt.task.method
+    if method not in (AGENT, THINK) and attempt.skill is None:
+        reason = f"the skill {method} was withdrawn, or is not available for this task"
+        return reject_task(attempt.peer, attempt.task, reason)
     announce_attempt(attempt)
     return (
         run_brain_cycle(attempt.peer, attempt.task, lambda: run_agent(attempt))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from functools import cache, partial
 
 from peer.core.context import Context
+from peer.governance.squads import list_squad_members
 from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
@@ -15,7 +16,7 @@ from peer.tasks.checkout_warnings import list_checkout_warnings
 from peer.tasks.config_warnings import list_access_warnings, list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
-from peer.tasks.dispatch import is_outdated, list_squad_members
+from peer.tasks.dispatch import is_outdated
 from peer.tasks.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.plan_file import Plan

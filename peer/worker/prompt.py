@@ -23,7 +23,8 @@ from peer.tasks.context_files import (
     REVIEWED_RESULT,
     collect_context_files,
 )
-from peer.tasks.paths import FILES, SKILLS
+from peer.tasks.methods import Skill
+from peer.tasks.paths import FILES
 from peer.tasks.permissions import get_access_level
 from peer.tasks.readers import list_readers
 from peer.tasks.repositories import identify_task_repository
@@ -34,7 +35,7 @@ from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import AGENT, THINK
+from soma_protocol.tasks import THINK
 
 PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.
@@ -198,8 +199,8 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
             f"{submitter} submitted this task. Do it in your working directory. {LIMITS_REMINDER}"
         )
         yield f"{heading}\n{quote_untrusted(task.text)}"
-    if task.method != AGENT:
-        yield _describe_skill(attempt)
+    if attempt.skill is not None:
+        yield _describe_skill(attempt, attempt.skill)
     yield from _describe_input_files(attempt)
     yield from _describe_context_files(attempt)
     if options.repo:
@@ -273,12 +274,10 @@ def _describe_commands(attempt: Attempt) -> Iterator[str]:
         yield f"Your work is complete only when this command succeeds:\n{quote_untrusted(command)}"
 
 
-def _describe_skill(attempt: Attempt) -> str:
-    path = os.path.join(attempt.peer.folder or "", SKILLS, attempt.task.method, "SKILL.md")
+def _describe_skill(attempt: Attempt, skill: Skill) -> str:
     directory = os.path.join(attempt.inputs_directory, SKILL_INPUT)
     location = f" Its files are in {directory}." if os.path.isdir(directory) else ""
-    with open(path, encoding="utf-8", errors="replace") as file:
-        return f"Follow the skill {attempt.task.method}.{location}\n\n{file.read()}"
+    return f"Follow the skill {skill.name}.{location}\n\n{skill.format_instructions()}"
 
 
 def _describe_context_files(attempt: Attempt) -> Iterator[str]:

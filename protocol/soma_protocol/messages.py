@@ -456,6 +456,7 @@ class ItemHead:
         thread: The id of the first item of the conversation.
         expires: The expiry time on the author's clock, also for display only.
         to_session: The recipient's agent session that should receive it.
+        to_squad: The squad whose other members each get a copy, according to the author.
         from_session: The author's agent session that wrote it.
         repository: The name of the repository in which it was written.
         wake_depth: The number of times that agents have woken each other since a user's prompt.
@@ -476,6 +477,7 @@ class ItemHead:
     from_session: SessionName | None = None
     repository: RepositoryName | None = None
     wake_depth: Count | None = None
+    to_squad: Word | None = None
 
 
 @record

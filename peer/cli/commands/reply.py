@@ -18,11 +18,14 @@ from peer.formatting import output
 @id_argument
 @text_options
 @click.option("--only", is_flag=True, help="Reply only to the sender of a forwarded question")
+@click.option("--squad", is_flag=True, help="Reply also to the squad that got the message")
 @allow_secret_option
 @common_options
-def command(invocation: Invocation, id: str, text: str | None, only: bool) -> None:
+def command(invocation: Invocation, id: str, text: str | None, only: bool, squad: bool) -> None:
     """Reply to a message in the same thread and mark the message as read.
 
     If the sender forwarded another peer's question, the reply goes to both, unless you give --only.
     """
-    output.print_sent(invocation, invocation.open_outbox().reply(id, require_text(text), only=only))
+    output.print_sent(
+        invocation, invocation.open_outbox().reply(id, require_text(text), only=only, squad=squad)
+    )

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from peer.cli.commands import squad_skill
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options
@@ -33,10 +34,16 @@ def command(invocation: Invocation) -> None:
     `peer do --squad dev TEXT` assigns a task to a free member of the squad dev. Tasks within a
     squad do not need a steward's approval. If the squad has a coordinator, its tasks continue while
     the submitter's machine is off.
+
+    A squad also has an address (`peer send squad:dev TEXT`), its own insights (`peer share --squad
+    dev TEXT`) and its own skills.
     """
     context = click.get_current_context()
     if context.invoked_subcommand is None:
         context.invoke(list_squads)
+
+
+command.add_command(squad_skill.command)
 
 
 @command.command("add", epilog=output.format_examples("peer squad add dev core scout"))

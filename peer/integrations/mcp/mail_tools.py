@@ -145,7 +145,7 @@ def send_message(
 ) -> Iterator[str]:
     """Send a message or ask a question. Replies return to you.
 
-    to: PEER, PEER/SESSION for one of its sessions, several of these separated by commas, or `all`.
+    to: PEER, PEER/SESSION, squad:NAME, several of these separated by commas, or `all`.
     kind: use `question` if you need an answer; `auto` does so if the text has a question mark.
     topics: space-separated; they direct a question to `all` to the likeliest experts.
     """

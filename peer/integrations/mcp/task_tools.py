@@ -38,8 +38,7 @@ from peer.tasks import submit
 from peer.tasks.commands import submit_command
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE
-from peer.tasks.methods import list_skills
-from peer.tasks.paths import SKILLS
+from peer.tasks.methods import find_skill, list_skills
 from peer.tasks.permissions import get_access_level
 from peer.tasks.readers import list_readers
 from peer.tasks.result_files import collect_result_files
@@ -264,11 +263,10 @@ class _AlreadyPublishedError(Exception):
 def read_skill(peer: Peer, name: str = "") -> Iterator[str]:
     """Show the instructions of a skill; without a name, list the available skills."""
     skills = list_skills(peer.context)
-    if name not in skills:
+    skill = find_skill(peer.context, name)
+    if skill is None:
         if name:
             raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(skills)}")
         yield "\n".join(skills) or "No skills"
         return
-    folder = os.path.join(peer.folder, SKILLS, name)
-    with open(os.path.join(folder, "SKILL.md"), encoding="utf-8", errors="replace") as file:
-        yield f"(from {folder})\n{file.read()}"
+    yield f"(from {skill.folder})\n{skill.text}" if skill.folder else skill.format_instructions()

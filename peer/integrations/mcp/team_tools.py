@@ -23,12 +23,12 @@ from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.formatting.tasks import describe_task_state, format_task_details
 from peer.governance.refresh import read_local_documents
+from peer.governance.squads import list_squad_members
 from peer.integrations.mcp.overlap import OverlapGuard
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.tasks import confinement
-from peer.tasks.dispatch import list_squad_members
 from peer.tasks.eligibility import describe_blocker
 from peer.tasks.permissions import list_shared_squads
 from peer.tasks.user_repository import UserRepository

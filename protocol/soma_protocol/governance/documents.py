@@ -30,6 +30,7 @@ from soma_protocol.wire import (
     Count,
     Hash,
     Key,
+    Length,
     Line,
     Matches,
     Millis,
@@ -238,13 +239,22 @@ class VotableKey:
 
 
 @record(kw_only=True)
+class SquadSkill:
+    """Instructions that the agents of a squad follow in tasks whose method is `name`."""
+
+    squad: Word
+    name: Word
+    text: Annotated[str, Length(1, limits.skill_chars_max)]
+
+
+@record(kw_only=True)
 class Charter:
     """A steward document with the goals, values and policy for all peers in a scope.
 
     All charters that cover a peer apply. Their goals and values add up and the strictest policy
     wins (see `soma_protocol.governance.effective`), so a region can restrict the network's policy
     but never relax it. Within `policy` the first matching rule applies, and an effect that matches
-    no rule is allowed.
+    no rule is allowed. `skills` count only in a charter whose scope is a cluster.
     """
 
     type: Literal["soma/charter/1"] = CHARTER
@@ -258,6 +268,7 @@ class Charter:
     policy: Annotated[tuple[Rule, ...], AtMost(limits.rules_max)] = ()
     budgets: Annotated[tuple[Budget, ...], AtMost(limits.rules_max)] = ()
     votable: Annotated[tuple[VotableKey, ...], AtMost(limits.rules_max)] = ()
+    skills: Annotated[tuple[SquadSkill, ...], AtMost(limits.skills_max)] | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return an error message if a goal or votable key is listed twice, or else None."""
