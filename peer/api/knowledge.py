@@ -65,6 +65,7 @@ class KnowledgeApi(PeerBase):
         """
         from peer.core.clock import SystemClock
         from peer.core.validation import validate_topics
+        from peer.governance.squads import list_own_squads
         from peer.knowledge.recall import KnowledgeSearch, Query
 
         if topic is not None:
@@ -82,7 +83,9 @@ class KnowledgeApi(PeerBase):
             semantic=hybrid,
             embed_all=embed_all,
         )
-        search = KnowledgeSearch(self.home, self.address, SystemClock().wall_ms())
+        search = KnowledgeSearch(
+            self.home, self.address, SystemClock().wall_ms(), squads=list_own_squads(self.context)
+        )
         return search.run(request, progress, size or _measure_json_bytes)
 
     def topics(self) -> dict[str, int]:
@@ -176,11 +179,10 @@ class KnowledgeApi(PeerBase):
 
     @property
     def _provenance(self) -> Provenance:
-        from peer.core.clock import SystemClock
-        from peer.knowledge.beliefs import Beliefs
         from peer.knowledge.provenance import Provenance
+        from peer.knowledge.visibility import build_owner_beliefs
 
-        return Provenance(Beliefs(self.home, self.address, SystemClock().wall_ms()))
+        return Provenance(build_owner_beliefs(self.context))
 
 
 def _measure_json_bytes(result: RecallResult) -> int:

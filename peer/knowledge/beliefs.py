@@ -60,7 +60,13 @@ class Beliefs:
     """The knowledge stored in one home, as its owner or another reader sees it."""
 
     def __init__(
-        self, home: Home, address: str, now_ms: int, visible: VisibilityFilter | None = None
+        self,
+        home: Home,
+        address: str,
+        now_ms: int,
+        visible: VisibilityFilter | None = None,
+        *,
+        is_owner: bool = False,
     ) -> None:
         """Open the knowledge of a home.
 
@@ -70,8 +76,9 @@ class Beliefs:
             now_ms: The peer's wall clock.
             visible: Selects the items that may be returned; None returns all of them. Use
                 `peer.knowledge.visibility.build_reader_beliefs` for any reader but the owner.
+            is_owner: Whether the reader is the owner although `visible` is given.
         """
-        self.is_restricted = visible is not None
+        self.is_restricted = visible is not None and not is_owner
         self.select_visible: VisibilityFilter = visible or list
         self.home = home
         self.address = address

@@ -205,6 +205,7 @@ def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -
     after = store.get_last_row_id_before(since_day)
     newest = store.get_newest_row_id()
     new_nodes = filter_unmuted(beliefs.home, store.list_range(after, newest, MAX_SCANNED_ITEMS))
+    new_nodes = beliefs.select_visible(new_nodes)
     edges = store.list_outgoing_edges([node.row_id for node in new_nodes])
     by_row_id = {node.row_id: node for node in new_nodes}
     referenced = store.get_many({edge.target for edge in edges})
@@ -222,7 +223,10 @@ def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -
         if topics
         else []
     )
-    nodes = {node.id: node for node in filter_unmuted(beliefs.home, [*relevant, *expired])}
+    nodes = {
+        node.id: node
+        for node in filter_unmuted(beliefs.home, beliefs.select_visible([*relevant, *expired]))
+    }
     topics_by_row_id = store.get_topics([node.row_id for node in nodes.values()])
     questions = [node.id for node in nodes.values() if node.kind == Question.kind]
     answered = {

@@ -108,6 +108,7 @@ class Provenance:
             nodes = _interleave_by_author(nodes)[:max_rows]
         else:
             nodes = self._knowledge.list_by_author(None, CLAIM_KINDS, max_rows)
+        nodes = self._beliefs.select_visible(nodes)
         beliefs = self._beliefs.compute_beliefs(nodes)
         topics_by_row_id = self._knowledge.get_topics([node.row_id for node in nodes])
         return self._build_claims(
@@ -188,7 +189,7 @@ class Provenance:
             raise UsageError(
                 f"id prefix {prefix!r} is too short; give at least {MIN_ID_PREFIX_CHARS} characters"
             )
-        matches = self._knowledge.find_by_prefix(prefix)
+        matches = self._beliefs.select_visible(self._knowledge.find_by_prefix(prefix))
         if not matches:
             raise NotFoundError(
                 f"no knowledge item has the id {prefix}; find ids with `peer knowledge list "
@@ -235,11 +236,15 @@ class Provenance:
         for edge in edges:
             if edge.author in belief.doubters and edge.link in ("refutes", "supersedes"):
                 first_by_author.setdefault(edge.author, edge)
-        nodes = self._knowledge.get_many([edge.id for edge in first_by_author.values()])
+        nodes = self._get_visible([edge.id for edge in first_by_author.values()])
         return [
             {"from": self._shorten(author), "id": edge.id, "because": _get_text(nodes.get(edge.id))}
             for author, edge in first_by_author.items()
         ]
+
+    def _get_visible(self, ids: Sequence[str]) -> dict[str, KnowledgeNode]:
+        nodes = self._beliefs.select_visible(self._knowledge.get_many(ids).values())
+        return {node.id: node for node in nodes}
 
     def _list_statements(
         self, node: KnowledgeNode, belief: Belief, edges: list[IncomingEdge]
@@ -265,7 +270,7 @@ class Provenance:
             opinions.append((edge, edge_stance, counts))
         opinions.sort(key=lambda opinion: not opinion[2])
         listed = opinions[:MAX_LISTED_ITEMS]
-        nodes = self._knowledge.get_many([edge.id for edge, _, _ in listed])
+        nodes = self._get_visible([edge.id for edge, _, _ in listed])
         rows = [
             self._describe_statement(
                 edge.link, edge.author, nodes.get(edge.id), edge_stance, counts=counts
@@ -308,7 +313,7 @@ class Provenance:
 
     def _summarize(self, item_id: str) -> Row:
         node = self._knowledge.get(item_id)
-        if node is None:
+        if node is None or not self._beliefs.select_visible([node]):
             return {"id": item_id, "from": None, "kind": None, "text": ""}
         return {
             "id": item_id,

@@ -11,8 +11,9 @@ every item counts as new.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8, parse_duration_ms
@@ -21,6 +22,7 @@ from peer.knowledge import embedding, models
 from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter, split_query_words
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
+from peer.knowledge.visibility import filter_by_squads
 from peer.storage import Home
 from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
 from peer.storage.tokenizer import MAX_QUERY_CHARS
@@ -155,14 +157,26 @@ class KnowledgeSearch:
     """Full-text and semantic search over one home's knowledge."""
 
     def __init__(
-        self, home: Home, address: str, now_ms: int, visible: VisibilityFilter | None = None
+        self,
+        home: Home,
+        address: str,
+        now_ms: int,
+        visible: VisibilityFilter | None = None,
+        *,
+        squads: Collection[str] | None = None,
     ) -> None:
-        """Open a search; the arguments are those of `Beliefs`."""
+        """Open a search; the arguments are those of `Beliefs`.
+
+        In the owner's search, `squads` are its squads. The items of all others are left out.
+        """
+        if squads is not None:
+            visible = partial(filter_by_squads, home, squads)
+        self._squads = squads
         self._home = home
         self._address = address
         self._cluster = address.partition("@")[2]
         self._now_ms = now_ms
-        self._beliefs = Beliefs(home, address, now_ms, visible)
+        self._beliefs = Beliefs(home, address, now_ms, visible, is_owner=squads is not None)
 
     def run(self, query: Query, progress: Progress, measure_bytes: SizeFunction) -> RecallResult:
         """Run a search and return the hits that fit the query's limit and token budget.
@@ -194,6 +208,8 @@ class KnowledgeSearch:
         # Read the position first, so that items that arrive during the search count as new.
         newest = self._home.knowledge.get_newest_row_id()
         search_filter = self._build_filter(query)
+        if self._squads is not None and self._home.knowledge.has_squad_items():
+            search_filter.restrict_scope("squad", self._squads)  # Keeps counts and cursors right.
         max_candidates = max(MIN_RANKED_CANDIDATES, query.limit)
         cosines, unembedded = self._search_semantically(
             query, search_filter, max_candidates, progress

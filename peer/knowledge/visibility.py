@@ -3,7 +3,7 @@
 `filter_visible` is the only visibility check. Every path that shows stored items to another peer,
 or to an agent that works for one, goes through it: forwarding over links, automatic answers,
 onboarding digests, expert referrals, task offers and `recall` inside a task. The owner's commands
-do not use it.
+and agents are subject only to rule 6, through `filter_by_squads`.
 
 The rules, in order:
 
@@ -13,6 +13,9 @@ The rules, in order:
    on one at any depth: an answer, correction, derived insight, endorsement, dispute or retraction.
 4. A reader in another cluster does not see an item that a charter's `carry` rule holds back.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
+6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
+   and every reader belong to that squad. This limits what agents get, but is not secrecy: anyone
+   with access to the shared folder can read the item there.
 
 A message that a user addresses to another peer is not a stored item. `peer.governance.policy`
 decides whether it may be sent.
@@ -26,7 +29,9 @@ from functools import partial
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.goals import load_policy
+from peer.governance.squads import list_common_squads, list_own_squads
 from peer.knowledge.beliefs import Beliefs
+from peer.storage import Home
 from peer.storage.knowledge import KnowledgeNode
 from soma_protocol.messages import Answer, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
@@ -44,7 +49,7 @@ def filter_visible(
         nodes: The candidate items.
     """
     knowledge = peer.home.knowledge
-    candidates = list(nodes)
+    candidates = filter_by_squads(peer.home, list_common_squads(peer, readers), nodes)
     answers = [node for node in candidates if node.kind == Answer.kind]
     citations = {answer.id: _list_citations(answer) for answer in answers}
     cited_ids = {item_id for cited in citations.values() for item_id in cited}
@@ -59,6 +64,21 @@ def filter_visible(
     return [
         node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
     ]
+
+
+def filter_by_squads(
+    home: Home, squads: Collection[str], nodes: Iterable[KnowledgeNode]
+) -> list[KnowledgeNode]:
+    """Return the items that a member of exactly these squads may see (SQUAD-3), in order."""
+    candidates = list(nodes)
+    required = home.knowledge.find_squads([node.id for node in candidates])
+    return [node for node in candidates if required.get(node.id, set()).issubset(squads)]
+
+
+def build_owner_beliefs(peer: Context) -> Beliefs:
+    """Build the local peer's own view of its knowledge, without the items of other squads."""
+    visible = partial(filter_by_squads, peer.home, list_own_squads(peer))
+    return Beliefs(peer.home, peer.address, peer.clock.wall_ms(), visible, is_owner=True)
 
 
 def build_reader_beliefs(peer: Context, readers: Collection[str]) -> Beliefs:

@@ -631,13 +631,23 @@ def _compose_all(
         if recipient.address == peer.address and not isinstance(body, _MESSAGE_BODIES):
             raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
         addressed = replace(options, to_session=recipient.session) if recipient.session else options
-        if encrypt:
-            return compose_encrypted_item(peer, body, addressed, recipient.address)
-        if recipient.address != peer.address:
+        if recipient.squad:
+            thread = options.thread or squad_threads.get(position)
+            addressed = replace(addressed, to_squad=recipient.squad, thread=thread)
+        if not encrypt and recipient.address != peer.address:
             body = screen_body(peer.caller, body, is_automatic=options.depth > 0)
-        return compose_item(peer, body, addressed)
+        if encrypt:
+            composed = compose_encrypted_item(peer, body, addressed, recipient.address)
+        else:
+            composed = compose_item(peer, body, addressed)
+        if recipient.squad:
+            squad_threads.setdefault(position, composed.item.id)
+        return composed
 
-    return {recipient: [compose(body, recipient) for body in bodies] for recipient in recipients}
+    return {
+        recipient: [compose(position, body, recipient) for position, body in enumerate(bodies)]
+        for recipient in recipients
+    }
 
 
 def _send_composed(

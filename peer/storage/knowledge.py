@@ -330,6 +330,28 @@ class KnowledgeStore:
         )
         return {item_id for (item_id,) in rows}
 
+    def has_squad_items(self) -> bool:
+        """Return whether any item is limited to a squad."""
+        sql = """SELECT 1 FROM node WHERE instr(data, CAST('"squad":' AS BLOB)) > 0 LIMIT 1"""
+        return bool(self._db.read(sql))
+
+    def find_squads(self, ids: Collection[str]) -> dict[str, set[str]]:
+        """Return the squads of items and of all that they link to at any depth, by item id."""
+        squads: dict[str, set[str]] = defaultdict(set)
+        for batch in _split_batches(sorted(ids)) if self.has_squad_items() else ():
+            for item_id, squad in self._db.read(
+                "WITH RECURSIVE reached (origin, n) AS ("
+                f" SELECT id, n FROM node WHERE id IN ({_make_placeholders(batch)})"
+                " UNION SELECT origin, node.n FROM reached JOIN edge ON edge.source = reached.n"
+                " JOIN node ON node.id = edge.target"
+                ") SELECT origin, json_extract(CAST(data AS TEXT), '$.body.squad') AS squad"
+                " FROM reached CROSS JOIN node ON node.n = reached.n"
+                " WHERE kind IN ('insight', 'question') AND squad IS NOT NULL",
+                *batch,
+            ):
+                squads[item_id].add(squad)
+        return squads
+
     def get_incoming_links(
         self, ids: Collection[str], link_types: Sequence[EdgeKind] = EDGE_KINDS
     ) -> dict[str, list[IncomingEdge]]:

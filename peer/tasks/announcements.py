@@ -30,6 +30,7 @@ from soma_protocol.tasks import THINK
 
 MAX_TITLE_CHARS = 200
 _MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
+_UPGRADE_KEY = "unannounced_until"  # The time of the last task that an older version added.
 FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
 
 
@@ -65,6 +66,8 @@ def _is_announceable(peer: Context, task: Task) -> bool:
     """
     options = task.options
     if options.private or options.question or options.review_of:
+        return False
+    if task.added_at <= peer.home.state.get_int(_UPGRADE_KEY):
         return False
     if task.method == THINK or not uses_agent(peer, task.method):
         return False

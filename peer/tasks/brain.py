@@ -33,7 +33,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import permissions, queue, submit
 from peer.tasks.budgets import format_dollars
-from peer.tasks.methods import list_skills
+from peer.tasks.methods import extract_skill_description, find_skill, list_skills
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
@@ -313,9 +313,9 @@ def _describe_status(peer: Context) -> Iterator[str]:
 
 def _describe_skills(peer: Context) -> Iterator[str]:
     for name in list_skills(peer):
-        skill_text = read_brain_file(peer, os.path.join("skills", name, "SKILL.md"))
-        description = re.search(r"^description: (.*)$", skill_text, re.MULTILINE)
-        yield f"{name}: {one_line(description[1], 200) if description else ''}"
+        if skill := find_skill(peer, name):
+            description = one_line(extract_skill_description(skill.text), 200)
+            yield f"{name}: {quote_untrusted(description) if skill.squad else description}"
 
 
 def apply_proposal(peer: Context, task: Task, answer: str) -> str:

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.core.context import Context
+from peer.core.labels import accepts_labels
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
 from peer.governance.squads import list_squad_members
@@ -295,9 +296,7 @@ def _count_free_slots(
         if name == peer.name
         else get_advertised_capacity(neighbour)
     )
-    if not _supports_method(capacity, task.method) or (
-        labels and capacity.labels and not {*labels} & {*capacity.labels}
-    ):
+    if not _supports_method(capacity, task.method) or not accepts_labels(capacity.labels, labels):
         return None
     if name == peer.name:
         charter = budgets.list_charter_budgets(peer) if uses_agent(peer, task.method) else ()

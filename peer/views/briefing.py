@@ -21,11 +21,11 @@ from peer.gossip.review import select_claims_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge import models
-from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.injection import build_scope
 from peer.knowledge.scope import resolve_repository
 from peer.knowledge.trust import filter_trustworthy
+from peer.knowledge.visibility import build_owner_beliefs
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.sessions.inbox import find_hidden_ids, may_read
@@ -353,7 +353,7 @@ class _EntryCollector:
         self._home = peer.home
         self._range = after_row_id, last_row_id
         self._mailbox = Mailbox(peer.home, peer.identity)
-        self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+        self._beliefs = build_owner_beliefs(peer)
 
     def collect_sections(self) -> dict[str, Iterator[BriefingEntry]]:
         """Return the entries of every section, by its name in `SECTIONS`."""
@@ -552,7 +552,9 @@ class _EntryCollector:
         own_address = self._peer.address
         new_nodes = self._home.knowledge.list_range(*self._range, MAX_NEW_ITEMS)
         nodes = [
-            node for node in new_nodes if node.kind == Insight.kind and node.author != own_address
+            node
+            for node in self._beliefs.select_visible(new_nodes)
+            if node.kind == Insight.kind and node.author != own_address
         ]
         beliefs = self._beliefs.compute_beliefs(nodes)
         yield from self._make_claim_entries(
@@ -561,6 +563,8 @@ class _EntryCollector:
 
     def count_new_insights(self) -> int:
         """Count the new insights from other peers, including those beyond the scan limit."""
+        if self._home.knowledge.has_squad_items():  # Only a scan can leave out other squads' items.
+            return sum(1 for _ in self._list_new_insights())
         return self._home.knowledge.count(*self._range, Insight.kind, self._peer.address)
 
     def _make_claim_entries(self, nodes: Sequence[KnowledgeNode]) -> Iterator[BriefingEntry]:

@@ -53,3 +53,9 @@ CREATE INDEX task_result_worker ON task_result (worker, n);
 
 
 -- Squads and announcements.
+
+-- The items that name a squad. Inside a text, the quotes would be escaped.
+CREATE INDEX node_squad ON node (n) WHERE instr(data, CAST('"squad":' AS BLOB)) > 0;
+
+-- Tasks from before this version were written without the expectation of being announced.
+INSERT INTO self SELECT 'unannounced_until', added_at FROM task ORDER BY added_at DESC LIMIT 1;
