@@ -187,10 +187,12 @@ class OutboxApi(PeerBase):
             NotFoundError: An id is unknown.
             UsageError: The scope is invalid.
         """
-        from peer.knowledge.scope import check_own_squad, resolve_repository
+        from peer.knowledge.scope import resolve_repository, resolve_squad
         from peer.mail.replies import resolve_id_prefixes
         from peer.mail.send import build_insight
 
+        superseded_ids = resolve_id_prefixes(self.context, supersedes)
+        source_ids = resolve_id_prefixes(self.context, derived_from)
         body = build_insight(
             text,
             topics,
@@ -198,10 +200,10 @@ class OutboxApi(PeerBase):
             evidence=evidence,
             valid_from_ms=valid_from_ms,
             valid_until_ms=valid_until_ms,
-            supersedes=resolve_id_prefixes(self.context, supersedes),
-            derived=resolve_id_prefixes(self.context, derived_from),
+            supersedes=superseded_ids,
+            derived=source_ids,
             repository=resolve_repository(self.context, repository, everywhere=everywhere),
-            squad=check_own_squad(self.context, squad) if squad else None,
+            squad=resolve_squad(self.context, squad, (*superseded_ids, *source_ids)),
         )
         return replace(self._publish(body), repository=body.repository, squad=body.squad)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Collection
 
 from peer.core.context import Context
 from peer.governance.squads import list_own_squads
@@ -75,4 +76,26 @@ def describe_scope(repository: str | None, squad: str | None) -> str:
         place = f"the repository whose first commit is {repository[:8]}"
     else:
         place = f"the repository {repository}"
-    return f"applies to the squad {squad} in {place}" if squad else f"applies to {place}"
+    if squad is None:
+        return f"applies to {place}"
+    return (
+        f"applies to the squad {squad} in {place}; it is not encrypted, so anyone with access to "
+        "the shared folder can read it"
+    )
+
+
+def resolve_squad(peer: Context, squad: str | None, source_ids: Collection[str]) -> str | None:
+    """Return the squad to which a new insight applies, or None for all peers.
+
+    Args:
+        peer: The author.
+        squad: The requested squad. It defaults to that of the sources, whose visibility an insight
+            inherits in any case.
+        source_ids: The items that the insight supersedes or is derived from.
+
+    Raises:
+        UsageError: The author is not in that squad.
+    """
+    inherited = set[str]().union(*peer.home.knowledge.find_squads(source_ids).values())
+    chosen = squad or min(inherited, default=None)
+    return None if chosen is None else check_own_squad(peer, chosen)

@@ -267,14 +267,20 @@ def retire_goal(
     return _sign_goals(signing, scope, base, changed, retired)
 
 
-def sign_skills(signing: SigningSession, skills: Sequence[SquadSkill]) -> bool:
+def sign_skills(
+    signing: SigningSession, base: StewardDocument | None, skills: Sequence[SquadSkill]
+) -> bool:
     """Sign a charter for the steward's cluster with these skills; return whether they changed.
+
+    Args:
+        signing: The steward's session.
+        base: The result of `get_base_charter` for that cluster.
+        skills: The skills of all of its squads.
 
     Raises:
         WaitingError: Other stewards must also sign.
     """
     scope = signing.identity.cluster
-    base = get_base_charter(signing, scope)
     ordered = tuple(sorted(skills, key=lambda skill: (skill.squad, skill.name))) or None
     if base is None and ordered is None:
         return False

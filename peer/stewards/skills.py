@@ -69,12 +69,6 @@ def _check_text(text: str) -> None:
         )
 
 
-def list_draft_skills(signing: SigningSession) -> tuple[SquadSkill, ...]:
-    """Return the skills on which the steward's next change builds."""
-    base = get_base_charter(signing, signing.identity.cluster)
-    return (base.body.skills or ()) if base and isinstance(base.body, Charter) else ()
-
-
 def approve_skill(signing: SigningSession, skill: SquadSkill) -> bool:
     """Sign a charter that adds a skill or replaces its text, and return whether that changed it.
 
@@ -85,13 +79,7 @@ def approve_skill(signing: SigningSession, skill: SquadSkill) -> bool:
     """
     if skill.squad not in describe_squads(load_draft_roster(signing)):
         raise NotFoundError(f"no squad named {skill.squad}; list the squads with `peer squad list`")
-    others = _exclude_skill(list_draft_skills(signing), skill.squad, skill.name)
-    if len(others) >= limits.skills_max:
-        raise UsageError(
-            f"a cluster can have at most {limits.skills_max} skills; withdraw one with `peer squad "
-            "skill remove SQUAD NAME`"
-        )
-    return sign_skills(signing, [*others, skill])
+    return _replace_skill(signing, skill.squad, skill.name, skill)
 
 
 def withdraw_skill(signing: SigningSession, squad: str, name: str) -> None:
@@ -101,11 +89,25 @@ def withdraw_skill(signing: SigningSession, squad: str, name: str) -> None:
         NotFoundError: The squad has no such skill.
         WaitingError: Other stewards must also sign.
     """
-    if not sign_skills(signing, _exclude_skill(list_draft_skills(signing), squad, name)):
+    if not _replace_skill(signing, squad, name, None):
         raise NotFoundError(
             f"the squad {squad[:40]} has no skill {name[:80]}; see `peer squad skill list`"
         )
 
 
-def _exclude_skill(skills: tuple[SquadSkill, ...], squad: str, name: str) -> list[SquadSkill]:
-    return [skill for skill in skills if (skill.squad, skill.name) != (squad, name)]
+def _replace_skill(signing: SigningSession, squad: str, name: str, new: SquadSkill | None) -> bool:
+    """Sign a charter with a skill replaced or removed, and return whether that changed it."""
+
+    def sign_change() -> tuple[None, bool]:
+        base = get_base_charter(signing, signing.identity.cluster)
+        current = base.body.skills if base and isinstance(base.body, Charter) else None
+        skills = [skill for skill in current or () if (skill.squad, skill.name) != (squad, name)]
+        skills += [new] if new else []
+        if len(skills) > limits.skills_max:
+            raise UsageError(
+                f"a cluster can have at most {limits.skills_max} skills; withdraw one with `peer "
+                "squad skill remove SQUAD NAME`"
+            )
+        return None, sign_skills(signing, base, skills)
+
+    return signing.retry_on_conflict(sign_change)[1]

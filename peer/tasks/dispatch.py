@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.core.context import Context
-from peer.core.labels import accepts_labels
+from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
+from peer.core.validation import validate_topics
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
 from peer.governance.squads import list_squad_members
@@ -215,7 +216,8 @@ def select_assignee(peer: Context, task: Task) -> str | None:
     """Choose the peer that should run a task next.
 
     A task that reopens waits for its last worker while that peer is alive. Otherwise, squad members
-    are ranked by fewest failed attempts, then others before the coordinator, then most free slots.
+    are ranked by fewest failed attempts, then the task's pillar and department among their labels,
+    then others before the coordinator, then most free slots.
     Another peer's task goes back to its submitter, which may be asleep, only if `on` names it.
     The task's reviewer gets it only if no other member could, even after waiting.
 
@@ -255,7 +257,10 @@ def select_assignee(peer: Context, task: Task) -> str | None:
             continue
         capable_names.add(name)
         if free_slots > 0:
-            rankings.append((failed_workers.count(name), name == peer.name, -free_slots, name))
+            fit = _count_declared_dimensions(peer, name, task)
+            rankings.append(
+                (failed_workers.count(name), -fit, name == peer.name, -free_slots, name)
+            )
     if options.reviewer and len(capable_names) > 1:
         rankings = [rank for rank in rankings if peer.full_address(rank[-1]) != options.reviewer]
     return min(rankings)[-1] if rankings else None
@@ -280,6 +285,17 @@ def _select_pinned_worker(peer: Context, task: Task) -> str | None:
 
 def _supports_method(capacity: Capacity, method: str) -> bool:
     return method in BUILTIN_METHODS or method in capacity.methods
+
+
+def _count_declared_dimensions(peer: Context, name: str, task: Task) -> int:
+    """Count the task's `pillar` and `department` labels that a peer lists in `work.labels`."""
+    declared = (
+        validate_topics(peer.settings.work.labels.split())
+        if name == peer.name
+        else get_advertised_capacity(peer.home.neighbours.all().get(name)).labels
+    )
+    shared = set(declared).intersection(task.options.labels)
+    return sum(bool(select_dimension(shared, dimension)) for dimension in DIMENSIONS)
 
 
 def _count_free_slots(

@@ -95,7 +95,7 @@ def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() 
 
 def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:
     """SQUAD-3."""
-    networks = make_linked_clusters("lab.eu", "plant.eu")
+    networks = make_linked_clusters("lab", "plant")
     for network in networks:
         network.roles = {
             name: (*network.roles.get(name, ()), "squad/dev") for name in network.peers
@@ -146,7 +146,7 @@ def test_approved_skill_runs_as_a_method_and_a_later_edit_does_not(kay: PeerCli)
     assert [row["name"] for row in kay("squad", "skill", "list", "--json").json] == ["release"]
     kay("tick", "--all")
 
-    core = kay.as_peer("core")
+    core = PeerCli(kay.base, {"PEER_NAME": "core"})
     core("config", "set", "work.sandbox", "off")
     add_script_engine(core, "parrot", 'printf "%s" "$1"')
     prompt = core("do", "--method", "release", "--no-repo", "--wait", "1.0").stdout
@@ -181,7 +181,7 @@ def test_labels_route_a_task_and_keep_heartbeats_valid_for_old_peers(
 
 
 def test_dimension_labels_are_shown_and_filtered_as_typed(kay: PeerCli) -> None:
-    core = kay.as_peer("core")
+    core = PeerCli(kay.base, {"PEER_NAME": "core"})
     task = core("do", "noop", "--label", "pillar:self-learning", "--wait", "--json").json
     assert task["labels"] == ["pillar:self-learning"]
     listed = core("tasks", "--all", "--label", "pillar:Self-Learning", "--json").json

@@ -62,7 +62,7 @@ def add_skill(
         click.echo("\n".join(format_quoted_text(skill.text)), err=True)
         if not click.confirm(f"Let the agents of {squad} follow these instructions?", err=True):
             raise SomaError("the skill was not signed")
-    changed = signing.retry_on_conflict(lambda: approve_skill(signing, skill))
+    changed = approve_skill(signing, skill)
     lines = [
         f"{skill.name} is approved for {squad}; members get it at their next tick"
         if changed
@@ -83,7 +83,7 @@ def remove_skill(
 ) -> None:
     """Withdraw the skill NAME from SQUAD, as a steward. Running agents are not stopped."""
     signing = open_signing(invocation, passphrase_file)
-    signing.retry_on_conflict(lambda: withdraw_skill(signing, squad, skill_name))
+    withdraw_skill(signing, squad, skill_name)
     summary = f"{skill_name} is withdrawn from {squad}; members lose it at their next tick"
     output.print_committed(invocation, {"squad": squad, "name": skill_name}, lambda: [summary])
 
