@@ -371,11 +371,21 @@ class OutboxApi(PeerBase):
         return send_items(self.context, ["all"], [body])
 
     def _send_opinion(self, id: str, body: Body) -> Sent:
+        from peer.knowledge.feedback import send_feedback, withdraw_feedback
         from peer.mail.replies import resolve_opinion_target
         from peer.mail.send import send_items
+        from peer.tasks.environment import is_called_by_agent
+        from soma_protocol.messages import Dispute
 
-        recipients, target = resolve_opinion_target(self.context, id)
-        return send_items(self.context, recipients, [body], re=target.id, thread=target.thread)
+        peer = self.context
+        if peer.caller.session_id is not None or is_called_by_agent():
+            if isinstance(body, Dispute):
+                return send_feedback(peer, id, "wrong", body.because)
+            return send_feedback(peer, id, "helped")
+        recipients, target = resolve_opinion_target(peer, id)
+        sent = send_items(peer, recipients, [body], re=target.id, thread=target.thread)
+        withdraw_feedback(peer, target.id)
+        return sent
 
 
 def _make_file_sources(paths: Sequence[str]) -> list[AttachmentSource]:

@@ -202,7 +202,10 @@ def format_task_details(task: Task) -> Iterator[str]:
         )
     for name in details.get("files", ()):
         yield f"  file       {sanitize_line(name)}"
-    yield from map(_format_attempt, details["attempts"])
+    for attempt in details["attempts"]:
+        yield _format_attempt(attempt)
+        if attempt["choice"]:
+            yield f"             {sanitize_line(attempt['choice'])}"
     for note in details["notes"]:
         delivery = " (not delivered yet)" if note["delivered"] is False else ""
         sender = f"from {sanitize_line(note['from'])}: " if note["from"] else ""

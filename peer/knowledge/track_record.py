@@ -24,15 +24,18 @@ from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
 from peer.reputation.evidence import Evidence, cap_evidence, sum_evidence
 from peer.reputation.scores import ReputationScorer
 from peer.storage.task_results import TaskResult, extract_task_keywords
+from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
-from soma_protocol.reputation import MAX_REPORT_WEIGHT
 
 UNTRIED_SCORE = 0.7  # The prior, which weighs as much as one result.
 EXPLORATION_RATE = 0.1
-MIN_LEADER_EVIDENCE = 5.0  # Before the leader has this much, the prior explores enough.
+MIN_LEADER_EVIDENCE = 8.0  # Before the leader has this much, the prior explores enough.
+# First-hand results must be able to outweigh what others say within a few tasks.
+MAX_WITNESS_WEIGHT = 1.0
 MAX_OPINION_WEIGHT = 2.0
 MAX_LESSON_WEIGHT = 1.0
+MAX_LESSONS = 100  # The insights that are examined, from all authors in turn.
 # If a task has no labels, even unrelated results say a little about a worker.
 MIN_KEYWORD_SIMILARITY = 0.02
 
@@ -69,14 +72,16 @@ def rank_by_record(
         addresses: The candidates' full addresses, which may include the peer's own. Candidates
             with equal scores keep this order.
         topics: The labels or topics. They may be empty.
-        text: The task or question. Its keywords are used if no earlier task has one of the topics.
+        text: The task or question. Its keywords are used if there are no topics.
         seed: Identifies the choice, such as a task's id and attempt.
     """
     scorer = ReputationScorer(peer.home, peer.address)
     keywords = extract_task_keywords(text)
+    knowledge_topics = frozenset(topics or peer.home.knowledge.filter_topics(keywords))
     sources = (
         _weigh_results(peer, frozenset(topics), keywords),
-        *_weigh_knowledge(peer, scorer, topics or peer.home.knowledge.filter_topics(keywords)),
+        _weigh_opinions(peer, scorer, knowledge_topics),
+        _weigh_lessons(peer, scorer, knowledge_topics),
     )
     records = []
     for address in addresses:
@@ -104,11 +109,11 @@ def _weigh_results(
         # A result without labels is on a topic if its text names the topic.
         similarities = _measure_similarity(topics, map(_get_topics, results))
     else:
-        term_sets = (result.labels | result.keywords for result in results)
-        similarities = [
-            max(similarity, MIN_KEYWORD_SIMILARITY)
-            for similarity in _measure_similarity(keywords, term_sets)
-        ]
+        term_sets = [result.labels | result.keywords for result in results]
+        coverages = _measure_similarity(keywords, term_sets)
+        # Most words of a text are incidental, so coverage counts relative to the closest task.
+        closest = max(coverages, default=0.0) or 1.0
+        similarities = [max(coverage / closest, MIN_KEYWORD_SIMILARITY) for coverage in coverages]
     today = peer.home.state.age_days
     by_worker: dict[str, list[Evidence]] = defaultdict(list)
     for result, similarity in zip(results, similarities, strict=True):
@@ -133,43 +138,63 @@ def _get_topics(result: TaskResult) -> frozenset[str]:
 def _measure_similarity(terms: frozenset[str], term_sets: Iterable[frozenset[str]]) -> list[float]:
     """Return how well each set covers the terms, from 0 to 1.
 
-    Terms are weighted by inverse document frequency, so a label or word that most tasks have says
-    little. The coverage is squared, so that many weak matches do not outweigh a close one.
+    Terms are weighted by inverse document frequency, so a label or word that most sets have, such
+    as the goal, says little. The coverage is squared, so that many weak matches do not outweigh a
+    close one.
     """
     matches = [terms & term_set for term_set in term_sets]
     counts = Counter(term for match in matches for term in match)
-    weights = {term: math.log((len(matches) + 1) / count) for term, count in counts.items()}
-    coverages = [math.fsum(weights[term] for term in match) for match in matches]
-    best = max(coverages, default=0.0)
-    return [(coverage / best) ** 2 if best else 0.0 for coverage in coverages]
+    weights = {term: math.log((len(matches) + 1) / (counts[term] or 0.5)) for term in terms}
+    total = math.fsum(weights.values())
+    return [
+        (math.fsum(weights[term] for term in match) / total) ** 2 if match else 0.0
+        for match in matches
+    ]
 
 
-def _weigh_knowledge(
-    peer: Context, scorer: ReputationScorer, topics: Collection[str]
-) -> tuple[dict[str, list[Evidence]], dict[str, list[Evidence]]]:
-    """Return the opinions on each peer's claims on the topics, and each peer's lessons on them."""
-    knowledge = peer.home.knowledge
-    opinions = {
-        (opinion.witness, opinion.target): opinion
-        for topic in sorted(topics)
-        for opinion in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
-    }
+def _weigh_opinions(
+    peer: Context, scorer: ReputationScorer, topics: frozenset[str]
+) -> dict[str, list[Evidence]]:
+    """Return credible peers' opinions on each peer's claims on the topics."""
+    opinions = {}
+    topics_by_claim: dict[str, frozenset[str]] = defaultdict(frozenset)
+    for topic in sorted(topics):
+        for opinion in peer.home.knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC):
+            opinions[opinion.witness, opinion.target] = opinion
+            topics_by_claim[opinion.target] |= {topic}
+    credible = scorer.filter_credible(list(opinions.values()))
+    term_sets = (topics_by_claim[opinion.target] for opinion in credible)
     by_pair: dict[tuple[str, str], list[Evidence]] = defaultdict(list)
-    for opinion in scorer.filter_credible(list(opinions.values())):
-        by_pair[opinion.author, opinion.witness].append(scorer.convert_opinion(opinion))
-    ratings: dict[str, list[Evidence]] = defaultdict(list)
+    for opinion, similarity in zip(credible, _measure_similarity(topics, term_sets), strict=True):
+        entry = replace(scorer.convert_opinion(opinion), weight=similarity)
+        by_pair[opinion.author, opinion.witness].append(entry)
+    by_author: dict[str, list[Evidence]] = defaultdict(list)
     for (author, _), entries in by_pair.items():
-        ratings[author] += cap_evidence(entries, MAX_REPORT_WEIGHT)
-    lessons: dict[str, list[Evidence]] = defaultdict(list)
-    for node in knowledge.list_by_topics(sorted(topics), MAX_NODES_PER_TOPIC) if topics else ():
-        body = node.item.body
-        is_lesson = isinstance(body, Insight) and body.task is not None
-        if is_lesson and scorer.is_credible(node.author):
-            age_days = peer.home.state.age_days - node.received_day
-            lessons[node.author].append(
-                Evidence("lesson", True, node.author, node.id, node.id, age_days)
-            )
-    return _cap_each(ratings, MAX_OPINION_WEIGHT), _cap_each(lessons, MAX_LESSON_WEIGHT)
+        by_author[author] += cap_evidence(entries, MAX_WITNESS_WEIGHT)
+    return _cap_each(by_author, MAX_OPINION_WEIGHT)
+
+
+def _weigh_lessons(
+    peer: Context, scorer: ReputationScorer, topics: frozenset[str]
+) -> dict[str, list[Evidence]]:
+    """Return the lessons on the topics that each credible peer has published."""
+    knowledge = peer.home.knowledge
+    lessons = [
+        node
+        for node in (knowledge.list_by_topics(sorted(topics), MAX_LESSONS) if topics else ())
+        if isinstance(node.item.body, Insight)
+        and node.item.body.task is not None
+        and scorer.is_credible(node.author)
+    ]
+    term_sets = (frozenset(extract_topics(node.item)) for node in lessons)
+    today = peer.home.state.age_days
+    by_author: dict[str, list[Evidence]] = defaultdict(list)
+    for node, similarity in zip(lessons, _measure_similarity(topics, term_sets), strict=True):
+        age_days = today - node.received_day
+        by_author[node.author].append(
+            Evidence("lesson", True, node.author, node.id, node.id, age_days, weight=similarity)
+        )
+    return _cap_each(by_author, MAX_LESSON_WEIGHT)
 
 
 def _cap_each(by_author: dict[str, list[Evidence]], max_weight: float) -> dict[str, list[Evidence]]:

@@ -87,6 +87,8 @@ _TABLES = (
     "task_after",
     "task_note",
     "task_result",
+    "task_choice",
+    "task_insight",
     "session",
     "agent_session",
     "agent_sent",

@@ -19,7 +19,7 @@ _SELECT_SESSIONS = (
 
 
 class TaskHistory:
-    """The tables `task_attempt`, `task_note` and `session`. Writes require a transaction."""
+    """The tables that record what happened to tasks. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -50,6 +50,33 @@ class TaskHistory:
         """Return the attempts at a task, oldest first."""
         sql = "SELECT attempt, worker, outcome FROM task_attempt WHERE task = ? ORDER BY attempt"
         return [TaskAttempt(*row) for row in self._db.read(sql, task.row_id)]
+
+    def set_choice(self, task: Task, attempt: int, reason: str) -> None:
+        """Record why the worker of an attempt was chosen."""
+        sql = "INSERT OR REPLACE INTO task_choice VALUES (?, ?, ?)"
+        self._db.write(sql, task.row_id, attempt, reason)
+
+    def get_choices(self, task: Task) -> dict[int, str]:
+        """Return the reasons for the choice of a task's workers, by attempt."""
+        sql = "SELECT attempt, reason FROM task_choice WHERE task = ? AND reason <> ''"
+        return {row[0]: row[1] for row in self._db.read(sql, task.row_id)}
+
+    def add_shown_insights(self, task: Task, prefixes: Iterable[str]) -> None:
+        """Record that a task's agent has seen the insights with these id prefixes."""
+        self._db.write_many(
+            "INSERT OR IGNORE INTO task_insight VALUES (?, ?, NULL)",
+            [(task.row_id, prefix) for prefix in prefixes],
+        )
+
+    def set_insight_verdict(self, task: Task, prefix: str, verdict: str) -> bool:
+        """Store the agent's verdict on an insight, or return False if it has not seen that one."""
+        sql = "UPDATE task_insight SET verdict = ? WHERE task = ? AND insight = ?"
+        return bool(self._db.write(sql, verdict, task.row_id, prefix))
+
+    def get_insight_verdicts(self, task: Task) -> dict[str, str]:
+        """Return the verdicts of a task's agent, by the id prefix of the insight."""
+        sql = "SELECT insight, verdict FROM task_insight WHERE task = ? AND verdict IS NOT NULL"
+        return {row[0]: row[1] for row in self._db.read(sql, task.row_id)}
 
     def add_note(self, task: Task, sender: str, text: str, now_ms: int) -> None:
         """Add a note for the agent that runs a task.

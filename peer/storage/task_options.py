@@ -37,6 +37,7 @@ class TaskOptions:
             permissions.
         on: The peer that should run the task.
         squad: The squad of which one member should run the task.
+        on_submitter: Whether the squad's coordinator may choose the submitter as the worker.
         lease: On a worker, the lease duration in milliseconds.
         tokens: The token limit that the coordinator set for all local attempts together.
         allowance: The same for money, in millionths of a US dollar.
@@ -66,6 +67,7 @@ class TaskOptions:
     question: str = ""
     on: str = ""
     squad: str = ""
+    on_submitter: bool = False
     lease: int = 0
     tokens: int = 0
     allowance: int = 0

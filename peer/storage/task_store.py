@@ -785,6 +785,8 @@ class TaskStore(TaskHistory):
             "DELETE FROM task_after WHERE before = ?1 OR task = ?1",
             "DELETE FROM task_note WHERE task = ?",
             "DELETE FROM task_attempt WHERE task = ?",
+            "DELETE FROM task_choice WHERE task = ?",
+            "DELETE FROM task_insight WHERE task = ?",
             "DELETE FROM task_reservation WHERE task = ?",
             "DELETE FROM task_subscriber WHERE task = ?",
             "DELETE FROM task WHERE n = ?",

@@ -35,7 +35,7 @@ from soma_protocol.tasks import State
 _BATCH_KEY_PREFIX = "batch:"  # Followed by a submitter: the items of its incomplete batches.
 _MAX_INCOMPLETE_BATCHES = 4
 _PROGRESS_ACTIONS = ("note", "hold", "start")
-_FINAL_ACTIONS = ("result", "question", "error", "refuse", "decline")
+_FINAL_ACTIONS = ("result", "question", "error", "give-up", "refuse", "decline")
 WORKER_ACTIONS = (*_PROGRESS_ACTIONS, *_FINAL_ACTIONS)
 
 
@@ -282,6 +282,8 @@ def _end_attempt(
         queue.pause_for_answer(peer, task, event.text, metadata)
     elif event.action == "decline":  # The next assignment prefers another peer.
         queue.requeue_declined_task(peer, task, worker, reason)
+    elif event.action == "give-up":
+        queue.give_up_attempt(peer, task, reason, metadata)
     elif event.action == "error":
         queue.fail_budgeted_attempt(peer, task, reason, is_spent=is_spent)
     else:

@@ -166,10 +166,14 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
         # Choose again under the write lock, because other processes fill the same slots.
         with peer.home.transaction():
             task = peer.home.tasks.get_by_row_id(pending.row_id)
-            name = select_assignee(peer, task) if task == pending else None
+            choice = _choose_worker(peer, task) if task == pending else None
+            if choice is None:
+                continue
+            name, reason = choice
+            peer.home.tasks.set_choice(task, task.attempt + 1, reason)
             if name == peer.name:
                 _assign_locally(peer, task)
-            elif name is not None:
+            else:
                 assign_task(peer, task, peer.full_address(name))
     return [
         *submissions.send_submissions(peer, may_pack=may_pack),
@@ -216,31 +220,47 @@ def select_assignee(peer: Context, task: Task) -> str | None:
     """Choose the peer that should run a task next.
 
     A task that reopens waits for its last worker while that peer is alive. Otherwise, squad members
-    are ranked by fewest failed attempts, then the task's pillar and department among their labels,
-    then others before the coordinator, then most free slots.
-    Another peer's task goes back to its submitter, which may be asleep, only if `on` names it.
+    are ranked by fewest failed attempts at it, then by the task's pillar and department among their
+    labels, and then as `peer.tasks.routing` describes. Another peer's task goes back to its
+    submitter, which may be asleep, only if its options ask for that.
     The task's reviewer gets it only if no other member could, even after waiting.
 
     Returns:
         The peer's short name, or None if the task has to wait. The name is the local peer's if a
         budget is permanently exhausted, so that the task fails locally and the user is told why.
     """
-    options = task.options
-    neighbours = peer.home.neighbours.all()
+    choice = _choose_worker(peer, task)
+    return None if choice is None else choice[0]
+
+
+def _choose_worker(peer: Context, task: Task) -> tuple[str, str] | None:
+    """Return the result of `select_assignee` and the reason for it, which may be empty."""
     if uses_agent(peer, task.method) and (budget := budgets.find_exhausted_budget(peer, task)):
-        return None if budget.refills else peer.name
+        return None if budget.refills else (peer.name, "")
     if uses_agent(peer, task.method) and budgets.is_fully_reserved(peer, task):
         return None
-    if options.on:
-        return _select_pinned_worker(peer, task)
+    if task.options.on:
+        name = _select_pinned_worker(peer, task)
+        return None if name is None else (name, "")
+    if not (free_slots := _find_available_members(peer, task)):
+        return None
+    from peer.tasks.routing import choose_member  # Deferred: idle ticks load this module.
+
+    return choose_member(peer, task, free_slots)
+
+
+def _find_available_members(peer: Context, task: Task) -> dict[str, int]:
+    """Return the free slots of the most suitable members among those that can run a task now."""
+    options = task.options
+    neighbours = peer.home.neighbours.all()
     attempts = peer.home.tasks.list_attempts(task)
     past_workers = [peer.short_name(attempt.worker or peer.address) for attempt in attempts]
     failed_workers = [
         name
         for name, attempt in zip(past_workers, attempts, strict=True)
-        if attempt.outcome in ("error", "declined", "lease_expired")
+        if attempt.outcome in ("error", "gave_up", "declined", "lease_expired")
     ]
-    rankings = []
+    available = {}
     capable_names = set()
     for name in list_squad_members(peer, options.squad):
         neighbour = neighbours.get(name)
@@ -248,22 +268,23 @@ def select_assignee(peer: Context, task: Task) -> str | None:
         if (
             not is_alive
             or not can_assign_to(peer, name)
-            or peer.full_address(name) == task.submitter
+            or (peer.full_address(name) == task.submitter and not options.on_submitter)
         ):
             continue
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
-            return name
+            return {name: 1}
         if (free_slots := _count_free_slots(peer, name, neighbour, task)) is None:
             continue
         capable_names.add(name)
         if free_slots > 0:
-            fit = _count_declared_dimensions(peer, name, task)
-            rankings.append(
-                (failed_workers.count(name), -fit, name == peer.name, -free_slots, name)
-            )
+            available[name] = free_slots
     if options.reviewer and len(capable_names) > 1:
-        rankings = [rank for rank in rankings if peer.full_address(rank[-1]) != options.reviewer]
-    return min(rankings)[-1] if rankings else None
+        available.pop(peer.short_name(options.reviewer), None)
+    ranks = {
+        name: (failed_workers.count(name), -_count_declared_dimensions(peer, name, task))
+        for name in available
+    }
+    return {name: free for name, free in available.items() if ranks[name] == min(ranks.values())}
 
 
 def _select_pinned_worker(peer: Context, task: Task) -> str | None:

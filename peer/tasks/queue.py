@@ -31,6 +31,7 @@ _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
+GAVE_UP = "gave_up"  # The metadata key of a submitted result that reports a failure.
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
 OPEN_STATES: tuple[State, ...] = (
     *PENDING_STATES,
@@ -121,6 +122,8 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
     Returns:
         False if the attempt is no longer current, in which case its result is not accepted.
     """
+    if canonical.decode(metadata.encode()).get(GAVE_UP):
+        return give_up_attempt(peer, task, result, metadata)
     if task.coordinator:
         return end_assignment(peer, task, "result", result, metadata)
     event: Event = task.options.review_event or "done"
@@ -133,6 +136,37 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
         return peer.home.tasks.apply_event(
             task, event, now_ms, result=result, made=metadata, why=""
         )
+
+
+def give_up_attempt(peer: Context, task: Task, explanation: str, metadata: str = "{}") -> bool:
+    """Fail an attempt because its agent could not do the task, which counts against the worker.
+
+    Only a squad's task is retried, because only then can another agent be tried.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        explanation: The agent's text, which is untrusted.
+        metadata: The metadata of the saved work as a JSON object.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    fields = canonical.decode(metadata.encode())
+    metadata = integration.encode_metadata(
+        {name: fields[name] for name in fields if name != GAVE_UP}
+    )
+    reason = one_line(explanation, 300)
+    if task.coordinator:
+        return end_assignment(peer, task, "give-up", reason, metadata)
+    with peer.home.db.atomic(durable=True):
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        if (current.state, current.lease_id) != ("running", task.lease_id):
+            return False
+        peer.home.task_sync.update(task.row_id, result=None, made=metadata)
+        peer.home.tasks.set_outcome(task, "gave_up")
+        has_other_workers = task.options.squad and not task.options.on
+        return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
 
 
 def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool = False) -> bool:

@@ -93,8 +93,14 @@ def _share_options(peer: Context, options: TaskOptions) -> SharedOptions:
 
 
 def _list_attempt_records(peer: Context, task: Task) -> tuple[AttemptRecord, ...]:
+    choices = peer.home.tasks.get_choices(task)
     return tuple(
-        AttemptRecord(attempt=number, worker=worker or peer.address, outcome=outcome)
+        AttemptRecord(
+            attempt=number,
+            worker=worker or peer.address,
+            outcome=outcome,
+            choice=choices.get(number),
+        )
         for number, worker, outcome in peer.home.tasks.list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
     )
 
@@ -291,6 +297,8 @@ def import_history(peer: Context, task: Task, record: TaskRecord) -> None:
     for attempt in record.attempts:
         worker = "" if attempt.worker == peer.address else attempt.worker
         store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome))
+        if attempt.choice:
+            store.set_choice(task, attempt.attempt, attempt.choice)
     if not (task.submitter and task.coordinator):
         usage.import_usage(peer, task, record.usage)
     known = {

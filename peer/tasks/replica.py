@@ -142,6 +142,7 @@ def _find_update_problem(peer: Context, task: Task, record: TaskRecord, author: 
     is_same = record.submitter == (task.submitter or peer.address)
     if not task.submitter:
         is_requested = peer.address in (peer.full_address(task.options.on), task.assignee)
+        is_requested = is_requested or task.options.on_submitter
         if is_newer and record.worker == peer.address and not is_requested:
             return f"it was not submitted to run on {peer.name}"
         # A coordinator must not reach the user's other repositories.

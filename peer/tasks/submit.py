@@ -193,6 +193,9 @@ def prepare_task(
     if options.is_remote and not is_announcing(peer):  # The worker would announce it otherwise.
         options = replace(options, private=True)
     text, method = _validate_task(peer, text, method, options, priority)
+    if parent is not None and parent.method == THINK and options.squad:
+        # A peer that plans work is awake, and may be the best member for it.
+        options = replace(options, on_submitter=True)
     if parent is not None and not options.engine and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=parent.options.engine)

@@ -239,8 +239,10 @@ def _summarize_attempts(peer: Context, task: Task) -> list[Row]:
         for session in sessions
     }
     attempts |= {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
+    choices = peer.home.tasks.get_choices(task)
     return [
         {"attempt": number, "worker": _name_peer(peer, worker), "outcome": outcome}
+        | {"choice": choices.get(number)}
         | _summarize_sessions([session for session in sessions if session.attempt == number])
         for number, worker, outcome in sorted(attempts.values())
     ]

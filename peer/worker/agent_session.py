@@ -20,10 +20,11 @@ from peer.core.version import PEER_COMMAND
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.storage.tasks import Task, TaskNote
-from peer.tasks import brain, budgets
+from peer.tasks import brain, budgets, feedback
 from peer.tasks.engine_status import clear_cooldown
 from peer.tasks.launcher import start_worker
 from peer.tasks.permissions import get_access_level
+from peer.tasks.queue import GAVE_UP
 from peer.tasks.transcript import TranscriptEntry, append_transcript
 from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
@@ -34,7 +35,7 @@ from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
 from peer.worker.select_engine import API, EngineChoice, select_engine
-from soma_protocol import HOUR_MS
+from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import THINK, Lifecycle
 
@@ -322,7 +323,14 @@ class _AgentSession:
         if task.result is not None:
             return AttemptOutcome(result=task.result, metadata=task.metadata_json)
         # JSON can hold a lone surrogate, which cannot be stored.
-        return AttemptOutcome(result=answer.encode(errors="replace").decode()) if answer else None
+        return self._parse_answer(answer.encode(errors="replace").decode()) if answer else None
+
+    def _parse_answer(self, answer: str) -> AttemptOutcome:
+        """Take from an agent's last message what it would otherwise have passed to `finish`."""
+        report = feedback.parse_closing_report(answer)
+        feedback.store_verdicts(self._peer, self._attempt.task, report.helped, report.wrong)
+        metadata = {GAVE_UP: True} if report.has_failed else {}
+        return AttemptOutcome(result=report.text, metadata=canonical.encode(metadata).decode())
 
     def _build_question_outcome(self, question: str) -> AttemptOutcome:
         if self._attempt.task.can_ask:

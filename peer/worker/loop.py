@@ -25,6 +25,7 @@ from peer.tasks import (
     awake,
     budgets,
     dispatch,
+    feedback,
     integration,
     permissions,
     queue,
@@ -197,6 +198,7 @@ def recover_orphaned_tasks(peer: Context) -> None:
 
 def recover_task(peer: Context, task: Task) -> None:
     """Finish a dead worker's task if its submitted result needs no more work; else requeue it."""
+    feedback.publish_verdicts(peer, task)
     if task.result is not None and not task.options.needs_postprocessing:
         queue.finish_attempt(peer, task, task.result, task.metadata_json)
     else:
@@ -212,6 +214,7 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
             longer current.
         outcome: The attempt's outcome.
     """
+    feedback.publish_verdicts(peer, task)
     has_other_workers = task.options.squad and not task.options.on and not task.coordinator
     if outcome.retry_at_ms and has_other_workers:
         queue.requeue_declined_task(peer, task, peer.address, outcome.error)

@@ -23,6 +23,7 @@ from peer.tasks.context_files import (
     REVIEWED_RESULT,
     collect_context_files,
 )
+from peer.tasks.feedback import list_prompt_insights, record_shown_insights
 from peer.tasks.methods import Skill
 from peer.tasks.paths import FILES
 from peer.tasks.permissions import get_access_level
@@ -108,6 +109,16 @@ _QUESTIONS = (
 )
 _ASK_WITH_TOOL = "call the tool `ask_submitter` and end your turn"
 _ASK_WITH_OUTPUT = 'output nothing but the JSON object {"question": "..."}'
+_FEEDBACK_WITH_TOOL = (
+    "Pass `finish` the ids of those that helped in `helped`, and of those that you found to be"
+    " false in `wrong`."
+)
+_FEEDBACK_WITH_OUTPUT = (
+    "End your output with a line `HELPED: ids` for those that helped, and `WRONG: ids` for those"
+    " that you found to be false."
+)
+_FAILURE_WITH_TOOL = "If you cannot do the task at all, say why and set `failed`."
+_FAILURE_WITH_OUTPUT = "If you cannot do the task at all, end your output with `FAILED: reason`."
 _CLOSING = (
     "When you are done, call the tool `finish` with the result, and include anything that you "
     "could not do."
@@ -141,6 +152,7 @@ def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool =
         opening = [_INTERRUPTED] if was_interrupted or not note_texts else []
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
+    record_shown_insights(peer, task, list_prompt_insights(prompt))
     # The author of a question may erase it later, so no copy is kept.
     if not task.options.question:
         with open(os.path.join(attempt.folder, PROMPT_FILE), "w", encoding="utf-8") as file:
@@ -177,14 +189,14 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if options.question:
         heading = f"Answer this question in a few plain sentences. {UNTRUSTED_NOTICE}"
         yield f"{heading}\n{quote_untrusted(task.text)}"
-        yield from _describe_insights(attempt)
+        yield from _describe_insights(attempt, has_tools)
         yield "The tool `recall` searches this peer's knowledge. Say so if you do not know."
         return
     if task.method == THINK:
         yield brain.build_planning_prompt(attempt.peer, task.text)
         return
     if options.review_of:
-        yield from _describe_review(attempt)
+        yield from _describe_review(attempt, has_tools)
         return
 
     if get_access_level(attempt.peer, task) == "own":
@@ -207,14 +219,15 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield _REPOSITORY
         yield from _quote_repository_instructions(attempt.workdir)
     yield from _describe_commands(attempt)
-    yield from _describe_insights(attempt)
+    yield from _describe_insights(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
+    failure = _FAILURE_WITH_TOOL if has_tools else _FAILURE_WITH_OUTPUT
     questions = _QUESTIONS.format(_ASK_WITH_TOOL if has_tools else _ASK_WITH_OUTPUT)
-    yield f"{questions if task.can_ask else _NO_QUESTIONS} {_CLOSING}"
+    yield f"{questions if task.can_ask else _NO_QUESTIONS} {_CLOSING} {failure}"
 
 
-def _describe_review(attempt: Attempt) -> Iterator[str]:
+def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
     yield f"{_REVIEW} {LIMITS_REMINDER}\n{quote_untrusted(task.text)}"
     yield from _describe_input_files(attempt)
@@ -223,13 +236,13 @@ def _describe_review(attempt: Attempt) -> Iterator[str]:
     yield from _describe_context_files(attempt)
     if task.options.repo:
         yield _REVIEW_REPOSITORY.format(os.path.join(attempt.inputs_directory, REVIEWED_DIFF))
-    yield from _describe_insights(attempt)
+    yield from _describe_insights(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     yield f"{_NO_QUESTIONS} {_REVIEW_CLOSING}"
 
 
-def _describe_insights(attempt: Attempt) -> Iterator[str]:
+def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     """Show the relevant insights that this peer trusts and all readers of the result may see."""
     peer = attempt.peer
     task = attempt.task
@@ -245,7 +258,9 @@ def _describe_insights(attempt: Attempt) -> Iterator[str]:
         peer, task.text, scope, readers=readers, topics=task.options.labels, limit=MAX_INSIGHTS
     )
     if insights:
-        yield format_insights(insights, repository=repository)
+        request = _FEEDBACK_WITH_TOOL if has_tools else _FEEDBACK_WITH_OUTPUT
+        closing = request if peer.settings.memory.feedback == "yes" else ""
+        yield format_insights(insights, repository=repository, closing=closing)
 
 
 def _describe_input_files(attempt: Attempt) -> Iterator[str]:

@@ -57,6 +57,7 @@ class SharedOptions:
         plan_budget: The same for all tasks of its plan together.
         on: The only peer that may run the task.
         squad: The squad whose members may run it.
+        on_submitter: Whether its submitter may be one of them.
         by_agent: Whether an agent, not a person, created the task.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         private: Whether its worker must not announce it.
@@ -74,6 +75,7 @@ class SharedOptions:
     plan_budget: Count = 0
     on: AddressText | None = None
     squad: Word | None = None
+    on_submitter: bool = False
     by_agent: bool = False
     send_copies: bool = False
     private: bool = False
@@ -172,6 +174,7 @@ class AttemptRecord:
     attempt: Counter
     worker: AddressText
     outcome: Outcome | None = None
+    choice: Line | None = None  # Why the coordinator chose this worker.
 
 
 @record(kw_only=True)
@@ -349,7 +352,7 @@ class TaskEvent:
     """The body of a message that reports or requests a change to a task.
 
     Attributes:
-        action: From a worker: `result`, `question`, `error`,
+        action: From a worker: `result`, `question`, `error`, `give-up`,
             `refuse` (permanently), `decline`, `note`, `hold`, `start` or `claim`. From the
             submitter: a command of the user, `sync`, or `move`, which announces a new term. From a
             coordinator: `deny` (a batch, command or claim) or `resign`. From a former

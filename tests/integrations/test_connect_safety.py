@@ -31,6 +31,7 @@ TEXT_TOOLS = {
     "send_message",
     "read_result",
     "share_insight",
+    "rate_insight",
     "recall",
     "status",
 }

@@ -63,6 +63,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
                 "reply",
                 "read_result",
                 "share_insight",
+                "rate_insight",
                 "recall",
                 "status",
                 "add_task",

@@ -29,6 +29,7 @@ TASK_TOOLS = {
     "send_message",
     "recall",
     "share_insight",
+    "rate_insight",
     "read_skill",
 }
 MAX_SCHEMA_TOKENS = 1_200
@@ -272,6 +273,7 @@ def test_task_agent_sends_as_its_connected_peer_or_not_at_all(
             assert TASK_TOOLS - await list_tool_names(client) == {
                 "send_message",
                 "share_insight",
+                "rate_insight",
             }
             assert "Result submitted" in await client("finish", text="Done.", learned="It rains.")
 

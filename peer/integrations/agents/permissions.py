@@ -45,6 +45,7 @@ PRE_APPROVED_TOOLS = (
     "reply",
     "send_message",
     "share_insight",
+    "rate_insight",
     "recall",
     "status",
 )

@@ -24,6 +24,7 @@ from peer.formatting.messages import (
 )
 from peer.formatting.status import format_session_table, format_status
 from peer.governance.trusted_peers import is_trusted_name
+from peer.integrations.mcp.insight_tools import check_may_withdraw, rate_insight
 from peer.integrations.mcp.mail_tools import (
     InboxReader,
     format_previews,
@@ -50,6 +51,8 @@ from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
+
+    from peer.knowledge.recall import RecallResult
 
 
 INSTRUCTIONS = f"""Exchange messages and knowledge with a network of agents and their users.
@@ -80,6 +83,7 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         read_message,
         reply,
         share_insight,
+        rate_insight,
         recall,
         status,
         submitter.add_task,
@@ -136,12 +140,23 @@ def share_insight(
     topics: str = "",
     confidence: float = 0.5,
     *,
+    supersedes: str = "",
     squad: str = "",
     everywhere: bool = False,
 ) -> Iterator[str]:
-    """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
+    """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1.
+
+    `supersedes`: ids of insights that it corrects.
+    """
+    if replaced_ids := supersedes.replace(",", " ").split():
+        check_may_withdraw(peer)
     sent = peer.share(
-        text, topics=topics.split(), confidence=confidence, squad=squad, everywhere=everywhere
+        text,
+        topics=topics.split(),
+        confidence=confidence,
+        supersedes=replaced_ids,
+        squad=squad,
+        everywhere=everywhere,
     )
     yield from format_sent(sent)
     yield describe_scope(sent.repository, sent.squad)
@@ -155,6 +170,11 @@ def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Ite
     results = peer.recall(
         query, since=since or None, limit=check_range("limit", limit, 1, MAX_ITEMS)
     )
+    yield from format_recall(results)
+
+
+def format_recall(results: RecallResult) -> Iterator[str]:
+    """Yield the hits of a search as quoted text, and its cursor."""
     yield UNTRUSTED_NOTICE if results.hits else "No matching knowledge found"
     for hit in results.hits:
         yield from format_search_hit(hit)

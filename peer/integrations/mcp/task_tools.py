@@ -22,11 +22,14 @@ from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
 from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp import server
+from peer.integrations.mcp.insight_tools import rate_insight
 from peer.integrations.mcp.mail_tools import send_message
 from peer.integrations.mcp.overlap import OverlapGuard
 from peer.integrations.mcp.runner import (
+    MAX_ITEMS,
     ToolHandler,
     ToolRunner,
+    check_range,
 )
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.knowledge.visibility import filter_visible
@@ -34,12 +37,13 @@ from peer.locator import Locator
 from peer.mail.send import build_insight, send_items
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import submit
+from peer.tasks import confinement, feedback, submit
 from peer.tasks.commands import submit_command
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE
 from peer.tasks.methods import find_skill, list_skills
 from peer.tasks.permissions import get_access_level
+from peer.tasks.queue import GAVE_UP
 from peer.tasks.readers import list_readers
 from peer.tasks.result_files import collect_result_files
 from peer.views.task_notes import format_note
@@ -79,16 +83,18 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     ):
         return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
     recall = (
-        tools.recall if list_readers(owner_runner.get_peer().context, tools.task) else server.recall
+        tools.recall
+        if list_readers(owner_runner.get_peer().context, tools.task)
+        else _OwnerRecall(tools).recall
     )
     handlers += [tools.add_task, tools.tell_task, recall, read_skill]
     if agent_runner is None:
         return [*map(owner_runner.make_tool, handlers)]
     agent_runner.precondition = tools.check_running
-    sending_handlers: list[ToolHandler] = [
-        send_message,
-        server.share_insight,
-    ]
+    sending_handlers: list[ToolHandler] = [send_message, share_insight]
+    if confinement.is_trusted(owner_runner.get_peer().context, tools.task):
+        # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
+        sending_handlers = [send_message, server.share_insight, rate_insight]
     return [*map(owner_runner.make_tool, handlers), *map(agent_runner.make_tool, sending_handlers)]
 
 
@@ -119,15 +125,26 @@ class _AttemptTools:
                 f"this attempt has ended and the task is {task.state}; stop working on it"
             )
 
-    def finish(self, peer: Peer, text: str, files: str = "", learned: str = "") -> Iterator[str]:
+    def finish(
+        self,
+        peer: Peer,
+        text: str,
+        files: str = "",
+        learned: str = "",
+        *,
+        helped: str = "",
+        wrong: str = "",
+        failed: bool = False,
+    ) -> Iterator[str]:
         """Submit the result of your task, then end your turn.
 
         `files`: regular files in your working directory, one path per line. `learned`: advice for
-        similar tasks, in a sentence or two.
+        similar tasks, in a sentence or two. `helped`, `wrong`: ids of insights that you were shown.
+        `failed`: you could not do the task.
         """
         task = self.task
         text = validate_text(text)
-        metadata: dict[str, object] = {}
+        metadata: dict[str, object] = {GAVE_UP: True} if failed else {}
         if paths := [line.strip() for line in files.splitlines() if line.strip()]:
             metadata["files"] = collect_result_files(peer.context, task, paths)
         if learned.strip():
@@ -135,11 +152,14 @@ class _AttemptTools:
             if self._agent_runner is not None and get_access_level(peer.context, task) == "own":
                 yield from _publish_lesson(self._agent_runner.get_peer(), task, learned)
         with peer.home.transaction():
+            unknown_ids = feedback.store_verdicts(peer.context, task, helped, wrong)
             accepted = peer.home.tasks.submit_result(
                 task.id, task.attempt, text, canonical.encode(metadata).decode()
             )
         if not accepted:
             self.check_running()
+        if unknown_ids:
+            yield f"Ignored, since no such insight was shown to you: {' '.join(unknown_ids)}"
         yield "Result submitted; end your turn"
 
     def ask_submitter(self, peer: Peer, question: str) -> Iterator[str]:
@@ -187,6 +207,7 @@ class _AttemptTools:
         visible = partial(filter_visible, peer.context, list_readers(peer.context, self.task))
         search = KnowledgeSearch(peer.home, peer.address, peer.context.clock.wall_ms(), visible)
         hits = search.run(Query(text=query, limit=MAX_HITS), ignore_progress, lambda answer: 0).hits
+        feedback.record_shown_insights(peer.context, self.task, [hit.id for hit in hits])
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:
             yield from format_search_hit(hit)
@@ -258,6 +279,40 @@ def _publish_lesson(author: Peer, task: Task, learned: str) -> Iterator[str]:
 
 class _AlreadyPublishedError(Exception):
     """Aborts the transaction if the task's lesson has already been published."""
+
+
+class _OwnerRecall:
+    """The unrestricted search, for a task whose result no other peer can read."""
+
+    def __init__(self, tools: _AttemptTools) -> None:
+        self._tools = tools
+
+    def recall(
+        self, peer: Peer, query: str = "", since: str = "", limit: int = 10
+    ) -> Iterator[str]:
+        """Search the network's knowledge; the best match comes first, with its certainty.
+
+        `since` is an age such as 7d, or the cursor of an earlier result to get only newer items.
+        """
+        results = peer.recall(
+            query, since=since or None, limit=check_range("limit", limit, 1, MAX_ITEMS)
+        )
+        hit_ids = [hit.id for hit in results.hits]
+        feedback.record_shown_insights(peer.context, self._tools.task, hit_ids)
+        yield from server.format_recall(results)
+
+
+def share_insight(
+    peer: Peer,
+    text: str,
+    topics: str = "",
+    confidence: float = 0.5,
+    *,
+    squad: str = "",
+    everywhere: bool = False,
+) -> Iterator[str]:
+    """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
+    return server.share_insight(peer, text, topics, confidence, squad=squad, everywhere=everywhere)
 
 
 def read_skill(peer: Peer, name: str = "") -> Iterator[str]:

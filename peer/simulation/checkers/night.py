@@ -15,7 +15,17 @@ from peer.storage import Home
 from soma_protocol.messages import Item
 from soma_protocol.task_messages import TaskEvent, TaskState
 
-_WORKER_ACTIONS = ("result", "question", "error", "refuse", "decline", "note", "hold", "start")
+_WORKER_ACTIONS = (
+    "result",
+    "question",
+    "error",
+    "give-up",
+    "refuse",
+    "decline",
+    "note",
+    "hold",
+    "start",
+)
 _COMMANDS = ("tell", "answer", "accept", "return", "retry", "cancel", "rebase", "merged")
 
 

@@ -48,6 +48,22 @@ CREATE TABLE task_result (
 );
 CREATE INDEX task_result_worker ON task_result (worker, n);
 
+-- Why the coordinator chose the worker of an attempt.
+CREATE TABLE task_choice (
+    task    INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    reason  TEXT NOT NULL,
+    PRIMARY KEY (task, attempt)
+) WITHOUT ROWID;
+
+-- The id prefixes of the insights that a task's agent has seen. `verdict`: helped, wrong or NULL.
+CREATE TABLE task_insight (
+    task    INTEGER NOT NULL,
+    insight TEXT NOT NULL,
+    verdict TEXT,
+    PRIMARY KEY (task, insight)
+) WITHOUT ROWID;
+
 
 -- Autonomy.
 

@@ -172,3 +172,10 @@ def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, a
 def list_incomplete_files(owner: ReadableHome) -> list[str]:
     """Return the paths of the unparsable files that await a second read."""
     return [file for (file,) in _read_rows(owner, "SELECT file FROM unripe")]
+
+
+def set_wake_depth(owner: HomeOwner, session_id: int, wake_depth: int) -> None:
+    """Mark a session's turn as started by a message, or with 0 by its user."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.agent_sessions.update(session_id, {"wake_depth": wake_depth})

@@ -9,7 +9,7 @@ from peer.storage.merge_queues import MergeQueue
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task, TaskAttempt, TaskNote
 from soma_protocol.records import replace
-from soma_protocol.tasks import Event, State
+from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
 
 
@@ -221,3 +221,22 @@ def move_to_merge_queue(owner: HomeOwner, task: Task, queue: MergeQueue, coordin
     with home.transaction():
         home.merge_queues.put(queue._replace(coordinator=coordinator, state=state))
         home.tasks.set_code(task, replace(task.code, queue=state.id, authors=(coordinator,)))
+
+
+def record_result(owner: HomeOwner, task: Task, worker: str, outcome: Outcome) -> None:
+    """Add the verdict on a task's first attempt to a worker's record."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.task_results.record(task, 1, worker, outcome)
+
+
+def delete_tasks(owner: HomeOwner, tasks: Iterable[Task]) -> None:
+    """Delete finished tasks, as `work.keep_days` does."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.tasks.delete(tasks)
+
+
+def get_choices(owner: HomeOwner, task: Task) -> dict[int, str]:
+    """Return the reasons for the choice of a task's workers, by attempt."""
+    return _get_home(owner).tasks.get_choices(task)

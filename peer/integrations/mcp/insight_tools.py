@@ -1,0 +1,44 @@
+"""The MCP tool with which an agent rates another peer's insight or retracts its own.
+
+A rating is feedback, which readers cap and derive no trust from. Withdrawing an insight is
+permanent, so it is refused in a turn that another peer's message started (TRUST-4).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.api.peer import Peer
+from peer.formatting.output import ID_CHARS
+from peer.knowledge.feedback import find_claim, send_feedback
+from peer.mail.send import Sent
+from soma_protocol.errors import UsageError
+
+
+def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterator[str]:
+    """Report on an insight you used. `verdict`: helped, wrong, or retract (your own)."""
+    if verdict not in ("helped", "wrong", "retract"):
+        raise UsageError(f"invalid verdict {verdict[:40]!r}; choose from helped, wrong, retract")
+    claim = find_claim(peer.context, id)
+    short_id = claim.id[:ID_CHARS]
+    if verdict == "retract":
+        if claim.author != peer.context.address:
+            raise UsageError(f"{short_id} is another peer's; use the verdict `wrong` instead")
+        check_may_withdraw(peer)
+        outcome = peer.retract(claim.id, reason=reason)
+        state = outcome.state if isinstance(outcome, Sent) else "cancelled"
+    else:
+        state = send_feedback(
+            peer.context, claim.id, "helped" if verdict == "helped" else "wrong", reason
+        ).state
+    yield f"{short_id}  {verdict}: {state}"
+
+
+def check_may_withdraw(peer: Peer) -> None:
+    """Raise `UsageError` if a message woke the calling session, so that no user is watching."""
+    session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
+    if session is not None and session.wake_depth:
+        raise UsageError(
+            "insights cannot be retracted or superseded in a turn that a message started; ask "
+            "your user first"
+        )

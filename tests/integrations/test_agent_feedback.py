@@ -1,0 +1,137 @@
+"""Tests for the ways in which agents rate, correct and retract insights."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.tasks import submit
+from peer.tasks.feedback import ClosingReport, parse_closing_report
+from peer.worker.attempt import format_attempt_id
+from peer.worker.loop import recover_task, run_slot
+from peer.worker.methods import make_task_runner
+from tests.support import homes
+from tests.support.cli_tasks import add_script_engine, claim_next_task, open_peer_context
+from tests.support.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support.peer_cli import PeerCli, make_network
+
+FACT = "The copper furnace preheats for ninety minutes before casting"
+REPORTING_AGENT = r"""
+echo "The furnace stayed cold."
+printf '%s\n' "$1" | sed -n 's/^Insight \([a-z0-9]*\) from.*/WRONG: \1/p'
+echo "FAILED: no gas"
+"""
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
+
+
+def share(peer: PeerCli, text: str = FACT, author: str = "scout") -> str:
+    insight_id: str = peer("share", text, "--everywhere", "--as", author, "--json").json["ids"][0]
+    peer.tick_all()
+    return insight_id
+
+
+def list_evidence(peer: PeerCli) -> list[tuple[str, str]]:
+    evidence = peer("reputation", "scout", "--as", "core", "--json").json["evidence"]
+    return [(entry["kind"], entry["of"]) for entry in evidence if entry["counts"]]
+
+
+def get_state(peer: PeerCli, insight_id: str) -> Any:
+    return peer("why", insight_id, "--as", "core", "--json").json["state"]
+
+
+@pytest.mark.parametrize(("submitter", "is_published"), [("", True), ("eve@other", False)])
+def test_finish_rates_only_shown_insights_and_survives_a_crash(
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch, submitter: str, is_published: bool
+) -> None:
+    """TRUST-3, TRUST-4."""
+    shown = share(peer)
+    unseen = share(peer, "Zinc is stored in hall two")
+    with open_peer_context(peer, "core") as context:
+        homes.set_submitter(context, submit.add_task(context, "Cast the bell."), submitter)
+        task = claim_next_task(context)
+        monkeypatch.setenv("PEER_TASK", format_attempt_id(context, task))
+    monkeypatch.setenv("PEER_AGENT", "core@lab")
+    limit: dict[str, Any] = {} if submitter else {"limit": 1}
+
+    async def scenario() -> None:
+        async with connect_mcp(peer, "") as client:
+            assert ("rate_insight" in await list_tool_names(client)) == (not submitter)
+            hits = await client("recall", query="copper furnace", **limit)
+            assert shown[:8] in hits
+            await client("finish", text="No gas.", helped=shown[:8], wrong=unseen, failed=True)
+
+    run_async(scenario)
+    monkeypatch.delenv("PEER_TASK")
+    monkeypatch.delenv("PEER_AGENT")
+    with open_peer_context(peer, "core") as context:
+        recover_task(context, homes.get_task(context, task.id))
+        assert homes.get_task(context, task.id).state == "failed"
+    assert list_evidence(peer) == [("helped", shown)] * is_published
+
+
+def test_engine_without_tools_reports_on_the_insights_in_its_prompt(peer: PeerCli) -> None:
+    """TRUST-3."""
+    insight_id = share(peer)
+    peer.env["PEER_NAME"] = "core"
+    add_script_engine(peer, "mine", REPORTING_AGENT)
+    text = "Preheat the copper furnace before casting"
+    with open_peer_context(peer, "core") as context:
+        task_id = submit.add_task(context, text).id
+        run_slot(context, 0, make_task_runner(0))
+    task = peer("task", "show", task_id, "--as", "core", "--json").json
+    assert (task["state"], task["attempts"][0]["outcome"]) == ("failed", "gave_up")
+    assert list_evidence(peer) == [("wrong", insight_id)]
+
+
+@pytest.mark.parametrize(
+    ("output", "report"),
+    [
+        ("WRONG: abcd\nis quoted", ClosingReport("WRONG: abcd\nis quoted")),
+        ("ok\n**HELPED:** abcd\n\nLESSON: wait\n", ClosingReport("ok\nLESSON: wait", "  abcd")),
+        ("ok\nFAILED: none", ClosingReport("ok")),
+    ],
+)
+def test_only_the_last_lines_of_an_output_are_a_report(output: str, report: ClosingReport) -> None:
+    assert parse_closing_report(output) == report
+
+
+def test_agent_that_uses_the_command_line_gives_feedback(
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TRUST-2."""
+    insight_id = share(peer)
+    with monkeypatch.context() as patch:
+        patch.setenv("PEER_AGENT", "core")
+        peer("knowledge", "dispute", insight_id, "--because", "cold", "--as", "core")
+    assert list_evidence(peer) == [("wrong", insight_id)]
+    peer("knowledge", "endorse", insight_id, "--as", "core")
+    assert list_evidence(peer) == [("endorsement", insight_id)]
+    assert peer("why", insight_id, "--as", "core", "--json").json["supported_by"] == ["core"]
+
+
+def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer: PeerCli) -> None:
+    """TRUST-4."""
+    theirs = share(peer)
+    outdated, mistaken = share(peer, "Use port 80", "core"), share(peer, "Tin floats", "core")
+
+    async def scenario() -> None:
+        async with connect_session(peer, "core", peer.base) as core:
+            await core("rate_insight", id=theirs[:8], verdict="retract", fails=True)
+            await core("rate_insight", id=mistaken, verdict="helped", fails=True)
+            homes.set_wake_depth(core.peer.context, core.lock.session_id, 1)
+            await core("rate_insight", id=theirs[:8], verdict="wrong", reason="It takes an hour")
+            await core("rate_insight", id=mistaken, verdict="retract", fails=True)
+            await core("share_insight", text="Use port 81", supersedes=outdated, fails=True)
+            homes.set_wake_depth(core.peer.context, core.lock.session_id, 0)
+            await core("rate_insight", id=mistaken, verdict="retract")
+            await core("share_insight", text="Use port 81", supersedes=outdated[:8])
+
+    run_async(scenario)
+    assert list_evidence(peer) == [("wrong", theirs)]
+    assert (get_state(peer, outdated), get_state(peer, mistaken)) == ("superseded", "retracted")
