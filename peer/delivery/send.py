@@ -39,6 +39,7 @@ _HASH_BYTES = 67
 # cannot block delivery.
 LARGE_INBOX_FILES = 1_000
 MAX_PAGES_TO_LARGE_INBOX = 16
+LONG_FEED_PAGES = 200
 
 
 def build_pages(
@@ -446,6 +447,12 @@ def _clean_pull_outbox(peer: Context, audience: str, report: TickReport) -> None
 def get_page_name(peer: Context, page: SentPage) -> PageName:
     """Return the file name of a page that the local peer built."""
     return PageName(peer.name, page.epoch[:8], page.seq)
+
+
+def may_skip_feed_scan(peer: Context) -> bool:
+    """Throttle listings of a long feed, which would make a run of publications quadratic."""
+    page_count = peer.home.sent.get_stream(peer.home.state.epoch, ALL).open_pages
+    return page_count > LONG_FEED_PAGES and peer.should_skip_poll(ALL)
 
 
 def publish_feed(peer: Context) -> int:

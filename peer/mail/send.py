@@ -34,6 +34,7 @@ from peer.delivery.send import (
     InboxListing,
     build_pages,
     has_window_space,
+    may_skip_feed_scan,
     send_messages,
     sync_recipient_state,
     write_feed_pages,
@@ -90,7 +91,6 @@ from soma_registry import steward_documents
 if TYPE_CHECKING:
     from peer.mail.attachments import AttachmentSource, StoredAttachment
 
-LONG_FEED_PAGES = 200
 Kind = Literal["note", "question", "alert"]
 _MESSAGE_BODIES = (Note, Question, Answer, Alert)  # Only these can be exchanged by sessions.
 
@@ -753,7 +753,7 @@ def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _Folder
     try:
         if not peer.should_skip_poll("heartbeat"):
             key_state.detect_clone_in_heartbeat(peer)
-        if audience == ALL and not _may_skip_feed_scan(peer):
+        if audience == ALL and not may_skip_feed_scan(peer):
             key_state.detect_clone_in_feed(peer)
         if audience == ALL or "@" in peer.short_name(audience):
             return _FolderScan(None)
@@ -766,12 +766,6 @@ def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _Folder
     except HumanNeededError:
         peer.last_polled_ms.clear()
         raise
-
-
-def _may_skip_feed_scan(peer: Context) -> bool:
-    """Throttle listings of a long feed, which would make a run of publications quadratic."""
-    page_count = peer.home.sent.get_stream(peer.home.state.epoch, ALL).open_pages
-    return page_count > LONG_FEED_PAGES and peer.should_skip_poll(ALL)
 
 
 def _store_items(

@@ -36,7 +36,7 @@ EXEMPT = (
     "delivery/test_outbox_floods.py::test_one_author_filling_the_quarantine_does_not_evict_another_authors_content",
     "delivery/test_outbox_floods.py::test_quarantine_tracks_a_limited_number_of_possibly_half_written_files",
     "fuzz/test_regressions.py::test_quarantine_stays_bounded_while_a_flood_of_invalid_files_is_being_read",
-    "knowledge/test_beliefs.py::test_pruning_deletes_old_claims_unless_they_were_recently_endorsed",
+    "knowledge/test_beliefs.py::test_pruning_keeps_insights_and_recently_endorsed_items",
     "knowledge/test_beliefs.py::test_pruning_to_size_limit_deletes_oldest_claims_of_most_prolific",
     "mail/test_encryption.py::test_stored_plaintext_of_sent_message_is_deleted_with_its_item",
     "mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",

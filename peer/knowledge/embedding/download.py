@@ -24,12 +24,14 @@ def install_model() -> bool:
     from huggingface_hub import hf_hub_download
 
     try:
-        for name in embedding.FILES:
-            hf_hub_download(
-                embedding.MODEL, name, revision=embedding.REVISION, force_download=not missing
-            )
-    except Exception as error:  # The types depend on the client's version and HTTP library.
-        reason = " ".join(str(error).split())[:MAX_REASON_CHARS]
+        # The client's error types depend on its version and HTTP library.
+        with embedding.wrap_model_errors():
+            for name in embedding.FILES:
+                hf_hub_download(
+                    embedding.MODEL, name, revision=embedding.REVISION, force_download=not missing
+                )
+    except embedding.ModelError as error:
+        reason = " ".join(str(error.__cause__).split())[:MAX_REASON_CHARS]
         raise SomaError(
             f"cannot download {embedding.MODEL} from huggingface.co ({reason})",
             f"check the connection and try again, or copy {' and '.join(embedding.FILES)} to "

@@ -169,6 +169,7 @@ class ResourceBoundsChecker(Checker):
 
 
 FINAL_ROUNDS = 2
+CALLS_PER_RENEWAL = 4
 # Feed pages are kept for 90 days, but a wrong clock can make a page seem a week older.
 MIN_FEED_RETENTION_MS = (90 - 7) * DAY_MS
 EFFECTIVE_DOCUMENTS_SQL = (
@@ -190,6 +191,7 @@ class QuiescenceChecker(Checker):
 
     Feed pages expire after 90 days, in any round (AGE-2). A page of that age, less the week that a
     wrong clock can add (AGE-1), may be removed along with its attachments, at one call each.
+    Its insights are first renewed (KEEP-1). Each new page costs every peer a few calls.
 
     Activity that involves a hostile, departed or powered-off peer may continue. Each hostile or
     departed peer may cost the others up to 40 more calls.
@@ -205,6 +207,8 @@ class QuiescenceChecker(Checker):
         self._previous_files: dict[str, bytes] = {}
         self._first_written_ms: dict[str, int] = {}  # By path of feed page.
         self._expirable_paths: dict[str, set[str]] = {}  # By feed owner.
+        self._published_hashes: set[str] = set()
+        self._renewal_rounds: dict[str, int] = {}  # By path of a page with only renewed items.
 
     def on_round_end(self) -> None:
         """Check that the shared folder stays unchanged in the final rounds, heartbeats aside."""
@@ -217,7 +221,7 @@ class QuiescenceChecker(Checker):
             if self.world.round > self._last_round - FINAL_ROUNDS:
                 for path in sorted(files.keys() | self._previous_files.keys()):
                     unchanged = files.get(path) == self._previous_files.get(path)
-                    if unchanged or self._was_expired(path, files):
+                    if unchanged or self._was_expired(path, files) or self._is_new_renewal(path):
                         continue
                     if self._involves_only_live_peers(path):
                         self.fail("", f"{path} changed although the network should be idle")
@@ -225,13 +229,19 @@ class QuiescenceChecker(Checker):
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """Fail if a peer still writes more than routine files in the final rounds."""
-        if "/outbox/feed/" in path:
-            self._first_written_ms.setdefault(path, self.world.now_ms)
+        if "/outbox/feed/" in path and path not in self._first_written_ms:
+            self._first_written_ms[path] = self.world.now_ms
+            hashes = _list_item_hashes(data)
+            is_due = self._expirable_paths.get(instance.name)
+            if is_due and hashes and self._published_hashes.issuperset(hashes):
+                self._renewal_rounds[path] = self.world.round
+            self._published_hashes.update(hashes)
         if (
             not self._in_final_rounds
             or not instance.honest
             or is_heartbeat_path(path)
             or path.endswith("/canary")
+            or self._is_new_renewal(path)
         ):
             return
         if self._involves_only_live_peers(path):
@@ -266,7 +276,7 @@ class QuiescenceChecker(Checker):
             remaining = self.world.drive.list_files(f"peers/{instance.name}").keys()
             expired = len(self._expirable_paths[instance.name] - remaining)
             bound = 14 + members + documents + feed + attached + unread + expired
-            bound += remote_member_checks
+            bound += remote_member_checks + CALLS_PER_RENEWAL * len(self._renewal_rounds)
             if calls > bound + 40 * (members - len(self.world.list_honest_members())):
                 self.fail(
                     instance.name,
@@ -302,6 +312,10 @@ class QuiescenceChecker(Checker):
         expiring = {blob for path in old for blob in attachments[path]}
         staying = {blob for path in feed.keys() - old for blob in attachments[path]}
         return old | {f"peers/{name}/blobs/{blob}" for blob in expiring - staying}
+
+    def _is_new_renewal(self, path: str) -> bool:
+        """Return whether a feed page was first written in this round, with only renewed items."""
+        return self._renewal_rounds.get(path) == self.world.round
 
     def _was_expired(self, path: str, files: dict[str, bytes]) -> bool:
         """Return whether a file is gone and was expirable before its owner's last tick."""
@@ -405,6 +419,14 @@ class QuiescenceChecker(Checker):
                 continue
             if page.to in members and page.author in members:
                 self.fail(page.to, f"cleanup failed: {path} was never removed from the inbox")
+
+
+def _list_item_hashes(page: bytes) -> list[str]:
+    """Return the item hashes in a page's header, or none if the page is malformed."""
+    try:
+        return [str(digest) for digest in orjson.loads(page)["signed"]["items"]]
+    except (ValueError, TypeError, KeyError):
+        return []
 
 
 def _list_attachment_hashes(page: bytes) -> list[str]:
