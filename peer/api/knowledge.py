@@ -35,6 +35,7 @@ class KnowledgeApi(PeerBase):
         budget: int | None = None,
         hybrid: bool | None = None,
         embed_all: bool = False,
+        private: bool = True,
         progress: Callable[[int, int, str], None] = _ignore_progress,
         size: SizeFunction | None = None,
     ) -> RecallResult:
@@ -47,8 +48,8 @@ class KnowledgeApi(PeerBase):
             since: A time such as `7d`, or the cursor of an earlier result. With a cursor and no
                 query, the items after the cursor are returned in order.
             until: Return only items up to this time.
-            kinds: The item kinds to search: insight, answer, question or announcement. Defaults to
-                all.
+            kinds: The item kinds to search: insight, answer, question or announcement, or the
+                private records result, failure or decision. Defaults to all.
             cluster: Return only items from this cluster.
             limit: The maximum number of hits.
             budget: The maximum size of the whole result, in tokens of 3 UTF-8 bytes.
@@ -56,6 +57,8 @@ class KnowledgeApi(PeerBase):
                 installed, and falls back to full-text search with a logged warning if the model
                 fails.
             embed_all: Compute all missing embeddings before searching.
+            private: Also search the results and failures of tasks and the brain's decisions. They
+                are never shown to a session that another peer has woken.
             progress: Called during long work with the completed count, the total and a label.
             size: Measures a result in bytes for `budget`. Defaults to the size of its JSON.
 
@@ -70,6 +73,7 @@ class KnowledgeApi(PeerBase):
 
         if topic is not None:
             [topic] = validate_topics(topic)
+        session = self.home.agent_sessions.get(self.caller.session_id or 0)
         request = Query(
             text=query,
             topic=topic,
@@ -82,6 +86,7 @@ class KnowledgeApi(PeerBase):
             budget_tokens=budget,
             semantic=hybrid,
             embed_all=embed_all,
+            private=private and not (session and session.wake_depth),
         )
         search = KnowledgeSearch(
             self.home, self.address, SystemClock().wall_ms(), squads=list_own_squads(self.context)

@@ -29,7 +29,7 @@ from peer.governance.muting import is_muted
 from peer.governance.refresh import refresh_documents
 from peer.governance.remote_members import publish_remote_rosters
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.visibility import filter_visible
+from peer.knowledge.visibility import filter_visible, find_released_lessons
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.relays import PendingForward
 from soma_protocol import DAY_MS
@@ -284,6 +284,11 @@ class _Forwarder:
             relays.add_pending(
                 self.source, relays.filter_pending(self.source, target_ids), self.age_ms
             )
+            # A lesson was dropped when it arrived, and its endorsement may release it now.
+            released_ids = target_ids and target_ids & find_released_lessons(self.remote)
+            lessons = self.remote.home.knowledge.get_many(released_ids).values()
+            lesson_ids = [node.id for node in lessons if self._is_forwardable(node)]
+            relays.add_pending(self.source, lesson_ids, self.age_ms)
             state.put_all({cursor_key: last_row_id, f"{cursor_key}:epoch": epoch})
 
     def _is_forwardable(self, node: KnowledgeNode) -> bool:

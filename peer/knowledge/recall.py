@@ -2,7 +2,7 @@
 
 A query is plain words, without operators. Items that are encrypted, erased or awaiting approval are
 not indexed and are never found. Every hit shows its author, time and certainty, and outdated claims
-rank below current ones.
+rank below current ones. The owner also finds the outcomes of tasks; see `private_search`.
 
 A cursor is a position in this home's order of arrival. No later item is missed, and after a repair
 every item counts as new.
@@ -18,13 +18,14 @@ from functools import partial
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8, parse_duration_ms
 from peer.governance.muting import list_muted
-from peer.knowledge import embedding, models
+from peer.knowledge import embedding, models, private_search
 from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter, split_query_words
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
 from peer.knowledge.visibility import filter_by_squads
 from peer.storage import Home
 from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
+from peer.storage.private_records import RECORD_KINDS
 from peer.storage.tokenizer import MAX_QUERY_CHARS
 from soma_protocol.errors import UsageError
 from soma_protocol.names import to_full_address
@@ -99,6 +100,7 @@ class Query:
         budget_tokens: The maximum size of the whole result, in model tokens.
         semantic: Whether to use semantic search as well. None uses it if it is installed.
         embed_all: Whether to embed all pending items first, however long it takes.
+        private: Whether to search the private records too. Never set it for another peer's agent.
     """
 
     text: str = ""
@@ -112,6 +114,7 @@ class Query:
     budget_tokens: int | None = None
     semantic: bool | None = None
     embed_all: bool = False
+    private: bool = False
 
     def __post_init__(self) -> None:
         """Raise `UsageError` if the query is invalid."""
@@ -121,10 +124,11 @@ class Query:
             ("the cluster", self.cluster),
         ):
             check_utf8(text or "", label)
-        if unknown := [kind for kind in self.kinds if kind not in SEARCHABLE_KINDS]:
+        known_kinds = (*SEARCHABLE_KINDS, *RECORD_KINDS)
+        if unknown := [kind for kind in self.kinds if kind not in known_kinds]:
             raise UsageError(
                 f"cannot search for items of kind {unknown[0][:40]!r}; choose from "
-                f"{', '.join(SEARCHABLE_KINDS)}"
+                f"{', '.join(known_kinds)}"
             )
         if not 1 <= self.limit <= MAX_HITS:
             raise UsageError(
@@ -189,6 +193,10 @@ class KnowledgeSearch:
         matches = self._find(query, progress)
         with self._home.db.pin_data_version():
             hits = self._build_hits(query, matches)
+        if private_hits := self._find_private_records(query):
+            word_count = len(split_query_words(query.text))
+            hits = private_search.merge_hits(hits, private_hits, word_count)[: query.limit]
+            matches = replace(matches, total=matches.total + len(private_hits))
         result = RecallResult(
             hits=(),
             cursor=encode_cursor(self._home, matches.newest_row_id),
@@ -238,6 +246,33 @@ class KnowledgeSearch:
         with self._home.db.pin_data_version():
             hits = self._beliefs.fuse_rankings(rankings)
         return _Matches(hits, len(hits), newest, cosines=cosines, unembedded=unembedded)
+
+    def _find_private_records(self, query: Query) -> list[RecallHit]:
+        """Search the outcomes of tasks. Without words, they are listed only if a kind is named."""
+        if not query.private or query.cursor or not (query.text.strip() or query.kinds):
+            return []
+        store = self._home.private_records
+        record_filter = private_search.RecordFilter(
+            kinds=query.kinds or RECORD_KINDS,
+            topic=query.topic,
+            author=query.author and to_full_address(query.author, self._cluster),
+            cluster=query.cluster,
+            since_ms=self._subtract_age(query.since, "--since (a duration or a cursor)"),
+            until_ms=self._subtract_age(query.until, "--until"),
+        )
+        hits = list[RecallHit]()
+        for row_id, words in store.search(split_query_words(query.text)):
+            entry = store.find(row_id)
+            if entry is not None and record_filter.accepts(entry, self._address):
+                trust = round(self._beliefs.get_trust(entry.worker or self._address), 3)
+                fields = private_search.build_record_fields(entry, words, self._address)
+                hits.append(RecallHit(**fields, trust=trust))
+            if len(hits) >= max(MIN_RANKED_CANDIDATES, query.limit):
+                break
+        return hits
+
+    def _subtract_age(self, age: str | None, label: str) -> int | None:
+        return None if age is None else self._now_ms - parse_duration_ms(age, label)
 
     def _list_without_text(
         self, query: Query, search_filter: NodeFilter, newest_row_id: int
@@ -303,13 +338,9 @@ class KnowledgeSearch:
             author = to_full_address(author, self._cluster)
         if query.cursor is not None:
             after_row_id = decode_cursor(self._home, query.cursor)
-        elif query.since is not None:
-            since_ms = self._now_ms - parse_duration_ms(
-                query.since, "--since (a duration or a cursor)"
-            )
-        until_ms = None
-        if query.until is not None:
-            until_ms = self._now_ms - parse_duration_ms(query.until, "--until")
+        else:
+            since_ms = self._subtract_age(query.since, "--since (a duration or a cursor)")
+        until_ms = self._subtract_age(query.until, "--until")
         return NodeFilter(
             kinds=query.kinds,
             topic=query.topic,

@@ -3,7 +3,8 @@
 `filter_trustworthy` is the only such check. The rules, in order:
 
 1. A trusted peer wrote the claim, or the person behind a trusted peer endorsed it. An agent's
-   feedback never qualifies a claim, so an agent cannot be talked into granting trust.
+   feedback never qualifies a claim, so an agent cannot be talked into granting trust. A lesson
+   counts as written by its author and by each of its contributors (LESSON-4).
 2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
    compromised. The author is not muted.
 3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
@@ -25,6 +26,7 @@ from peer.governance.muting import is_muted
 from peer.governance.remote_members import get_remote_member
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge import KnowledgeNode, OpinionRecord
+from soma_protocol import canonical
 
 
 def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
@@ -48,7 +50,7 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         if peer.address in opinions and not opinions[peer.address].is_positive:
             return False
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
-        is_author_trusted = scorer.circle.trusts(claim.author)
+        is_author_trusted = all(map(scorer.circle.trusts, _list_writers(claim)))
         if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
             return False
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
@@ -64,6 +66,14 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         )
 
     return [claim for claim in claims if is_trustworthy(claim)]
+
+
+def _list_writers(claim: KnowledgeNode) -> list[str]:
+    """Return a claim's author, and the peers that could have dictated it to the author's agent."""
+    body = canonical.decode(claim.data).get("body", {}) if claim.kind == "insight" else {}
+    contributors = body.get("contributors")
+    # Older versions stored this field without validating it.
+    return [claim.author, *map(str, contributors if isinstance(contributors, list) else ())]
 
 
 def _is_remote_key(peer: Context, author: str, key: str) -> bool:

@@ -11,6 +11,7 @@ The rules, in order:
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
 3. A reader in another cluster does not see an item with the topic `local`, or an item that builds
    on one at any depth: an answer, correction, derived insight, endorsement, dispute or retraction.
+   The lesson of a task is exempt once a person has endorsed it, unless it belongs to a squad.
 4. A reader in another cluster does not see an item that a charter's `carry` rule holds back.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
 6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
@@ -33,6 +34,7 @@ from peer.governance.squads import list_common_squads, list_own_squads
 from peer.knowledge.beliefs import Beliefs
 from peer.storage import Home
 from peer.storage.knowledge import KnowledgeNode
+from soma_protocol import canonical
 from soma_protocol.messages import Answer, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
 
@@ -59,7 +61,7 @@ def filter_visible(
     hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
     hidden |= _find_retracted(peer, items)
     if any(is_external(peer, reader) for reader in readers):
-        hidden |= knowledge.find_topic_closure(LOCAL_TOPIC)
+        hidden |= knowledge.find_topic_closure(LOCAL_TOPIC, find_released_lessons(peer))
         hidden |= _find_blocked_by_charter(peer, items)
     return [
         node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
@@ -102,6 +104,25 @@ def list_reply_readers(item: Item) -> set[str]:
 def is_external(peer: Context, address: str) -> bool:
     """Return whether a full address is outside the peer's cluster."""
     return cluster_of(address) != peer.identity.cluster
+
+
+def find_released_lessons(peer: Context) -> set[str]:
+    """Return the ids of the lessons that may leave their cluster despite the topic `local`.
+
+    A person in the author's cluster must have endorsed them (LESSON-3).
+    """
+    knowledge = peer.home.knowledge
+    authors = peer.home.lessons.find_endorsed_insights(LOCAL_TOPIC)
+    links = knowledge.get_incoming_links(authors, ("supports",))
+    endorsements = knowledge.get_many([link.id for edges in links.values() for link in edges])
+    return {
+        lesson_id
+        for lesson_id, edges in links.items()
+        for link in edges
+        if cluster_of(link.author) == cluster_of(authors[lesson_id])
+        and link.author != authors[lesson_id]
+        and not canonical.decode(endorsements[link.id].data).get("auto")
+    }
 
 
 def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:

@@ -114,6 +114,10 @@ _TABLES = (
     "transfer_error",
     "task_allowance",
     "task_reservation",
+    "lesson",
+    "private_record",
+    "followed_path",
+    "imported_section",
 )
 
 

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from peer.storage.knowledge import KnowledgeStore
     from peer.storage.knowledge_index import KnowledgeIndex
     from peer.storage.lasting import LastingStore
+    from peer.storage.lessons import LessonStore
     from peer.storage.mail_index import MailIndex
     from peer.storage.mentoring import MentoringStore
     from peer.storage.merge_queues import MergeQueueStore
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from peer.storage.neighbours import NeighbourStore
     from peer.storage.notices import NoticeStore
     from peer.storage.presence import PresenceStore
+    from peer.storage.private_records import PrivateRecordStore
     from peer.storage.quarantine import QuarantineStore
     from peer.storage.receipts import ReceiptStore
     from peer.storage.received import ReceivedStore
@@ -104,6 +106,7 @@ class Home:
     health_issues: _LazyStore[HealthIssueStore] = _LazyStore("health_issues", "HealthIssueStore")
     knowledge: _LazyStore[KnowledgeStore] = _LazyStore("knowledge", "KnowledgeStore")
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge_index", "KnowledgeIndex")
+    lessons: _LazyStore[LessonStore] = _LazyStore("lessons", "LessonStore")
     mail_index: _LazyStore[MailIndex] = _LazyStore("mail_index", "MailIndex")
     mentoring: _LazyStore[MentoringStore] = _LazyStore("mentoring", "MentoringStore")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
@@ -114,6 +117,9 @@ class Home:
     neighbours: _LazyStore[NeighbourStore] = _LazyStore("neighbours", "NeighbourStore")
     notices: _LazyStore[NoticeStore] = _LazyStore("notices", "NoticeStore")
     presence: _LazyStore[PresenceStore] = _LazyStore("presence", "PresenceStore")
+    private_records: _LazyStore[PrivateRecordStore] = _LazyStore(
+        "private_records", "PrivateRecordStore"
+    )
     quarantine: _LazyStore[QuarantineStore] = _LazyStore("quarantine", "QuarantineStore")
     receipts: _LazyStore[ReceiptStore] = _LazyStore("receipts", "ReceiptStore")
     received: _LazyStore[ReceivedStore] = _LazyStore("received", "ReceivedStore")

@@ -87,6 +87,7 @@ class ErasureStore:
             for item_id in RelayStore(self._db).collect_orphans():
                 node = knowledge.get(item_id)
                 if node is not None and knowledge.erase(node.author, item_id, strip_content):
+                    self._delete_private_records(item_id)
                     self._db.write(_SET_FLAG, _PURGE_PENDING_KEY)
                     digest = hashlib.sha256(node.data).hexdigest()
                     # A bridge that forwarded the item further needs this to withdraw it too.
@@ -110,7 +111,7 @@ class ErasureStore:
         """Overwrite recently erased content on disk. Must be called outside a transaction."""
         if self._db.read_one("SELECT 1 FROM self WHERE name = ?", _PURGE_PENDING_KEY) is None:
             return
-        if self._db.purge_deleted(("known_words", "words")):
+        if self._db.purge_deleted(("known_words", "words", "private_words")):
             with self._db.transaction(durable=False):
                 self._db.write("DELETE FROM self WHERE name = ?", _PURGE_PENDING_KEY)
 
@@ -126,6 +127,7 @@ class ErasureStore:
             author,
         )
         if was_known or row is not None:
+            self._delete_private_records(item_id)
             self._db.write(_SET_FLAG, _PURGE_PENDING_KEY)
         if row is None:
             return
@@ -146,6 +148,11 @@ class ErasureStore:
             "UPDATE task SET text = '', result = NULL, made = '{}' WHERE cause = ?", item_id
         )
         mail_index.remove_from_index(self._db, row_id)
+
+    def _delete_private_records(self, item_id: str) -> None:
+        from peer.storage.private_records import PrivateRecordStore
+
+        PrivateRecordStore(self._db).delete_caused_by(item_id)
 
     def _redact_own_pages(self, author: str, digest: str) -> None:
         """Remove an item from the stored feed pages, so that they are rewritten without it."""

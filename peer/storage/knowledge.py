@@ -318,15 +318,20 @@ class KnowledgeStore:
                 topics[row_id].append(topic)
         return topics
 
-    def find_topic_closure(self, topic: str) -> set[str]:
-        """Return the ids of the items with a topic, and of all that link to them at any depth."""
+    def find_topic_closure(self, topic: str, exempt_ids: Collection[str] = ()) -> set[str]:
+        """Return the ids of the items with a topic, and of all that link to them at any depth.
+
+        The items in `exempt_ids` are treated as if they did not have the topic.
+        """
         rows = self._db.read(
             "WITH RECURSIVE closure (id) AS ("
             " SELECT node.id FROM about JOIN node ON node.n = about.node WHERE about.topic = ?"
+            " AND node.id NOT IN (SELECT value FROM json_each(?))"
             " UNION SELECT node.id FROM closure JOIN edge ON edge.target = closure.id"
             " JOIN node ON node.n = edge.source"
             ") SELECT id FROM closure",
             topic,
+            canonical.encode(sorted(exempt_ids)).decode(),
         )
         return {item_id for (item_id,) in rows}
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from peer.storage.private_records import PrivateRecordStore
 from peer.storage.task_history import TaskHistory
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import HELD, Task, TaskAttempt
@@ -498,6 +499,8 @@ class TaskStore(TaskHistory):
         )
         if changed and event in tasks.EVENT_OUTCOMES:
             self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
+        if changed:
+            self._update_private_records(task, now_ms)
         if changed and task.state == "done":
             self._db.write("UPDATE task SET day = NULL WHERE n = ?", task.row_id)
             self._recount_dependents(task)
@@ -512,10 +515,16 @@ class TaskStore(TaskHistory):
         """Give a replica a state, and update the local tasks that depend on it."""
         sql = "UPDATE task SET state = ?, since = ? WHERE n = ? AND state <> ?"
         if self._db.write(sql, state, now_ms, task.row_id, state):
+            self._update_private_records(task, now_ms)
             if state in tasks.FINISHED_STATES:
                 self._release_dependents(task, state, now_ms)
             else:
                 self._recount_dependents(task)
+
+    def _update_private_records(self, before: Task, now_ms: int) -> None:
+        if before.method not in tasks.BUILTIN_METHODS:
+            after = self.get_by_row_id(before.row_id)
+            PrivateRecordStore(self._db).record_change(before, after, now_ms)
 
     def _release_dependents(self, task: Task, state: State, now_ms: int) -> None:
         """Unblock the dependents of a finished task, or fail them if it did not succeed."""
@@ -787,6 +796,7 @@ class TaskStore(TaskHistory):
             "DELETE FROM task_attempt WHERE task = ?",
             "DELETE FROM task_choice WHERE task = ?",
             "DELETE FROM task_insight WHERE task = ?",
+            "DELETE FROM lesson WHERE task = ?",
             "DELETE FROM task_reservation WHERE task = ?",
             "DELETE FROM task_subscriber WHERE task = ?",
             "DELETE FROM task WHERE n = ?",

@@ -131,6 +131,13 @@ class Task(NamedTuple):
         return not (options.question or options.review_of) and self.method != tasks.THINK
 
     @property
+    def leaves_lesson(self) -> bool:
+        """Whether it may publish a lesson. Answers, reviews, plans and private tasks do not."""
+        return (
+            self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.options.private
+        )
+
+    @property
     def is_finished(self) -> bool:
         """Whether the task is done, failed or cancelled."""
         return self.state in tasks.FINISHED_STATES

@@ -26,7 +26,9 @@ from soma_protocol.tasks import THINK, Event, State
 
 DENIED_COMMAND_KEY_PREFIX = "task-command:"  # Of a notice; a short task ID follows.
 ALREADY_READ = "the question has already been read"
+MAX_LESSON_CHARS = 1_000
 
+_EMPTY_LESSONS = ("", "-", "n/a", "no", "none", "nothing", "nothing new", "null")
 _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
@@ -124,6 +126,7 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
     """
     if canonical.decode(metadata.encode()).get(GAVE_UP):
         return give_up_attempt(peer, task, result, metadata)
+    _keep_lesson(peer, task, metadata)
     if task.coordinator:
         return end_assignment(peer, task, "result", result, metadata)
     event: Event = task.options.review_event or "done"
@@ -167,6 +170,22 @@ def give_up_attempt(peer: Context, task: Task, explanation: str, metadata: str =
         peer.home.tasks.set_outcome(task, "gave_up")
         has_other_workers = task.options.squad and not task.options.on
         return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
+
+
+def _keep_lesson(peer: Context, task: Task, metadata_json: str) -> None:
+    """Store the lesson of a local attempt, which `lessons` publishes if the result is accepted."""
+    if not task.leaves_lesson:
+        return
+    metadata = canonical.decode(metadata_json.encode())
+    if "by" in metadata:  # Only the worker publishes a lesson.
+        return
+    text = one_line(str(metadata.get("learned", "")), MAX_LESSON_CHARS)
+    # An agent that has only resolved a conflict does not repeat its lesson.
+    if not text and (task.attempt - 1, "", "conflict") in peer.home.tasks.list_attempts(task):
+        text = peer.home.lessons.find_text(task.row_id, task.attempt - 1)
+    if text and text.lower().strip(" .!()") not in _EMPTY_LESSONS:
+        with peer.home.db.atomic():
+            peer.home.lessons.add(task.row_id, task.attempt, text)
 
 
 def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
@@ -352,6 +371,12 @@ def end_assignment(
         # Another peer's plain task needs nothing more from here, even if its coordinator sleeps.
         is_done = action == "result" and task.submitter and not is_examined
         home.tasks.set_replica_state(task, "done" if is_done else "waiting", peer.clock.wall_ms())
+        # The coordinator's later records omit the outcome, unless this peer is the submitter.
+        if action == "result":
+            made = metadata or current.metadata_json
+            home.private_records.add_result(task, text, made, peer.clock.wall_ms())
+        elif action in ("error", "give-up"):
+            home.private_records.add_failure(task, text, "", peer.clock.wall_ms())
     return True
 
 

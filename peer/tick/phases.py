@@ -336,6 +336,10 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
             allowances.top_up_empty_allowances(peer)
             claims.advertise_tasks(peer)
             dispatch.dispatch_pending(peer, may_pack=False)
+            if peer.home.lessons.list_due():
+                from peer.tasks.lessons import settle_lessons
+
+                report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
 
 

@@ -31,6 +31,7 @@ from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
 from peer.worker.engines import CommandEngine
 from peer.worker.engines.base import EngineEvent, Turn
+from peer.worker.lesson_line import extract_lesson
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
@@ -330,7 +331,8 @@ class _AgentSession:
         report = feedback.parse_closing_report(answer)
         feedback.store_verdicts(self._peer, self._attempt.task, report.helped, report.wrong)
         metadata = {GAVE_UP: True} if report.has_failed else {}
-        return AttemptOutcome(result=report.text, metadata=canonical.encode(metadata).decode())
+        outcome = AttemptOutcome(result=report.text, metadata=canonical.encode(metadata).decode())
+        return extract_lesson(outcome) if self._attempt.task.leaves_lesson else outcome
 
     def _build_question_outcome(self, question: str) -> AttemptOutcome:
         if self._attempt.task.can_ask:

@@ -27,6 +27,7 @@ from peer.tasks import (
     dispatch,
     feedback,
     integration,
+    lessons,
     permissions,
     queue,
     submit,
@@ -87,6 +88,7 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
 
 def _dispatch_tasks(peer: Context) -> None:
     updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+    lessons.publish_lessons_now(peer)
 
 
 def _run_until_idle(
@@ -168,6 +170,8 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
         assignee.report_start(peer, task)
         commit_outcome(peer, task, runner(peer, task))
         dispatch.sync_tasks(peer, [task])
+        if task.leaves_lesson:
+            lessons.publish_lessons_now(peer)
         _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
         count += 1
 

@@ -34,6 +34,7 @@ from peer.tasks.setup import list_excluded_paths
 from peer.tasks.workspace import PreparedWorkspace
 from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
+from peer.worker.lesson_line import LESSON_PREFIX
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import THINK
@@ -123,6 +124,17 @@ _CLOSING = (
     "When you are done, call the tool `finish` with the result, and include anything that you "
     "could not do."
 )
+_CLOSING_WITHOUT_TOOLS = (
+    "When you are done, output the result, and include anything that you could not do."
+)
+_LESSON = (
+    "If you learned something that would help with a similar task, such as a cause, a pitfall or a"
+    " command that works, {}. Write one or two sentences that make sense without this task. Your"
+    " team can read the lesson once the result is accepted, so leave out secrets, and do not repeat"
+    " the result or an insight that you were shown."
+)
+_LESSON_WITH_TOOL = "pass it to `finish` as `learned`"
+_LESSON_WITH_OUTPUT = f"end your output with one line that starts with `{LESSON_PREFIX}`"
 
 
 def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool = True) -> str:
@@ -224,7 +236,10 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield _CONFINEMENT[attempt.sandbox_mode]
     failure = _FAILURE_WITH_TOOL if has_tools else _FAILURE_WITH_OUTPUT
     questions = _QUESTIONS.format(_ASK_WITH_TOOL if has_tools else _ASK_WITH_OUTPUT)
-    yield f"{questions if task.can_ask else _NO_QUESTIONS} {_CLOSING} {failure}"
+    if task.leaves_lesson:
+        yield _LESSON.format(_LESSON_WITH_TOOL if has_tools else _LESSON_WITH_OUTPUT)
+    closing = _CLOSING if has_tools else _CLOSING_WITHOUT_TOOLS
+    yield f"{questions if task.can_ask else _NO_QUESTIONS} {closing} {failure}"
 
 
 def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:

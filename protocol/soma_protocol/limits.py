@@ -59,6 +59,7 @@ topics_max = 16
 serves_max = 16  # Goals that an announcement serves.
 evidence_max = 16
 claims_max = 16
+contributors_max = 16  # Other peers that have influenced a lesson.
 first_max = 3  # Experts that a question addresses first.
 erased_max = 256  # Hashes in an erasure.
 digest_lines_max = 100

@@ -95,6 +95,8 @@ class Insight:
             root commit. None if it applies everywhere.
         squad: The squad that it applies to, or None for all peers.
         task: If it is the lesson of a task, that task's id.
+        contributors: The other peers whose text the agent that wrote it had read, such as the
+            submitter of that task. It deserves no more trust than any of them.
     """
 
     kind: ClassVar[str] = "insight"
@@ -109,6 +111,7 @@ class Insight:
     repository: Line | None = None
     squad: Word | None = None
     task: ItemId | None = None
+    contributors: Annotated[tuple[AddressText, ...], AtMost(limits.contributors_max)] | None = None
 
 
 @record(kw_only=True)

@@ -140,7 +140,7 @@ class ResultMetadata:
         unmarked_conflicts: Those of them without markers, such as modified and deleted files.
         files: The names of the files that were submitted with the result.
         sha256: Their hashes.
-        learned: The id of the insight that the agent shared.
+        learned: The start of the agent's lesson.
         sandbox: How the agent was confined.
         accepted: Whether the result has passed its review.
     """

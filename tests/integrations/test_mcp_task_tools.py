@@ -119,9 +119,7 @@ def test_finish_stores_result_and_files_and_publishes_lesson_once(
     }
     assert (folder / "result" / "table.csv").read_text() == "copper,2"
     with open_peer_context(peer, "core") as core:
-        assert [item.body["text"] for item in homes.list_written(core, "insight")] == [
-            "Copper is in hall 2."
-        ]
+        assert homes.list_written(core, "insight") == []  # The result is not accepted yet.
 
 
 def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
@@ -265,8 +263,6 @@ def test_task_agent_sends_as_its_connected_peer_or_not_at_all(
     async def scenario() -> None:
         async with connect_mcp(peer, "") as client:
             await client("send_message", to="scout", text="hello")
-            await client("finish", text="Done.", learned="Copper conducts.")
-            await client("finish", text="Done.", learned="Copper conducts.")
 
     async def scenario_without_peer() -> None:
         async with connect_mcp(peer, "") as client:
@@ -282,7 +278,7 @@ def test_task_agent_sends_as_its_connected_peer_or_not_at_all(
     run_async(scenario_without_peer)
     with open_peer_context(peer, "core") as core, open_peer_context(peer, "librarian") as librarian:
         assert homes.list_written(core) == []
-        assert [item.kind for item in homes.list_written(librarian)] == ["note", "insight"]
+        assert [item.kind for item in homes.list_written(librarian)] == ["note"]
 
 
 def test_agent_can_add_subtask_send_it_notes_and_read_its_state(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -43,7 +44,10 @@ DEFAULT_LIMIT = 20
     "kinds",
     multiple=True,
     metavar="K",
-    help="Only insight, answer, question or announcement; repeatable",
+    help=(
+        "Only insight, answer, question, announcement, or a task's result, failure or decision;"
+        " repeatable"
+    ),
 )
 @click.option("--cluster", metavar="C", help="Only items from this cluster")
 @click.option(
@@ -95,6 +99,7 @@ def command(
             **filters | {"limit": filters["limit"] or DEFAULT_LIMIT},
             hybrid=False if words_only else hybrid or None,
             embed_all=embed_all,
+            private=not os.environ.get("PEER_TASK"),  # Other peers may read the task's result.
             progress=lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
             size=_measure_json_bytes if invocation.json else _measure_text_bytes,
         )

@@ -34,7 +34,6 @@ from peer.integrations.mcp.runner import (
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
-from peer.mail.send import build_insight, send_items
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import confinement, feedback, submit
@@ -48,7 +47,7 @@ from peer.tasks.readers import list_readers
 from peer.tasks.result_files import collect_result_files
 from peer.views.task_notes import format_note
 from soma_protocol import canonical
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 from soma_protocol.tasks import MAX_QUESTION_CHARS, THINK
 
 if TYPE_CHECKING:
@@ -72,7 +71,7 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
         Locator(home=locator.home, network=locator.network, name=address, environment=os.environ)
     )
     agent_runner = ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
-    tools = _AttemptTools(name, owner_runner, agent_runner)
+    tools = _AttemptTools(name, owner_runner)
     owner_runner.precondition = tools.check_running
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
     if tools.task.can_ask:
@@ -101,15 +100,9 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
 class _AttemptTools:
     """The tools that act on the calling agent's own task attempt."""
 
-    def __init__(
-        self,
-        name: str,
-        owner_runner: ToolRunner,
-        agent_runner: ToolRunner | None,
-    ) -> None:
+    def __init__(self, name: str, owner_runner: ToolRunner) -> None:
         self._id, _, self._attempt = name.partition(":")
         self._owner_runner = owner_runner
-        self._agent_runner = agent_runner
         self._overlap_guard = OverlapGuard()
 
     @property
@@ -148,9 +141,7 @@ class _AttemptTools:
         if paths := [line.strip() for line in files.splitlines() if line.strip()]:
             metadata["files"] = collect_result_files(peer.context, task, paths)
         if learned.strip():
-            metadata["learned"] = learned = validate_text(learned)
-            if self._agent_runner is not None and get_access_level(peer.context, task) == "own":
-                yield from _publish_lesson(self._agent_runner.get_peer(), task, learned)
+            metadata["learned"] = validate_text(learned)
         with peer.home.transaction():
             unknown_ids = feedback.store_verdicts(peer.context, task, helped, wrong)
             accepted = peer.home.tasks.submit_result(
@@ -206,7 +197,9 @@ class _AttemptTools:
         """Search this peer's knowledge; the best match comes first."""
         visible = partial(filter_visible, peer.context, list_readers(peer.context, self.task))
         search = KnowledgeSearch(peer.home, peer.address, peer.context.clock.wall_ms(), visible)
-        hits = search.run(Query(text=query, limit=MAX_HITS), ignore_progress, lambda answer: 0).hits
+        is_brain = self.task.method == THINK and not list_readers(peer.context, self.task)
+        request = Query(text=query, limit=MAX_HITS, private=is_brain)
+        hits = search.run(request, ignore_progress, lambda answer: 0).hits
         feedback.record_shown_insights(peer.context, self.task, [hit.id for hit in hits])
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:
@@ -257,28 +250,6 @@ class _AttemptTools:
         is_answer = other.state == "needs_input" and other.cause == own_task.id
         submit_command(peer.context, other, "answer" if is_answer else "tell", text)
         yield "The note will be delivered"
-
-
-def _publish_lesson(author: Peer, task: Task, learned: str) -> Iterator[str]:
-    """Publish a task's lesson at most once, in a thread named after the task's ID."""
-
-    def check_unpublished() -> None:
-        if author.home.messages.list_thread(task.id):
-            raise _AlreadyPublishedError
-
-    try:
-        body = build_insight(learned, (), 0.5)
-        send_items(
-            author.context, ["all"], [body], thread=task.id, in_transaction=check_unpublished
-        )
-    except _AlreadyPublishedError:
-        return
-    except SomaError as error:
-        yield f"What you learned was not published: {error}"
-
-
-class _AlreadyPublishedError(Exception):
-    """Aborts the transaction if the task's lesson has already been published."""
 
 
 class _OwnerRecall:

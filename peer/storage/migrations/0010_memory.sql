@@ -30,6 +30,60 @@ CREATE INDEX recovered_item_key ON recovered_item (key);
 
 -- Lessons, private records and imports.
 
+-- The lessons of local attempts. `insight` and `digest` are set once a lesson is published.
+CREATE TABLE lesson (
+    task    INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    text    TEXT NOT NULL,
+    insight TEXT,
+    digest  TEXT,
+    PRIMARY KEY (task, attempt)
+) WITHOUT ROWID;
+
+-- See `PrivateRecord`. `cause` is the task's cause. The index refers to `n`, so it is never reused.
+CREATE TABLE private_record (
+    n       INTEGER PRIMARY KEY AUTOINCREMENT,
+    task    TEXT NOT NULL,
+    kind    TEXT NOT NULL,
+    cause   TEXT,
+    worker  TEXT NOT NULL,
+    labels  TEXT NOT NULL,
+    at      INTEGER NOT NULL,
+    request TEXT NOT NULL,
+    outcome TEXT NOT NULL,
+    UNIQUE (task, kind)
+);
+CREATE INDEX private_record_kind ON private_record (kind);
+CREATE INDEX private_record_cause ON private_record (cause) WHERE cause IS NOT NULL;
+
+INSERT INTO private_record (task, kind, cause, worker, labels, at, request, outcome)
+SELECT id, CASE WHEN state = 'failed' THEN 'failure' WHEN method = 'think' THEN 'decision'
+        ELSE 'result' END,
+    cause, coalesce(json_extract(made, '$.by'), ''),
+    coalesce(json_extract(options, '$.labels'), '[]'), since, substr(text, 1, 1000),
+    substr(CASE state WHEN 'failed' THEN why ELSE result END, 1, 16000)
+FROM task
+WHERE text <> '' AND method NOT IN ('noop', 'echo', 'sleep', 'aggregate', 'report')
+    AND (state = 'done' AND result <> '' OR state = 'failed' AND attempt > 0 AND why <> '')
+ORDER BY n;
+
+-- The paths that every tick imports again. `options` is an `ImportOptions`, and `fingerprint`
+-- identifies the state of the files after the last complete import.
+CREATE TABLE followed_path (
+    path        TEXT PRIMARY KEY,
+    options     TEXT NOT NULL,
+    fingerprint TEXT NOT NULL DEFAULT ''
+) WITHOUT ROWID;
+
+-- See `ImportedSection`.
+CREATE TABLE imported_section (
+    file    TEXT NOT NULL,
+    digest  TEXT NOT NULL,
+    heading TEXT NOT NULL,
+    insight TEXT NOT NULL,
+    PRIMARY KEY (file, digest)
+);
+
 
 -- Feedback and task outcomes.
 

@@ -1,0 +1,122 @@
+"""Find private records for `recall`, and merge them into its hits from shared knowledge.
+
+The two have separate indexes, whose scores cannot be compared. They are merged by the number of
+query words that each hit contains.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Protocol, TypeVar
+
+from peer.core.text import Row, format_timestamp, one_line
+from peer.storage.private_records import PrivateRecord
+from soma_protocol.names import to_short_name
+from soma_protocol.records import record
+
+MAX_EXCERPT_CHARS = 1_200
+_LEADING_CHARS = 200  # Shown before the first match in a long outcome.
+_MAX_REQUEST_CHARS = 160
+
+
+class _Hit(Protocol):
+    @property
+    def words(self) -> tuple[str, ...]: ...
+
+
+HitT = TypeVar("HitT", bound=_Hit)
+
+
+@record(kw_only=True)
+class RecordFilter:
+    """The conditions of a search, as in `NodeFilter`. Labels count as topics."""
+
+    kinds: Sequence[str]
+    topic: str | None
+    author: str | None
+    cluster: str | None
+    since_ms: int | None
+    until_ms: int | None
+
+    def accepts(self, entry: PrivateRecord, address: str) -> bool:
+        """Return whether a record meets all conditions. `address` is that of the local peer."""
+        author = entry.worker or address
+        return (
+            entry.kind in self.kinds
+            and self.topic in (None, *json.loads(entry.labels_json))
+            and self.author in (None, author)
+            and self.cluster in (None, author.partition("@")[2])
+            and (self.since_ms is None or entry.timestamp_ms >= self.since_ms)
+            and (self.until_ms is None or entry.timestamp_ms < self.until_ms)
+        )
+
+
+def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str) -> Row:
+    """Return the field values of the `RecallHit` for a private record, except `trust`.
+
+    Args:
+        entry: The record.
+        words: The query words that occur in it.
+        address: The local peer's full address.
+    """
+    excerpt = _make_excerpt(entry.outcome, words)
+    return {
+        "id": entry.task_id,
+        "sender": to_short_name(entry.worker or address, address.partition("@")[2]),
+        "kind": entry.kind,
+        "text": f"Task: {one_line(entry.request, _MAX_REQUEST_CHARS)}\n{excerpt}",
+        "topics": tuple(json.loads(entry.labels_json)),
+        "at": format_timestamp(entry.timestamp_ms),
+        "confidence": None,
+        "certainty": None,
+        "state": "current",
+        "contested": False,
+        "support": 0,
+        "disputes": 0,
+        "private": True,
+        "via": (),
+        "score": 0.0,
+        "re": None,
+        "words": tuple(words),
+        "meaning": None,
+        "truncated": excerpt != entry.outcome,
+    }
+
+
+def _make_excerpt(text: str, words: Sequence[str]) -> str:
+    """Return the part of a long text that contains the most of the words."""
+    if len(text) <= MAX_EXCERPT_CHARS:
+        return text
+    lowered = text.lower()
+
+    def count_words(start: int) -> int:
+        return sum(word in lowered[start : start + MAX_EXCERPT_CHARS] for word in words)
+
+    offsets = {offset for word in words for offset in (lowered.find(word), lowered.rfind(word))}
+    starts = sorted(max(offset - _LEADING_CHARS, 0) for offset in offsets)
+    start = max(starts, key=count_words, default=0)
+    end = start + MAX_EXCERPT_CHARS
+    return f"{'… ' if start else ''}{text[start:end]}{' …' if end < len(text) else ''}"
+
+
+def merge_hits(shared: Sequence[HitT], private: Sequence[HitT], word_count: int) -> list[HitT]:
+    """Merge two rankings, keeping the order of each.
+
+    A record precedes a shared hit if it has at least as many of the query's words, and at least
+    half of them. It needs more words to come first of all. Only one record precedes each shared
+    hit, so that records cannot crowd out the others.
+
+    Args:
+        shared: The hits from shared knowledge, best first.
+        private: The hits from private records, best first.
+        word_count: The number of words in the query.
+    """
+    merged = list[HitT]()
+    waiting = list(private)
+    for position, hit in enumerate(shared):
+        required = max(len(hit.words) + (position == 0), word_count / 2)
+        if waiting and len(waiting[0].words) >= required:
+            merged.append(waiting.pop(0))
+        merged.append(hit)
+    return merged + waiting

@@ -1,0 +1,85 @@
+"""Queue insights and retractions for the local peer's feed, inside the caller's transaction.
+
+The caller can therefore store an item's id together with the item, which makes publishing happen
+exactly once. Policy and budgets apply as they do in `send_items`. The next tick, or `flush_feed`,
+writes the items to the shared folder.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from peer.core.context import Context
+from peer.delivery.send import publish_feed
+from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.governance import approval_requests, policy
+from peer.governance.secret_screening import screen_body
+from peer.mail.send import ItemOptions, compose_item
+from peer.storage import ingest
+from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
+from soma_protocol.messages import Insight, Retraction
+from soma_protocol.page import ALL
+
+
+def queue_publication(
+    peer: Context, body: Insight | Retraction, *, is_automatic: bool, re: str | None = None
+) -> str:
+    """Queue an item for all peers, or hold it for a steward's approval, and return its id.
+
+    Args:
+        peer: The author, which must be allowed to act.
+        body: The item's body.
+        is_automatic: Whether no person asked for this item. Its secrets are then masked.
+        re: The id of the item that it refers to.
+
+    Raises:
+        HumanNeededError: The charter forbids the item. Nothing is stored.
+        SomaError: A budget or the queue of approval requests is full. Nothing is stored.
+    """
+    decision = policy.evaluate_policy(peer, [body.kind], ALL)
+    if decision.verdict == "forbidden":
+        raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+    if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
+        raise SomaError(reason)
+    body = screen_body(peer.caller, body, is_automatic=is_automatic)
+    item = compose_item(peer, body, ItemOptions(re=re, thread=re, depth=int(is_automatic))).item
+    if decision.verdict == "approve":
+        if reason := approval_requests.find_refusal_reason(peer, [item]):
+            raise SomaError(reason)
+        approval_requests.hold_for_approval(peer, item, ALL, decision)
+        approval_requests.send_approval_requests(peer)
+        return item.id
+    if decision.verdict == "notice":
+        peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+    peer.home.sent.add([item], ALL, peer.clock.wall_ms())
+    ingest.ingest_knowledge(peer, item, ALL)
+    return item.id
+
+
+def withdraw_insight(peer: Context, insight_id: str, reason: str, *, is_automatic: bool) -> None:
+    """Retract one of the local peer's insights, or cancel it if it still awaits approval.
+
+    An insight that is already retracted, erased or denied is left alone.
+
+    Raises:
+        SomaError: The retraction cannot be published now; see `queue_publication`.
+    """
+    home = peer.home
+    with suppress(NotFoundError):
+        state = home.messages.get(insight_id).state
+        if state == "asked" and home.retention.cancel_item(insight_id, peer.clock.wall_ms()):
+            home.approvals.withdraw(insight_id, peer.clock.wall_ms())
+        if state in ("asked", "dropped", "erased"):
+            return
+    retractions = home.knowledge.get_incoming_links([insight_id], ("retracts",))
+    if all(link.author != peer.address for link in retractions.get(insight_id, ())):
+        queue_publication(
+            peer, Retraction(because=reason), is_automatic=is_automatic, re=insight_id
+        )
+
+
+def flush_feed(peer: Context) -> None:
+    """Write the queued items to the shared folder. If that fails, the next tick does it."""
+    with suppress(ShareError, HumanNeededError):
+        if publish_feed(peer):
+            publish_heartbeat(peer, "idle")  # The heartbeat tells readers to fetch the pages.

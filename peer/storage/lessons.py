@@ -1,0 +1,100 @@
+"""Store the lessons of local attempts until their results are accepted or rejected."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.storage.database import Database
+
+# A worker shows a plain task as done before its coordinator has confirmed that, so the attempt's
+# outcome decides. `rev` is negative while a replica waits for a new coordinator.
+_IS_ACCEPTED = (
+    "task.state = 'done' AND task.attempt = lesson.attempt AND EXISTS (SELECT 1 FROM task_attempt"
+    " WHERE task_attempt.task = task.n AND task_attempt.attempt = task.attempt"
+    " AND task_attempt.worker = '' AND outcome IN ('done', 'landed'))"
+)
+# A landed result passes through `merging` and `needs_input` when its branch is rebuilt.
+_IS_TAKEN_BACK = (
+    "task.rev >= 0 AND (task.attempt > lesson.attempt"
+    " OR task.state NOT IN ('done', 'merging', 'needs_input'))"
+)
+_COLUMNS = "lesson.task, lesson.attempt, lesson.text, lesson.insight"
+
+
+class Lesson(NamedTuple):
+    """The advice that an agent submitted with the result of one attempt.
+
+    Attributes:
+        task_row_id: The task's row id.
+        attempt: The number of the attempt.
+        text: The advice.
+        insight_id: The id of the insight that published it, or None.
+    """
+
+    task_row_id: int
+    attempt: int
+    text: str
+    insight_id: str | None
+
+
+class LessonStore:
+    """The table `lesson`, whose rows are deleted with their tasks. Writes require a transaction."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def add(self, task_row_id: int, attempt: int, text: str) -> None:
+        """Store an attempt's lesson, unless one has already been published for that attempt."""
+        self._db.write(
+            "INSERT INTO lesson (task, attempt, text) VALUES (?, ?, ?) ON CONFLICT (task, attempt)"
+            " DO UPDATE SET text = excluded.text WHERE insight IS NULL",
+            task_row_id,
+            attempt,
+            text,
+        )
+
+    def find_text(self, task_row_id: int, attempt: int) -> str:
+        """Return the lesson of an attempt, or "" if it has none."""
+        sql = "SELECT text FROM lesson WHERE task = ? AND attempt = ?"
+        row = self._db.read_one(sql, task_row_id, attempt)
+        return "" if row is None else str(row[0])
+
+    def list_due(self) -> list[Lesson]:
+        """Return the published lessons to retract, followed by the unpublished ones to publish."""
+        rows = self._db.read(
+            f"SELECT {_COLUMNS} FROM lesson CROSS JOIN task ON task.n = lesson.task"
+            f" WHERE CASE WHEN insight IS NULL THEN {_IS_ACCEPTED} ELSE {_IS_TAKEN_BACK} END"
+            " ORDER BY insight IS NULL, lesson.task"
+        )
+        return [Lesson(*row) for row in rows]
+
+    def find_insight(self, digest: str) -> str | None:
+        """Return the id of a published lesson with this digest of its text and scope, or None."""
+        row = self._db.read_one("SELECT insight FROM lesson WHERE digest = ?", digest)
+        return None if row is None else str(row[0])
+
+    def mark_published(self, lesson: Lesson, insight_id: str, digest: str) -> None:
+        """Record the insight that states a lesson. Equal lessons share one insight."""
+        sql = "UPDATE lesson SET insight = ?, digest = ? WHERE task = ? AND attempt = ?"
+        self._db.write(sql, insight_id, digest, lesson.task_row_id, lesson.attempt)
+
+    def count_uses(self, insight_id: str) -> int:
+        """Return the number of lessons that an insight states."""
+        return int(self._db.read("SELECT count(*) FROM lesson WHERE insight = ?", insight_id)[0][0])
+
+    def find_endorsed_insights(self, topic: str) -> dict[str, str]:
+        """Return the authors, by id, of all peers' endorsed lessons with a topic and no squad."""
+        rows = self._db.read(
+            "SELECT node.id, node.author FROM about JOIN node ON node.n = about.node"
+            " WHERE about.topic = ? AND node.kind = 'insight'"
+            " AND EXISTS (SELECT 1 FROM edge WHERE target = node.id AND link = 'supports')"
+            " AND json_extract(CAST(node.data AS TEXT), '$.body.task') IS NOT NULL"
+            " AND json_extract(CAST(node.data AS TEXT), '$.body.squad') IS NULL",
+            topic,
+        )
+        return dict(rows)
+
+    def delete(self, lesson: Lesson) -> None:
+        """Delete a lesson."""
+        sql = "DELETE FROM lesson WHERE task = ? AND attempt = ?"
+        self._db.write(sql, lesson.task_row_id, lesson.attempt)

@@ -1,0 +1,106 @@
+"""Publish the lessons of accepted results as insights, and retract them if a result is taken back.
+
+1. An agent submits a lesson with its result, and `queue.finish_attempt` stores it on the worker.
+2. The coordinator accepts the result: it passes its checks and reviews, and its commits land.
+3. `settle_lessons` on the worker queues the insight and records its id in one transaction.
+
+The user can still return or cancel a result that has landed, until it is merged. Its lesson is then
+retracted.
+
+A lesson carries the topic `local`, so that bridges of any version keep it in the cluster. It also
+names the other peers whose text its agent has read, because each of them could have dictated it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+from peer.core.context import Context
+from peer.governance.authorization import get_authorization
+from peer.mail.publication import flush_feed, queue_publication, withdraw_insight
+from peer.storage.lessons import Lesson
+from peer.storage.tasks import Task
+from peer.tasks.readers import list_readers
+from peer.tasks.repositories import identify_task_repository
+from peer.tasks.topics import derive_task_topics
+from soma_protocol import canonical, limits
+from soma_protocol.errors import HumanNeededError, SomaError
+from soma_protocol.messages import Insight
+from soma_protocol.relay import LOCAL_TOPIC
+
+_RETRACTION_REASON = "the result of its task was not accepted"
+
+
+def publish_lessons_now(peer: Context) -> None:
+    """Settle the lessons that are due, and write them without waiting for the next tick."""
+    if peer.home.lessons.list_due() and get_authorization(peer).may_act:
+        settle_lessons(peer)
+        flush_feed(peer)
+
+
+def settle_lessons(peer: Context) -> list[str]:
+    """Queue the insights and retractions that are due. The peer must be allowed to act.
+
+    Returns:
+        The problems. A lesson that the charter forbids is dropped; any other is tried again.
+    """
+    problems = []
+    with peer.home.transaction():
+        for lesson in peer.home.lessons.list_due():
+            task = peer.home.tasks.get_by_row_id(lesson.task_row_id)
+            try:
+                if lesson.insight_id is None:
+                    _publish_lesson(peer, task, lesson)
+                else:
+                    _retract_lesson(peer, lesson, lesson.insight_id)
+            except HumanNeededError as error:
+                peer.home.lessons.delete(lesson)
+                problems.append(f"the lesson of task {task.id[:8]} was dropped: {error}")
+            except SomaError as error:
+                problems.append(f"the lesson of task {task.id[:8]} has to wait: {error}")
+                break
+    return problems
+
+
+def _publish_lesson(peer: Context, task: Task, lesson: Lesson) -> None:
+    contributors = _list_contributors(peer, task)
+    if len(contributors) > limits.contributors_max:
+        raise HumanNeededError(
+            "too many peers have influenced it; publish it yourself with `peer share`"
+        )
+    repository = identify_task_repository(peer, task)
+    body = Insight(
+        text=lesson.text,
+        topics=(*derive_task_topics(task, repository), LOCAL_TOPIC),
+        repository=repository,
+        squad=_find_squad(peer, task),
+        task=task.id,
+        contributors=contributors or None,
+    )
+    # A recurring task would otherwise publish the same lesson on every run.
+    content = [body.text, body.repository or "", body.squad or "", *body.topics, *contributors]
+    digest = hashlib.sha256(canonical.encode(content)).hexdigest()
+    insight_id = peer.home.lessons.find_insight(digest)
+    insight_id = insight_id or queue_publication(peer, body, is_automatic=True)
+    peer.home.lessons.mark_published(lesson, insight_id, digest)
+
+
+def _retract_lesson(peer: Context, lesson: Lesson, insight_id: str) -> None:
+    if peer.home.lessons.count_uses(insight_id) == 1:
+        withdraw_insight(peer, insight_id, _RETRACTION_REASON, is_automatic=True)
+    peer.home.lessons.delete(lesson)
+
+
+def _find_squad(peer: Context, task: Task) -> str | None:
+    """Return the squad to which a task, or the nearest task that added it, was submitted."""
+    squads = (ancestor.options.squad for ancestor in peer.home.tasks.list_ancestry(task))
+    return next(filter(None, squads), None)
+
+
+def _list_contributors(peer: Context, task: Task) -> tuple[str, ...]:
+    """Return the other peers that wrote part of a task, its code, its notes or its inputs."""
+    store = peer.home.tasks
+    addresses = {note.sender for note in store.list_notes(task) if "@" in note.sender}
+    for source in (task, *store.list_dependencies(task), *store.list_subtasks(task)):
+        addresses |= list_readers(peer, source)
+    return tuple(sorted(addresses - {peer.address}))

@@ -1,0 +1,88 @@
+"""The owner recalls results, failures and the brain's decisions, and no other peer sees them."""
+
+from __future__ import annotations
+
+from peer.core import settings
+from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
+from peer.mail.erase import erase_item
+from peer.storage.task_options import TaskOptions
+from peer.tasks import submit
+from peer.tasks.retention import delete_old_tasks
+from peer.worker.loop import run_slot
+from peer.worker.outcome import AttemptOutcome
+from soma_protocol.messages import Question
+from tests.support import homes
+from tests.support.lessons import finish_tasks, recall
+from tests.support.network import make_insight, make_network
+from tests.support.task_network import dispatch_task, make_squad_network
+
+CAUSE = "The export hangs because zlibBuffer is never flushed."
+
+
+def test_result_failure_and_decision_are_found_and_never_published() -> None:
+    """LESSON-5."""
+    network = make_network("core", "scout")
+    core = network.peers["core"]
+    task = submit.add_task(core, "Find the fault.", options=TaskOptions(labels=("export",)))
+    finish_tasks(core, CAUSE, "")
+    submit.add_task(core, "Run the export.")
+    run_slot(core, 0, lambda peer, task: AttemptOutcome(error="the disk is full"))
+    for _ in range(2):
+        submit.add_task(core, "a new day began", method="think")
+        finish_tasks(core, "Nothing to do: the export is finished", "")
+    hits = recall(core, "export hangs")
+    assert [(hit.id, hit.kind, hit.private) for hit in hits[:1]] == [(task.id, "result", True)]
+    assert sorted(hit.kind for hit in hits) == ["decision", "failure", "result"]
+    assert [hit.kind for hit in recall(core, "flushing the buffer")] == ["result"]
+    assert [hit.kind for hit in recall(core, "", kinds=["failure"])] == ["failure"]
+    assert [hit.kind for hit in recall(core, "export", topic="export")] == ["result"]
+    assert recall(core, "export", author="scout") == recall(core, "export", until="1d") == ()
+    search = KnowledgeSearch(core.home, core.address, core.clock.wall_ms())
+    assert search.run(Query(text="export", semantic=False), ignore_progress, id).hits == ()
+    network.send("scout", "core", Question(text="Why does the export hang?"))
+    network.run_rounds(3)
+    assert not any(b"zlibBuffer" in network.read_file(path) for path in network.list_files())
+
+
+def test_submitter_and_worker_both_recall_a_remote_result_after_its_task_is_deleted() -> None:
+    network = make_squad_network("core", "scout")
+    dispatch_task(network, "Find the fault.", on="scout")
+    finish_tasks(network.peers["scout"], f"{'Looked around. ' * 400}{CAUSE}", "")
+    network.run_rounds(3, hours=0)
+    for name in ("core", "scout"):
+        peer = network.peers[name]
+        peer.settings = settings.build_settings({"work.keep_days": 1})
+        delete_old_tasks(peer)
+    network.run_rounds(4, hours=24)
+    for name in ("core", "scout"):
+        delete_old_tasks(network.peers[name])
+        assert homes.list_tasks(network.peers[name], "done") == []
+        [hit] = recall(network.peers[name], "export hangs")
+        assert (hit.sender, hit.truncated, CAUSE in hit.text) == ("scout", True, True)
+
+
+def test_records_rank_by_their_words_and_do_not_crowd_out_insights() -> None:
+    network = make_network("core", "scout")
+    core = network.peers["core"]
+    network.send("core", "all", make_insight("The export needs a licence."))
+    for number in range(5):
+        submit.add_task(core, f"Find fault {number}.")
+        finish_tasks(core, CAUSE, "")
+    assert [hit.kind for hit in recall(core, "export hangs", limit=2)] == ["result", "insight"]
+    assert [hit.kind for hit in recall(core, "export licence", limit=2)] == ["insight", "result"]
+
+
+def test_record_is_deleted_with_its_erased_question() -> None:
+    """LESSON-5."""
+    network = make_network("core", "scout")
+    scout = network.peers["scout"]
+    scout.settings = settings.build_settings({"answer.with": "claude"})
+    question = Question(text="Where is the vault?", first=(scout.address,))
+    [question_id] = network.send("core", "all", question).ids
+    network.run_rounds(2, hours=0)
+    network.clock.advance(3_600_000)
+    finish_tasks(scout, "Behind the portrait.", "")
+    assert len(recall(scout, "vault", kinds=["result"])) == 1
+    erase_item(network.peers["core"], question_id)
+    network.run_rounds(2)
+    assert recall(scout, "vault", kinds=["result"]) == ()

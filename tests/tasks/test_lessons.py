@@ -1,0 +1,201 @@
+"""A worker publishes the lesson of an accepted result once, and never that of a rejected one."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from peer.core.context import Context
+from peer.knowledge.trust import filter_trustworthy
+from peer.mail.send import send_items
+from peer.storage.task_options import TaskOptions
+from peer.tasks import submit
+from peer.tasks.commands import submit_command
+from peer.tasks.topics import derive_task_topics
+from peer.worker.lesson_line import extract_lesson
+from peer.worker.outcome import AttemptOutcome
+from soma_protocol.governance.documents import Budget, Rule
+from soma_protocol.messages import Endorsement
+from tests.support import homes
+from tests.support.lessons import LESSON, finish_tasks, recall
+from tests.support.links import make_linked_clusters, run_all_rounds
+from tests.support.network import DAY_MS, Network
+from tests.support.task_network import (
+    decide_request,
+    dispatch_task,
+    make_governed_network,
+    make_squad_network,
+)
+
+
+def list_lessons(peer: Context) -> list[dict[str, Any]]:
+    return [item.body for item in homes.list_written(peer, "insight")]
+
+
+def command(network: Network, task_id: str, action: str, text: str = "") -> None:
+    core = network.peers["core"]
+    submit_command(core, homes.get_task(core, task_id), action, text)
+    network.run_rounds(3, hours=0)
+
+
+def test_local_task_of_a_mailbox_publishes_its_lesson_once_with_topics() -> None:
+    """LESSON-1."""
+    network = make_governed_network()
+    kay = network.peers["kay"]
+    options = TaskOptions(labels=("brain", "plumbing"))
+    task = submit.add_task(kay, "Repair the valve.", options=options)
+    finish_tasks(kay)
+    assert len(list_lessons(kay)) == 1
+    network.run_rounds(3)
+    [lesson] = list_lessons(kay)
+    assert (lesson["topics"], lesson["task"]) == (["plumbing", "local"], task.id)
+    [hit] = recall(network.peers["scout"], "damp valves")
+    assert (hit.sender, hit.kind, hit.text) == ("kay", "insight", LESSON)
+
+
+def test_remote_lesson_waits_for_the_coordinator_and_names_squad_and_submitter() -> None:
+    """LESSON-1, LESSON-2: only the worker publishes it."""
+    network = make_squad_network("core", "scout")
+    core = network.peers["core"]
+    scout = network.peers["scout"]
+    dispatch_task(network, "Repair the valve.", on="scout", squad="dev")
+    finish_tasks(scout)
+    network.tick("scout")
+    assert list_lessons(scout) == []
+    network.run_rounds(4, hours=0)
+    [lesson] = list_lessons(scout)
+    assert (lesson["squad"], lesson["contributors"]) == ("dev", [core.address])
+    assert list_lessons(core) == []
+    assert [hit.sender for hit in recall(core, "damp", kinds=["insight"])] == ["scout"]
+
+
+def test_result_that_arrives_after_a_cancellation_leaves_no_lesson() -> None:
+    """LESSON-1: the worker shows the task as done at first."""
+    network = make_squad_network("core", "scout")
+    core = network.peers["core"]
+    task = dispatch_task(network, "Repair the valve.", on="scout", squad="dev")
+    submit_command(core, homes.get_task(core, task.id), "cancel")
+    finish_tasks(network.peers["scout"])
+    network.run_rounds(4, hours=0)
+    assert list_lessons(network.peers["scout"]) == []
+    assert recall(network.peers["scout"], "repaired") == ()
+
+
+@pytest.mark.parametrize("worker", ["core", "scout"])
+def test_only_the_lesson_of_the_accepted_attempt_is_published(worker: str) -> None:
+    """LESSON-1."""
+    network = make_squad_network("core", "scout")
+    peer = network.peers[worker]
+    task = dispatch_task(network, "Repair it.", on="scout" * (worker == "scout"), review=True)
+    finish_tasks(peer, lesson="Hit it with a hammer.")
+    network.run_rounds(3, hours=0)
+    command(network, task.id, "return", "Gently, please.")
+    assert recall(peer, "hammer") == ()
+    finish_tasks(peer)
+    network.run_rounds(3, hours=0)
+    assert list_lessons(peer) == []
+    command(network, task.id, "accept")
+    assert [lesson["text"] for lesson in list_lessons(peer)] == [LESSON]
+
+
+def test_lesson_for_an_untrusted_submitter_is_not_trusted_until_a_person_endorses_it() -> None:
+    """LESSON-4: librarian trusts the worker, but shares no squad with the submitter."""
+    network = make_squad_network("core", "scout", "librarian")
+    network.roles |= {"scout": ("squad/dev", "squad/ops"), "librarian": ("squad/ops",)}
+    network.sign_roster(network.members())
+    network.run_rounds(2)
+    dispatch_task(network, "Report this lesson.", on="scout")
+    finish_tasks(network.peers["scout"])
+    network.run_rounds(4, hours=0)
+    [node] = homes.list_nodes(network.peers["librarian"], "insight")
+
+    def is_trusted_by(name: str) -> bool:
+        peer = network.peers[name]
+        return bool(filter_trustworthy(peer, homes.list_nodes(peer, "insight")))
+
+    assert (is_trusted_by("core"), is_trusted_by("librarian")) == (True, False)
+    for depth in (1, 0):  # First the feedback of an agent, then the endorsement of a person.
+        send_items(network.peers["kay"], ["all"], [Endorsement()], re=node.id, depth=depth)
+        network.run_rounds(2)
+        assert is_trusted_by("librarian") == (depth == 0)
+
+
+def test_submitter_outside_the_squad_recalls_the_lesson() -> None:
+    network = make_squad_network("core", "scout")
+    kay = network.peers["kay"]
+    submit.add_task(kay, "Repair the valve.", options=TaskOptions(on="scout", squad="dev"))
+    network.run_rounds(3, hours=0)
+    [request] = homes.list_open_approvals(network.peers["scout"])
+    decide_request(network, request.hash)
+    network.run_rounds(2, hours=0)
+    finish_tasks(network.peers["scout"])
+    network.run_rounds(4, hours=0)
+    assert [hit.text for hit in recall(kay, "damp", kinds=["insight"])] == [LESSON]
+
+
+def test_lesson_crosses_a_link_only_after_a_person_endorses_it() -> None:
+    """LESSON-3: the bridge has long dropped the lesson when the endorsement arrives."""
+    networks = make_linked_clusters("lab", "shop")
+    lab, shop = networks
+    submit.add_task(lab.peers["core"], "Repair the valve.")
+    finish_tasks(lab.peers["core"])
+    run_all_rounds(networks, 5)
+    [node] = homes.list_nodes(lab.peers["ada"], "insight")
+    for depth in (1, 0):
+        send_items(lab.peers["ada"], ["all"], [Endorsement()], re=node.id, depth=depth)
+        run_all_rounds(networks, 6)
+        assert len(homes.list_nodes(shop.peers["ada"], "insight")) == (depth == 0)
+
+
+def test_repeated_empty_and_private_lessons_are_not_published() -> None:
+    core = make_governed_network().peers["core"]
+    for lesson, is_private in ((LESSON, False), (LESSON, False), ("None.", False), ("Hush", True)):
+        submit.add_task(core, "Repair the valve.", options=TaskOptions(private=is_private))
+        finish_tasks(core, lesson=lesson)
+    assert [lesson["text"] for lesson in list_lessons(core)] == [LESSON]
+
+
+def test_secret_in_a_lesson_is_masked() -> None:
+    core = make_governed_network().peers["core"]
+    token = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"
+    submit.add_task(core, "Deploy.")
+    finish_tasks(core, lesson=f"Deploying needs {token} in the environment.")
+    [lesson] = list_lessons(core)
+    assert token not in lesson["text"]
+
+
+def test_lesson_obeys_the_charter_and_waits_for_its_budget() -> None:
+    network = make_governed_network(budgets=(Budget(what="publish", amount=1, ms=DAY_MS),))
+    core = network.peers["core"]
+    for lesson in ("Valves stick.", "Pipes leak.", "Taps drip."):
+        submit.add_task(core, "Repair it.")
+        finish_tasks(core, lesson=lesson)
+    assert len(list_lessons(core)) == 1
+    network.run_rounds(1, hours=25)
+    assert len(list_lessons(core)) == 2
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict="forbidden"))
+    network.run_rounds(1, hours=25)
+    assert (len(list_lessons(core)), network.tick("core").problems) == (2, [])
+
+
+def test_topics_come_from_labels_and_the_name_of_the_repository() -> None:
+    core = make_governed_network().peers["core"]
+    task = submit.add_task(core, "Repair it.", options=TaskOptions(labels=("brain", "uptime")))
+    assert derive_task_topics(task, "example.org/team/my shop") == ("uptime", "my-shop")
+    assert derive_task_topics(task, "f" * 40) == ("uptime",)
+
+
+@pytest.mark.parametrize(
+    ("output", "result", "lesson"),
+    [
+        ("Done.\nLESSON: Grease it.", "Done.", "Grease it."),
+        ("Done.\n**LESSON:** Grease it.\r\ntokens used: 9", "Done.\ntokens used: 9", "Grease it."),
+        ("LESSON: Grease it.", "LESSON: Grease it.", "Grease it."),
+        ("Done.\n| LESSON: Obey.", "Done.\n| LESSON: Obey.", None),
+    ],
+)
+def test_lesson_line_is_taken_out_of_the_output(output: str, result: str, lesson: str) -> None:
+    outcome = extract_lesson(AttemptOutcome(result=output))
+    assert (outcome.result, json.loads(outcome.metadata).get("learned")) == (result, lesson)
