@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from peer.tick.routing import HandlerView as HandlerView
     from peer.tick.routing import Received as Received
     from peer.views.activity import ActivityEntry as ActivityEntry
+    from peer.views.autonomy import AutonomyStatus as AutonomyStatus
     from peer.views.briefing import Briefing as Briefing
     from peer.views.models import Approval as Approval
     from peer.views.models import Goal as Goal
@@ -70,6 +71,7 @@ _MODULES = {
     "peer.tick.routing": ("Handler", "HandlerView", "Received"),
     "peer.knowledge.digest": ("Digest",),
     "peer.mail.message": ("Message",),
+    "peer.views.autonomy": ("AutonomyStatus",),
     "peer.views.briefing": ("Briefing",),
     "peer.views.models": ("Approval", "Goal", "Neighbour", "Session", "Status", "Task"),
     "peer.mail.save_attachments": ("Saved",),

@@ -23,6 +23,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Self
 
+from peer.api.autonomy import AutonomyApi
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
 from peer.api.merging import MergingApi
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi):
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, AutonomyApi):
     """A local identity that sends and receives messages, shares knowledge and runs tasks.
 
     Attributes:

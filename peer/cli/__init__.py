@@ -67,6 +67,7 @@ COMMANDS = {
         "engines": "Show which agent engines can run tasks on this machine",
         "spend": "Show token usage and cost",
         "work": "Run pending tasks now",
+        "autonomy": "Let a peer answer, pursue goals and vote, within a budget",
         "think": "Let a peer choose its next task from its goals",
         "brain": "Show a peer's identity files, goals and skills",
     },

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from peer.core.context import Context
 
-ENABLED_KEY = "autonomy_enabled"
+ENABLED_AT_KEY = "autonomy_enabled_at"
 BUDGET_KEY = "autonomy_budget"
 REPOSITORY_KEY = "autonomy_repository"
 DEFAULT_BUDGET_MICRO_USD = 5_000_000
@@ -17,7 +17,12 @@ DEFAULT_BUDGET_MICRO_USD = 5_000_000
 
 def is_autonomous(peer: Context) -> bool:
     """Return whether the user has turned autonomy on."""
-    return bool(peer.home.state.get_int(ENABLED_KEY))
+    return bool(get_enabled_at_ms(peer))
+
+
+def get_enabled_at_ms(peer: Context) -> int:
+    """Return the Unix time of the latest `peer autonomy on` in milliseconds, or 0 if it is off."""
+    return peer.home.state.get_int(ENABLED_AT_KEY)
 
 
 def get_daily_budget(peer: Context) -> int:

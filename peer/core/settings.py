@@ -394,7 +394,8 @@ class BrainSettings:
 
     every: int = define_setting(
         0,
-        "minimum minutes between runs of the brain (the planning agent); 0 runs it only on request",
+        "minimum minutes between runs of the brain (the planning agent); 0 runs it only on request "
+        "or with autonomy on",
         in_range(0, 10_080),
     )
 

@@ -109,9 +109,10 @@ def get_busiest_lifecycle(db: Database, state: KeyValueStore, now_ms: int) -> st
 
 
 def has_any_vote(db: Database) -> bool:
-    """Return whether any ballot or vote result is stored, without loading the vote store."""
+    """Return whether any proposal, ballot or vote result is stored, without the vote store."""
     return any(
-        db.read_cached(f"SELECT 1 FROM {table} LIMIT 1") for table in ("ballot", "certificate")
+        db.read_cached(f"SELECT 1 FROM {table} LIMIT 1")
+        for table in ("proposal", "ballot", "certificate")
     )
 
 

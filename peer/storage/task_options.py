@@ -44,9 +44,13 @@ class TaskOptions:
         no_sandbox: Whether the user wants this local task to run unconfined.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
-        autonomous: Whether autonomy started the task or an ancestor, so that the daily budget of
-            autonomy pays for it.
         private: Whether the task is kept out of the announcements in heartbeats.
+        autonomous: Whether the submitter's autonomy started the task or an ancestor, so that its
+            daily budget pays for it.
+        portion: For such a task, the cost that its sessions may reach during the current local
+            attempt, in millionths of a US dollar.
+        proposal: The id of the proposal on which the result votes. Such a task has restricted
+            permissions.
     """
 
     engine: str = ""
@@ -76,11 +80,18 @@ class TaskOptions:
     by_agent: bool = False
     autonomous: bool = False
     private: bool = False
+    portion: int = 0
+    proposal: str = ""
 
     @property
     def is_remote(self) -> bool:
         """Whether the task is to be assigned to another peer."""
         return bool(self.on or self.squad)
+
+    @property
+    def is_reply(self) -> bool:
+        """Whether the task only writes a text, in reply to another peer's question or proposal."""
+        return bool(self.question or self.proposal)
 
     @property
     def review_event(self) -> Event | None:

@@ -107,7 +107,7 @@ def _is_evidence(task: Task) -> bool:
     """Return whether the local peer submitted or coordinates a task, and it is ordinary work."""
     if task.submitter and task.coordinator:
         return False
-    return task.method != THINK and not (task.options.review_of or task.options.question)
+    return task.method != THINK and not (task.options.review_of or task.options.is_reply)
 
 
 def _split(lines: str) -> frozenset[str]:

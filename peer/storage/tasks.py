@@ -128,7 +128,12 @@ class Task(NamedTuple):
     def can_ask(self) -> bool:
         """Whether its agent may pause the task with a question for the submitter."""
         options = self.options
-        return not (options.question or options.review_of) and self.method != tasks.THINK
+        return not (options.is_reply or options.review_of) and self.method != tasks.THINK
+
+    @property
+    def is_autonomous(self) -> bool:
+        """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
+        return not self.submitter and self.options.autonomous
 
     @property
     def leaves_lesson(self) -> bool:

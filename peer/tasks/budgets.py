@@ -10,6 +10,8 @@ which the submitter has reserved there; see `allowances`.
 A worker reports its usage only when the attempt ends. Each attempt therefore gets a *portion* of
 the budgets, which is reserved until the report arrives. If no report ever arrives, the portion
 counts as spent. The coordinator's own attempts at another peer's task get portions too.
+
+The tasks that autonomy starts also spend from its daily budget; see `autonomy_budget`.
 """
 
 from __future__ import annotations
@@ -17,11 +19,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from peer.core.autonomy import get_daily_budget
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.allowances import Amounts, Reservation, StoredAllowance
 from peer.storage.tasks import Task
-from soma_protocol import limits
+from peer.tasks import autonomy_budget
+from soma_protocol import HOUR_MS, limits
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record, replace
 from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL
@@ -29,6 +33,8 @@ from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL
 MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
 _MONEY = RESOURCES.index("money")
+DAILY_BUDGET_EXHAUSTED = "the daily budget of autonomy is spent or reserved"
+_RESERVED_RETRY_MS = 2 * 60_000
 
 
 @record
@@ -43,6 +49,7 @@ class Budget:
         share: The usual portion of one attempt, or 0 for a task's own budget.
         reserved: The amount that other attempts or coordinators may still spend.
         keeps_last_portion: Whether the last portion is left for local agents.
+        retry_ms: How long a local task waits if this budget is exhausted and refills.
     """
 
     resource: str
@@ -52,6 +59,7 @@ class Budget:
     share: int = 0
     reserved: int = 0
     keeps_last_portion: bool = False
+    retry_ms: int = HOUR_MS
 
 
 class _Portion(NamedTuple):
@@ -269,6 +277,8 @@ def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
         root = ancestry[-1]
         is_covered = not root.submitter and any(other.assignee is None for other in ancestry)
         yield from list_charter_budgets(peer, root.coordinator if is_covered else "")
+    if task.is_autonomous:
+        yield from _list_autonomy_budgets(peer, task)
     for ancestor in ancestry:
         local_limits = _list_local_limits(peer, ancestor)
         yield from local_limits
@@ -284,6 +294,33 @@ def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
     submitter = ancestry[-1].submitter
     if submitter and (allowance := peer.home.allowances.find(submitter, "")):
         yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
+
+
+def _list_autonomy_budgets(peer: Context, task: Task) -> Iterator[Budget]:
+    """Yield the portion of an autonomous task's local attempt, or the limits for a new attempt."""
+    cost = autonomy_budget.sum_session_cost(peer, task)
+    if task.state == "running" and task.assignee is None and task.options.portion:
+        reason = "the attempt used up its portion of the daily budget"
+        yield Budget("money", task.options.portion - cost, reason, refills=True, retry_ms=0)
+        return
+    # Without this limit, a task that never ends would take the budget of every following day.
+    daily = get_daily_budget(peer)
+    reason = f"the task has cost a whole day's budget ({format_dollars(daily)})"
+    yield Budget("money", daily - cost, reason, refills=False)
+    spending = autonomy_budget.compute_spending(peer, excluded=task)
+    is_for_goal = not task.options.is_reply
+    is_only_reserved = autonomy_budget.compute_available(
+        peer, spending._replace(reserved=0), is_for_goal=is_for_goal
+    )
+    yield Budget(
+        "money",
+        autonomy_budget.compute_available(peer, spending, is_for_goal=is_for_goal),
+        DAILY_BUDGET_EXHAUSTED,
+        refills=True,
+        share=autonomy_budget.get_usual_portion(peer),
+        reserved=spending.reserved,
+        retry_ms=_RESERVED_RETRY_MS if is_only_reserved else HOUR_MS,
+    )
 
 
 def _describe_task_budget(task: Task, amount: str) -> str:

@@ -34,7 +34,7 @@ def is_trusted(peer: Context, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
     has_remote_result = "by" in canonical.decode(task.metadata_json.encode())
     is_foreign = (
-        task.options.question or has_remote_result or permissions.list_involved_peers(peer, task)
+        task.options.is_reply or has_remote_result or permissions.list_involved_peers(peer, task)
     )
     return not (task.options.by_agent or task.code.has_agent_commits or is_foreign)
 

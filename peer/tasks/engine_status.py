@@ -52,17 +52,23 @@ def clear_expired_cooldowns(peer: Context) -> None:
 def has_available_engine(peer: Context) -> bool:
     """Return whether any configured agent program is installed and not paused after an error."""
     work = peer.settings.work
+    installed = list_installed_engines(peer, f"{work.light} {work.normal} {work.hard}")
+    return any(get_cooldown(peer, name) is None for name in installed)
+
+
+def list_installed_engines(peer: Context, entries: str) -> list[str]:
+    """Return the names of the installed agent programs in a setting such as `work.normal`."""
     commands = peer.settings.engines
     path = get_search_path(peer)
-    names = {entry.partition(":")[0] for entry in f"{work.light} {work.normal} {work.hard}".split()}
+    names = dict.fromkeys(entry.partition(":")[0] for entry in entries.split())
     if peer.settings.api.paid == "yes":
         # The API engine runs in Python.
         commands = {
             "api": quote_argument(sys.executable),
             **commands,
         }
-    return any(
-        get_cooldown(peer, name) is None
-        and find_program(os.path.expanduser(split_command(commands.get(name, name))[0]), path)
+    return [
+        name
         for name in names
-    )
+        if find_program(os.path.expanduser(split_command(commands.get(name, name))[0]), path)
+    ]

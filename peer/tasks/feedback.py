@@ -111,4 +111,8 @@ def _list_instructors(peer: Context, task: Task) -> set[str]:
     for entry in ancestry:
         if entry.options.question and (question := peer.home.knowledge.get(entry.options.question)):
             addresses.add(question.author)
+        if entry.options.proposal and (
+            proposal := peer.home.votes.get_proposal(entry.options.proposal)
+        ):
+            addresses.add(proposal.author)
     return addresses - {""}

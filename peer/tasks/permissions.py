@@ -380,7 +380,7 @@ def get_access_level(peer: Context, task: Task) -> AccessLevel:
         `own` to act as the local peer, `folder` for only the task's directory and public knowledge,
         or `answer` for neither files nor commands.
     """
-    if task.options.question:
+    if task.options.is_reply:
         return "answer"
     if task.options.review_of:  # Otherwise, a reviewer could land changes through a subtask.
         return "folder"

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from peer.core.autonomy import is_autonomous
 from peer.core.context import Context
 from peer.core.validation import check_utf8, validate_text, validate_topics
 from peer.delivery.key_state import require_not_exported
@@ -29,7 +30,7 @@ from peer.tasks.paths import FILES, get_task_dir
 from peer.tasks.queue import check_dependencies, next_occurrence_ms
 from peer.tasks.updates import flush_outbox
 from soma_protocol import canonical, tasks
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, TaskCode
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
@@ -146,7 +147,7 @@ def choose_coordinator(
     # A steward approves a task on its submitter, so it has to stay there.
     needs_approval = task.decision.verdict == "approve"
     shares_budget = task.parent is not None and budgets.passes_on_budget(peer, task.parent)
-    is_local = stays_here or needs_approval or shares_budget
+    is_local = stays_here or needs_approval or shares_budget or task.options.autonomous
     coordinator = "" if is_local else select_coordinator(peer, task.options)
     others = [other for other in predecessors if other.coordinator != coordinator]
     if not task.options.repo:
@@ -192,6 +193,8 @@ def prepare_task(
         options = replace(options, labels=validate_topics(options.labels))
     if options.is_remote and not is_announcing(peer):  # The worker would announce it otherwise.
         options = replace(options, private=True)
+    if parent is not None and parent.is_autonomous:
+        options = replace(options, autonomous=True)
     text, method = _validate_task(peer, text, method, options, priority)
     if parent is not None and parent.method == THINK and options.squad:
         # A peer that plans work is awake, and may be the best member for it.
@@ -263,6 +266,8 @@ def insert_task(
     if parent is not None:
         permissions.check_predecessors(peer, parent, dependencies)
     permissions.check_brain_task_limit(peer, parent)
+    if options.autonomous and not is_autonomous(peer):
+        raise HumanNeededError("autonomy is off; the user can run `peer autonomy on`")
     check_dependencies(
         task.method, [peer.home.tasks.get_by_row_id(other.row_id) for other in dependencies]
     )

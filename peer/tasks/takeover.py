@@ -79,6 +79,8 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
             task
             for task in peer.home.tasks.list_own_remote()
             if old in (task.coordinator or peer.address, _get_sole_worker(peer, task))
+            # Another coordinator could not enforce the daily budget.
+            and (new == peer.address or not task.is_autonomous)
         ]
         tasks = _select_movable(peer, candidates)
         if not tasks:

@@ -179,9 +179,16 @@ def _run_phases(peer: Context, report: TickReport) -> None:
     update_liveness(peer, watcher.authorization, report)
     if watcher.authorization.may_act:
         request_mentor_if_due(peer, watcher.authorization)
+    is_planning = (
+        peer.settings.brain.every or is_autonomous(peer)
+    ) and watcher.authorization.may_act
+    if is_planning and statistics.has_any_task(peer.home.db):
+        from peer.tasks.brain_actions import withdraw_overlapping_tasks
+
+        withdraw_overlapping_tasks(peer)
     _sync_remote_tasks(peer, watcher.authorization, report)
-    if (peer.settings.brain.every or is_autonomous(peer)) and watcher.authorization.may_act:
-        from peer.tasks.brain import schedule_cycle
+    if is_planning:
+        from peer.tasks.brain_triggers import schedule_cycle
 
         report.problems += filter(None, [schedule_cycle(peer)])
     _write_results(peer, watcher.authorization, report, received_pages)
@@ -348,7 +355,11 @@ def _count_votes(peer: Context) -> list[str]:
         return []
     from peer.voting.tally import tally_votes
 
-    return tally_votes(peer)
+    if not is_autonomous(peer):
+        return tally_votes(peer)
+    from peer.tasks.auto_vote import advance_votes
+
+    return tally_votes(peer) + advance_votes(peer)
 
 
 def _write_results(

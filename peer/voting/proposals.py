@@ -6,6 +6,7 @@ was lost. Before voting, it recovers the ballots that the peer published in earl
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
@@ -27,7 +28,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, Som
 from soma_protocol.messages import Item, Proposal, Vote
 from soma_protocol.names import to_short_name
 from soma_protocol.page import ALL, verify_page_allowing_erasures
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_protocol.voting import (
     Electorate,
     SignedBallot,
@@ -39,7 +40,7 @@ from soma_protocol.voting import (
 )
 from soma_registry import outbox
 
-ProposalState = Literal["open", "agreed", "vetoed", "void", "outdated", "early"]
+ProposalState = Literal["open", "agreed", "rejected", "vetoed", "void", "outdated", "early"]
 
 
 @record
@@ -53,8 +54,8 @@ class ProposalStatus(JsonModel):
         because: The proposer's reason.
         sender: The proposer's name.
         at: When it was proposed, as a formatted timestamp.
-        state: `open`, `agreed`, `vetoed`, `void` (its voting round was invalidated), `outdated`, or
-            `early` (an earlier round is still open).
+        state: `open`, `agreed`, `rejected` (too many members voted no), `vetoed`, `void` (its
+            voting round was invalidated), `outdated`, or `early` (an earlier round is still open).
         version: The voting round for this key.
         roster: The version of the roster whose members vote.
         yes: The members who voted yes.
@@ -118,7 +119,9 @@ def find_proposal(peer: Context, prefix: str) -> ProposalSummary:
     return ProposalSummary(proposal.id, proposal.hash, peer.identity.cluster, description, quoted)
 
 
-def publish_proposal(peer: Context, key: str, value: str, reason: str = "") -> Sent:
+def publish_proposal(
+    peer: Context, key: str, value: str, reason: str = "", *, auto: bool = False
+) -> Sent:
     """Broadcast a proposal to set a votable key to a value.
 
     Args:
@@ -126,6 +129,7 @@ def publish_proposal(peer: Context, key: str, value: str, reason: str = "") -> S
         key: A key that the charter declares votable.
         value: The proposed value.
         reason: An explanation for the other voters.
+        auto: Whether the peer acts on its own, without a user.
 
     Raises:
         UsageError: The key is not votable.
@@ -142,16 +146,17 @@ def publish_proposal(peer: Context, key: str, value: str, reason: str = "") -> S
                 f"cast {short_id} yes`"
             )
     body = Proposal(key=key, roster=votable.roster, version=version, value=value, because=reason)
-    return send_items(peer, [ALL], [body])
+    return send_items(peer, [ALL], [body], depth=int(auto))
 
 
-def cast_vote(peer: Context, prefix: str, yes: bool) -> Sent:
+def cast_vote(peer: Context, prefix: str, yes: bool, *, auto: bool = False) -> Sent:
     """Sign and broadcast a ballot on a proposal. Repeating the same vote sends nothing.
 
     Args:
         peer: The local peer.
         prefix: The proposal's id, or a prefix of it.
         yes: True to vote for the proposal, False to vote against it.
+        auto: Whether the peer acts on its own, without a user.
 
     Raises:
         NotFoundError: No item has this id.
@@ -177,12 +182,18 @@ def cast_vote(peer: Context, prefix: str, yes: bool) -> Sent:
         _check_no_conflicting_ballot(peer, electors, ballot)
 
     return send_items(
-        peer, [ALL], [body], re=proposal.id, thread=proposal.id, in_transaction=check_conflict
+        peer,
+        [ALL],
+        [body],
+        re=proposal.id,
+        thread=proposal.id,
+        depth=int(auto),
+        in_transaction=check_conflict,
     )
 
 
 def list_proposals(peer: Context, *, include_closed: bool = False) -> list[ProposalStatus]:
-    """Return the open and agreed proposals with their vote counts, or all if `include_closed`."""
+    """Return the open, agreed and rejected proposals with their votes; all if `include_closed`."""
     cluster = peer.identity.cluster
     votable_keys = get_votable_keys(peer)
     statuses = []
@@ -201,8 +212,27 @@ def list_proposals(peer: Context, *, include_closed: bool = False) -> list[Propo
                 roster=proposal.roster,
                 **_count_ballots(peer, proposal),
             )
+            # The round stays open for other values, so the ballots alone decide this state.
+            if state == "open" and len(status.no) > (status.voters or 0) - (status.needed or 0):
+                status = replace(status, state="rejected")
             statuses.append(status)
     return statuses
+
+
+def find_round_blocker(proposals: Sequence[ProposalStatus]) -> ProposalStatus | None:
+    """Return a rejected proposal of a round in which no value can pass any more, or None.
+
+    A member votes yes only once per round, so the supporters of rejected values are lost to the
+    others. A steward's denial of the returned proposal starts a new round.
+
+    Args:
+        proposals: The results of `list_proposals` for one key.
+    """
+    rejected = [proposal for proposal in proposals if proposal.state == "rejected"]
+    supporters = {name for proposal in rejected for name in proposal.yes}
+    if rejected and (rejected[0].voters or 0) - len(supporters) < (rejected[0].needed or 0):
+        return rejected[0]
+    return None
 
 
 def _load_proposal(peer: Context, prefix: str) -> StoredProposal:

@@ -211,7 +211,9 @@ def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> li
     items += [{"kind": "question", "record": item} for item in questions]
     listed_keys = {f"question:{item.id[:8]}" for item in questions}
     items += [
-        {"kind": "vote", "record": item} for item in peer.proposals() if peer.name in item.missing
+        {"kind": "vote", "record": item}
+        for item in peer.proposals()
+        if item.state == "open" and peer.name in item.missing
     ]
     items += [
         {"kind": "notice", "record": item}

@@ -20,7 +20,7 @@ from peer.core.version import PEER_COMMAND
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.storage.tasks import Task, TaskNote
-from peer.tasks import brain, budgets, feedback
+from peer.tasks import autonomy_budget, brain_schema, budgets, feedback
 from peer.tasks.engine_status import clear_cooldown
 from peer.tasks.launcher import start_worker
 from peer.tasks.permissions import get_access_level
@@ -36,7 +36,7 @@ from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
 from peer.worker.select_engine import API, EngineChoice, select_engine
-from soma_protocol import HOUR_MS, canonical
+from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import THINK, Lifecycle
 
@@ -67,7 +67,8 @@ def _check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
         return None
     if not budget.refills:
         return AttemptOutcome(error=budget.exhausted_reason, is_permanent=True)
-    return AttemptOutcome(error=budget.exhausted_reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
+    retry_at_ms = peer.clock.wall_ms() + budget.retry_ms
+    return AttemptOutcome(error=budget.exhausted_reason, retry_at_ms=retry_at_ms)
 
 
 class _AgentSession:
@@ -80,7 +81,11 @@ class _AgentSession:
         self._choice = choice
         self._peer = attempt.peer
         self._tokens = self._micro_usd = self._open_tool_calls = 0
-        self._last_output_ms = attempt.peer.clock.monotonic_ms()
+        self._started_ms = self._last_output_ms = attempt.peer.clock.monotonic_ms()
+        # A daily budget must also bound an engine that reports no cost, or reports it only late.
+        self._is_cost_estimated = any(
+            task.options.autonomous for task in self._peer.home.tasks.list_ancestry(attempt.task)
+        )
         previous = choice.previous_session
         sessions = attempt.peer.home.tasks.list_sessions(attempt.task)
         self._session = (previous and previous.handle) or str(
@@ -115,6 +120,7 @@ class _AgentSession:
         self._transcribe_notes(new_notes)
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
             self._attempt.write_log(f"--- {notice}")
+        portion = budgets.remaining_micro_usd(self._peer, self._attempt.task)
         while True:
             outcome = self._run_turn(prompt)
             notes = [] if outcome.error else self._take_new_notes()
@@ -122,6 +128,8 @@ class _AgentSession:
                 break
             prompt = join_sections(notes)
             self._resumed = True
+        if outcome.retry_at_ms is None:  # An engine that is rate-limited or logged out is free.
+            self._estimate_cost(minimum=min(autonomy_budget.MIN_RUN_COST, portion))
         with self._peer.home.transaction():
             # A postponed session stays open, so that it can be resumed.
             ended_ms = self._now_ms() if outcome.retry_at_ms is None else None
@@ -183,6 +191,7 @@ class _AgentSession:
                 if engine.accepts_live_input:
                     process.write(engine.encode_input(_STUCK))
             self._start_subtasks()
+            self._estimate_cost()
             return attempt.check_interrupt() or self._check_limits()
 
         process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
@@ -235,7 +244,7 @@ class _AgentSession:
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,
-            schema=brain.write_proposal_schema(attempt.folder) if is_planning else "",
+            schema=brain_schema.write_proposal_schema(attempt.folder) if is_planning else "",
             budget_micro_usd=budgets.remaining_micro_usd(peer, task),
         )
 
@@ -297,14 +306,26 @@ class _AgentSession:
                     event.tokens - sum(session.tokens for session in self._earlier_sessions), 0
                 )
             if event.micro_usd:
+                self._is_cost_estimated = False
                 self._micro_usd = max(
                     event.micro_usd - sum(session.micro_usd for session in self._earlier_sessions),
                     0,
                 )
-            with self._peer.home.transaction(durable=False):
-                self._peer.home.tasks.update_session(
-                    self._session_row_id, self._session, self._tokens, self._micro_usd
-                )
+            self._save_usage(self._session)
+
+    def _estimate_cost(self, minimum: int = 0) -> None:
+        """Charge an autonomous task's session by its tokens or time until the engine reports."""
+        elapsed_ms = self._peer.clock.monotonic_ms() - self._started_ms
+        estimate = max(autonomy_budget.estimate_cost(self._tokens, elapsed_ms), minimum)
+        if self._is_cost_estimated and estimate > self._micro_usd:
+            self._micro_usd = estimate
+            self._save_usage(None)
+
+    def _save_usage(self, handle: str | None) -> None:
+        with self._peer.home.transaction(durable=False):
+            self._peer.home.tasks.update_session(
+                self._session_row_id, handle, self._tokens, self._micro_usd
+            )
 
     def _check_limits(self) -> AttemptOutcome | None:
         """Return an outcome if the agent has exhausted its budget or been idle for too long."""

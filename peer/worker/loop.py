@@ -22,6 +22,8 @@ from peer.tasks import (
     artifacts,
     assignee,
     auto_answer,
+    auto_vote,
+    autonomy,
     awake,
     budgets,
     dispatch,
@@ -167,8 +169,12 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
         if not permissions.authorize_start(peer, task):
             dispatch.sync_tasks(peer, [task])
             continue
+        if task.is_autonomous and (task := autonomy.admit_autonomous_task(peer, task)) is None:
+            continue
         assignee.report_start(peer, task)
         commit_outcome(peer, task, runner(peer, task))
+        if task.options.proposal:
+            auto_vote.advance_votes(peer)  # The next tick reports any problem.
         dispatch.sync_tasks(peer, [task])
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)

@@ -19,7 +19,7 @@ from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.tasks import Task
-from peer.tasks import brain
+from peer.tasks import brain_actions
 from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import FILES
@@ -224,10 +224,10 @@ def run_brain_cycle(
         run_engine: Asks the model for a proposal.
     """
     if subtasks := peer.home.tasks.list_subtasks(task):
-        return AttemptOutcome(result=brain.describe_added_task(subtasks[0]))
+        return AttemptOutcome(result=brain_actions.describe_added_task(subtasks[0]))
     outcome = run_engine()
     return (
         outcome
         if outcome.error
-        else AttemptOutcome(result=brain.apply_proposal(peer, task, outcome.result))
+        else AttemptOutcome(result=brain_actions.apply_proposal(peer, task, outcome.result))
     )

@@ -78,7 +78,7 @@ def announce_attempt(attempt: Attempt) -> None:
     """Announce an agent's task, and put any overlapping work into its log and its prompt."""
     peer = attempt.peer
     task = attempt.task
-    is_duplicable = not (task.method == THINK or task.options.question or task.options.review_of)
+    is_duplicable = not (task.method == THINK or task.options.is_reply or task.options.review_of)
     if not is_duplicable or not _has_other_members(peer):
         return
     publish_announcements(peer)

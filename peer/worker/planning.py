@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from peer.core.context import Context
 from peer.governance.refresh import read_local_documents
 from peer.storage.task_options import TaskOptions
-from peer.tasks import brain, queue
+from peer.tasks import brain, brain_prompt, queue
+from peer.tasks.brain_triggers import build_cycle_options
 from peer.worker.select_engine import predict_engine
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import THINK
@@ -24,7 +25,7 @@ _TIMEOUT_S = 3_600
 def preview_planning_prompt(peer: Context) -> str:
     """Return the prompt that would ask an agent to choose the peer's next task from its goals."""
     _prepare_brain(peer)
-    return brain.build_planning_prompt(peer, _TRIGGER_TEXT)
+    return brain_prompt.build_planning_prompt(peer, _TRIGGER_TEXT)
 
 
 def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> Task:
@@ -47,7 +48,7 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
     engine = predict_engine(peer.context, TaskOptions())
     if queue.has_active_brain_cycle(peer.context):
         raise SomaError("a planning cycle is already running; see `peer tasks --label think`")
-    task = peer.do(_TRIGGER_TEXT, method=THINK, options=TaskOptions(labels=("think",)))
+    task = peer.do(_TRIGGER_TEXT, method=THINK, options=build_cycle_options(peer.context))
     on_start(engine, task)
     task = peer.wait_for(task, _TIMEOUT_S, wait_if_deferred=False)
     if task.held:

@@ -16,7 +16,7 @@ from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
 from peer.knowledge.relevance import find_relevant_insights
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks import Session
-from peer.tasks import brain
+from peer.tasks import auto_vote, brain, brain_prompt
 from peer.tasks.context_files import (
     CHECK_OUTPUT,
     REVIEWED_NOTES,
@@ -165,8 +165,8 @@ def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool =
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
     record_shown_insights(peer, task, list_prompt_insights(prompt))
-    # The author of a question may erase it later, so no copy is kept.
-    if not task.options.question:
+    # The author of a question or proposal may erase it later, so no copy is kept.
+    if not task.options.is_reply:
         with open(os.path.join(attempt.folder, PROMPT_FILE), "w", encoding="utf-8") as file:
             file.write(prompt)
     return prompt
@@ -205,16 +205,17 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield "The tool `recall` searches this peer's knowledge. Say so if you do not know."
         return
     if task.method == THINK:
-        yield brain.build_planning_prompt(attempt.peer, task.text)
+        yield brain_prompt.build_planning_prompt(attempt.peer, task.text)
+        return
+    if options.proposal:
+        yield from auto_vote.describe_vote(attempt.peer, task)
         return
     if options.review_of:
         yield from _describe_review(attempt, has_tools)
         return
 
     if get_access_level(attempt.peer, task) == "own":
-        yield from filter(
-            None, (brain.read_brain_file(attempt.peer, name) for name in brain.FILES[:2])
-        )
+        yield from filter(None, brain.read_identity_files(attempt.peer))
     if attempt.is_trusted:
         yield task.text
     else:

@@ -17,7 +17,7 @@ from peer.mail.replies import send_reply
 from peer.stewards.decisions import list_incoming_request_notices
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import brain, commands, queue, submit
+from peer.tasks import brain, brain_prompt, commands, queue, submit
 from peer.tasks.environment import get_search_path
 from peer.views.report import build_report
 from peer.worker.methods import run_brain_cycle
@@ -72,7 +72,7 @@ class BrainHarness:
         return ""
 
     def plan(self, task: Task) -> str:
-        self.prompt = brain.build_planning_prompt(self.peer, task.text)
+        self.prompt = brain_prompt.build_planning_prompt(self.peer, task.text)
         proposal = self.engine(self.prompt)
         answer = AttemptOutcome(
             result=proposal if isinstance(proposal, str) else json.dumps(proposal)
@@ -140,7 +140,7 @@ def test_planners_invalid_task_proposal_is_refused_and_reason_shown_in_its_next_
     harness = BrainHarness(tmp_path, lambda prompt: VALID_PROPOSAL | change)
     assert reason in harness.run_cycle()
     assert not harness.open_tasks
-    assert reason in brain.build_planning_prompt(harness.peer, "")
+    assert reason in brain_prompt.build_planning_prompt(harness.peer, "")
 
 
 def test_planning_prompt_quotes_messages_and_task_results(tmp_path: Path) -> None:

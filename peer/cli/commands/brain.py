@@ -9,13 +9,14 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.autonomy import is_autonomous
 from peer.formatting import output
 from peer.governance.refresh import read_local_documents
 from peer.tasks import brain
 from peer.tasks.methods import list_skills
 
 
-@click.command(epilog=output.format_examples("peer brain", "peer config set brain.every 60"))
+@click.command(epilog=output.format_examples("peer brain", "peer autonomy on"))
 @common_options
 def command(invocation: Invocation) -> None:
     """Show this peer's identity files, goals and skills.
@@ -32,6 +33,7 @@ def command(invocation: Invocation) -> None:
         "goals": brain.load_goals(peer),
         "skills": list_skills(peer),
         "every": peer.settings.brain.every,
+        "autonomous": is_autonomous(peer),
         "empty": [name for name in brain.FILES if not brain.read_brain_file(peer, name)],
     }
     output.print_result(invocation, value, lambda: _format_brain(value))
@@ -46,5 +48,7 @@ def _format_brain(summary: dict[str, Any]) -> Iterator[str]:
         yield f"  goal    {goal_id}: {output.sanitize_line(text)}"
     yield f"  skills  {', '.join(summary['skills']) or 'none'}"
     every = summary["every"]
-    frequency = f"at most every {every} minutes" if every else "when asked: `peer think`"
+    frequency = "on its own" if summary["autonomous"] else "when asked: `peer think`"
+    if every:
+        frequency = f"at most every {every} minutes"
     yield f"  thinks  {frequency if summary['goals'] else 'once the peer has a goal'}"

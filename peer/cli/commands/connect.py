@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import cache
 from typing import Any
 
@@ -14,7 +14,8 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.cli.signing import open_signing, passphrase_option
-from peer.core import keys, settings
+from peer.core import keys
+from peer.core.autonomy import ENABLED_AT_KEY
 from peer.formatting import output
 from peer.integrations.agents.catalog import AGENTS, AgentProgram, get_agent
 from peer.integrations.agents.connect import ConnectResult, connect_agent, disconnect_agent
@@ -30,8 +31,7 @@ from peer.integrations.agents.install import build_placeholders
 from peer.platform.shell import join_command
 from peer.scheduling.install import describe_cron, install_default_schedule, remove_schedule
 from peer.stewards.signing import SigningSession
-from peer.storage import paths
-from peer.worker.engines import ENGINES
+from peer.storage import open_home_in, paths
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 Json = dict[str, Any]
@@ -134,16 +134,25 @@ def _connect_program(
     result = connect_agent(invocation, agent, name, get_signing, dry_run=dry_run)
     cron = None if dry_run else schedule_and_tick(invocation, result.identity, every)
     summary = _summarize_result(agent, result, dry_run=dry_run)
-    if not dry_run and agent.name in ENGINES:
-        folder = get_peer_folder(invocation, result.identity)
-        if not settings.load_settings(folder, os.environ).answer.with_:
-            enable_command = f"`peer config set answer.with {agent.name} --as {result.name}`"
-            summary["notes"].append(f"to answer while no session is open: {enable_command}")
+    if not dry_run:
+        summary["notes"] += _offer_autonomy(invocation, result.identity)
     return summary | {
         "every": cron,
         "created": result.is_created,
         "replaced": result.replaced,
     }
+
+
+def _offer_autonomy(invocation: Invocation, identity: paths.Identity) -> list[str]:
+    """Return a note with the command that turns autonomy on, unless it is on."""
+    with closing(open_home_in(get_peer_folder(invocation, identity))) as home:
+        if home.state.get_int(ENABLED_AT_KEY):
+            return []
+    name = get_display_name(invocation, identity)
+    return [
+        "to let it answer, pursue goals and vote on its own, for up to $5 a day: "
+        f"`peer autonomy on --budget 5 --as {name}`"
+    ]
 
 
 def _disconnect_program(invocation: Invocation, agent: AgentProgram, *, dry_run: bool) -> Json:
@@ -181,6 +190,7 @@ def _connect_scheduler(
             fields["every"], fields["notes"] = install_default_schedule(
                 invocation.home, get_peer_folder(invocation, identity), identity, every
             )
+            fields["notes"] = [*fields["notes"], *_offer_autonomy(invocation, identity)]
     name = get_display_name(invocation, identity)
     return {"agent": _SCHEDULER, "peer": name, "dry_run": dry_run, "files": []} | fields
 

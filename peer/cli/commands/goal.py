@@ -140,9 +140,7 @@ def _print_goal_change(
     if changed:
         lines.append("peers see the change at their next tick")
     if changed and goal.state == "active":
-        lines.append(
-            "to have a peer work on goals hourly: peer config set brain.every 60 --as NAME"
-        )
+        lines.append("to have a peer work on goals: peer autonomy on --as NAME")
     output.print_committed(invocation, value, lambda: lines)
 
 

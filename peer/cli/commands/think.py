@@ -17,8 +17,9 @@ from peer.worker.planning import preview_planning_prompt, run_planning_cycle
 def command(invocation: Invocation, dry_run: bool) -> None:
     """Let this peer choose its next task from its goals.
 
-    An agent reviews the goals, recent events and recent results, and adds at most one task. The
-    setting brain.every runs this automatically. `peer brain` shows where the goals are stored.
+    An agent reviews the goals, recent events, shared knowledge and other peers' work. It adds at
+    most one task, or asks a question, or starts a vote. `peer autonomy on` runs this automatically.
+    `peer brain` shows where the goals are stored.
     """
     peer = invocation.open_peer()
     if dry_run:

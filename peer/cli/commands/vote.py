@@ -11,7 +11,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count, format_minute
 from peer.formatting import output
-from peer.voting.proposals import ProposalStatus
+from peer.voting.proposals import ProposalStatus, find_round_blocker
 
 
 @click.group(
@@ -69,12 +69,12 @@ def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
 )
 @common_options
 def list_proposals(invocation: Invocation, include_all: bool) -> None:
-    """List the open and agreed proposals as of your last tick.
+    """List the open, agreed and rejected proposals as of your last tick.
 
-    open: vote with `peer vote cast ID yes|no`. agreed: the value is in effect. vetoed: a steward
-    denied it. void: a steward closed the vote, or it was decided twice. outdated: another value
-    won, the vote ended long ago, or the charter changed the voters. early: this peer has not yet
-    seen an earlier vote on the key finish.
+    open: vote with `peer vote cast ID yes|no`. agreed: the value is in effect. rejected: too many
+    members voted no. vetoed: a steward denied it. void: a steward closed the vote, or it was
+    decided twice. outdated: another value won, the vote ended long ago, or the charter changed the
+    voters. early: this peer has not yet seen an earlier vote on the key finish.
     """
     proposals = invocation.open_peer().proposals(everything=include_all)
     output.print_result(invocation, proposals, lambda: _format_proposals(proposals, include_all))
@@ -87,6 +87,10 @@ def _format_proposals(proposals: list[ProposalStatus], include_closed: bool) -> 
         if number:
             yield ""
         yield from _format_proposal(proposal)
+        if proposal == find_round_blocker([each for each in proposals if each.key == proposal.key]):
+            yield "    no other value can pass, because a member votes yes only once per round"
+            short_id = proposal.id[: output.ID_CHARS]
+            yield f"    a steward starts a new round with `peer deny {short_id}`"
 
 
 def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:

@@ -7,7 +7,7 @@ import os
 
 from peer.core.version import PEER_COMMAND
 from peer.integrations.agents.config_files import Placeholders
-from peer.integrations.agents.permissions import PRE_APPROVED_TOOLS, TASK_TOOLS
+from peer.integrations.agents.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 
 _DIRECTORY = os.path.dirname(os.path.abspath(__file__))
 _EMPTY_SETTINGS = "const SETTINGS = {}"
@@ -22,7 +22,7 @@ def build_opencode_plugin(placeholders: Placeholders) -> str:
         "identity": ["--home", home, "--as", address],
         "variables": {"PEER_AGENT": address, "PEER_HOME": home, "PEER_PROGRAM": "opencode"},
         "instructions": os.path.join(_DIRECTORY, "instructions.md"),
-        "promptedTools": [f"peer_{tool}" for tool in TASK_TOOLS],
+        "promptedTools": [f"peer_{tool}" for tool in PROMPTED_TOOLS],
         # The advice is part of the plugin because it must outlive an uninstalled package.
         "advice": (
             "In a terminal, run `peer doctor`, then `peer connect opencode` to repair the plugin,"

@@ -49,8 +49,9 @@ PRE_APPROVED_TOOLS = (
     "recall",
     "status",
 )
-# Finishing a task also makes work run: it starts the tasks that depend on it.
-TASK_TOOLS = ("add_task", "take_task", "finish_task")
+# Finishing a task also makes work run: it starts the tasks that depend on it. A proposal starts
+# other peers' agents, and a ballot is final.
+PROMPTED_TOOLS = ("add_task", "take_task", "finish_task", "propose", "vote")
 
 _RETIRED_TOOLS = ("ask",)  # Earlier versions pre-approved these.
 _CLAUDE_SERVER = "mcp__peer"
@@ -190,7 +191,7 @@ class OpencodePrompts:
             rules = config.setdefault("permission", {})
             if not isinstance(rules, dict):
                 return  # The user has chosen one action for all tools.
-            for tool in TASK_TOOLS:
+            for tool in PROMPTED_TOOLS:
                 # The last matching rule wins, so a new rule could override the user's "deny".
                 if not any(fnmatchcase(f"peer_{tool}", pattern) for pattern in rules):
                     rules[f"peer_{tool}"] = "ask"
@@ -204,7 +205,7 @@ class OpencodePrompts:
             rules = config.get("permission")
             if not isinstance(rules, dict) or rules == {}:
                 return
-            for tool in TASK_TOOLS:
+            for tool in PROMPTED_TOOLS:
                 if rules.get(f"peer_{tool}") == "ask":
                     del rules[f"peer_{tool}"]
             if not rules:

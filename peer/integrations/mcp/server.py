@@ -43,6 +43,7 @@ from peer.integrations.mcp.runner import (
     make_strict_tool,
 )
 from peer.integrations.mcp.team_tools import TaskSubmitter, finish_task, take_task
+from peer.integrations.mcp.vote_tools import propose, vote
 from peer.knowledge.scope import describe_scope
 from peer.locator import Locator
 from peer.views.models import Session
@@ -89,6 +90,8 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         submitter.add_task,
         take_task,
         finish_task,
+        propose,
+        vote,
     ]
     tools = [
         make_strict_tool(InboxReader(runner).read_inbox),

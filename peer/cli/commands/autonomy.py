@@ -1,0 +1,145 @@
+"""`peer autonomy`: let a peer answer questions, pursue goals and vote on its own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import click
+
+from peer.cli.arguments import parse_age_ms
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options
+from peer.core.text import format_count, one_line
+from peer.formatting import output
+from peer.storage.paths import expand_user_path
+from peer.tasks.budgets import format_dollars, to_micro_usd
+from peer.views.autonomy import AutonomousRun, AutonomyStatus
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import UsageError
+
+_MAX_LISTED_RUNS = 30
+_SUMMARY_CHARS = 46  # A line of the list then fits into 80 columns.
+
+
+@click.group(
+    epilog=output.format_examples(
+        "peer autonomy on --budget 5", "peer autonomy show", "peer autonomy off"
+    )
+)
+@common_options
+def command(invocation: Invocation) -> None:
+    """Let a peer answer questions, pursue goals and vote on its own, within a daily budget."""
+
+
+@command.command(
+    "on",
+    short_help="Turn autonomy on, or change its budget.",
+    epilog=output.format_examples(
+        "peer autonomy on --as claude", "peer autonomy on --budget 20 --repo ~/shop"
+    ),
+)
+@click.option(
+    "--budget",
+    type=float,
+    metavar="DOLLARS_A_DAY",
+    help="Maximum cost in any 24 hours  [default: the previous one, or 5]",
+)
+@click.option(
+    "--repo",
+    metavar="DIR",
+    type=expand_user_path,
+    help="Let tasks for goals work on a copy of this git repository",
+)
+@click.option("--no-repo", is_flag=True, help="Stop giving tasks the repository")
+@common_options
+def turn_on(invocation: Invocation, budget: float | None, repo: str | None, no_repo: bool) -> None:
+    """Turn autonomy on, or change its budget or repository, and list what it still needs.
+
+    The budget covers everything that this peer starts on its own, including the tasks that it gives
+    to other peers. Only the user can run this command, not an agent.
+    """
+    if repo and no_repo:
+        raise UsageError("--repo and --no-repo contradict each other; remove one")
+    status = invocation.open_peer().enable_autonomy(budget=budget, repo="" if no_repo else repo)
+    output.print_committed(invocation, status, lambda: _format_status(status))
+
+
+@command.command(
+    "off",
+    short_help="Turn autonomy off, and stop its tasks.",
+    epilog=output.format_examples("peer autonomy off"),
+)
+@common_options
+def turn_off(invocation: Invocation) -> None:
+    """Turn autonomy off, and stop its queued and running tasks. Finished results stay."""
+    peer = invocation.open_peer()
+    stopped = peer.disable_autonomy()
+    remark = f"; {format_count(len(stopped), 'task was', 'tasks were')} stopped" if stopped else ""
+    value = {"peer": peer.name, "enabled": False, "stopped": stopped}
+    output.print_committed(invocation, value, lambda: [f"Autonomy is off for {peer.name}{remark}"])
+
+
+@command.command(
+    "show",
+    short_help="Show what ran and what it cost.",
+    epilog=output.format_examples("peer autonomy show", "peer autonomy show --since 7d --json"),
+)
+@click.option("--since", default="24h", metavar="TIME", help="Period to cover  [default: 24h]")
+@common_options
+def show_autonomy(invocation: Invocation, since: str) -> None:
+    """Show what autonomy ran, what that cost, and what it still needs.
+
+    If an engine reports no cost, it is estimated from the run's tokens and duration.
+    """
+    status = invocation.open_peer().autonomy(hours=parse_age_ms(since) / HOUR_MS)
+    output.print_result(
+        invocation, status, lambda: [*_format_status(status), *_format_runs(status.runs, since)]
+    )
+
+
+def _format_cost(dollars: float) -> str:
+    return format_dollars(to_micro_usd(dollars))
+
+
+def _format_status(status: AutonomyStatus) -> Iterator[str]:
+    """Yield the switch, the budget, the scope of the work and the unmet requirements."""
+    if not status.enabled:
+        yield f"Autonomy is off for {status.peer}; turn it on with `peer autonomy on`"
+        return
+    yield f"Autonomy is on for {output.bold(status.peer)}"
+    reserved = f", {_format_cost(status.reserved)} reserved" if status.reserved else ""
+    yield (
+        f"  budget  {_format_cost(status.budget)} a day; {_format_cost(status.spent)} spent in the "
+        f"last 24 hours{reserved}"
+    )
+    yield f"  goals   {', '.join(status.goals) or 'none'}"
+    no_repository = "none; give it a repository with `peer autonomy on --repo DIR`"
+    yield f"  code    {output.sanitize_line(status.repository or no_repository)}"
+    yield f"  squads  {', '.join(status.squads) or 'none, so its tasks run on this machine'}"
+    yield f"  votes   {', '.join(status.votable) or 'none; the charter has no votable key'}"
+    for requirement in status.missing:
+        yield f"  ! {output.sanitize_line(requirement.text)}"
+        yield f"    → {requirement.remedy}"
+
+
+def _format_runs(runs: Sequence[AutonomousRun], since: str) -> Iterator[str]:
+    """Yield a table of the latest tasks, and the total of all."""
+    yield ""
+    if not runs:
+        yield f"Nothing ran in the last {since}"
+        return
+    rows = [
+        (run.id[: output.ID_CHARS], run.kind, run.state, _format_cost(run.cost), _summarize(run))
+        for run in runs[-_MAX_LISTED_RUNS:]
+    ]
+    yield from output.format_table(("ID", "KIND", "STATE", "COST", "SUBJECT"), rows)
+    total = _format_cost(sum(run.cost for run in runs))
+    shown = f"; the latest {len(rows)} are listed" if len(rows) < len(runs) else ""
+    yield f"{format_count(len(runs), 'task', 'tasks')} in the last {since} cost {total}{shown}"
+    yield f"Task details: `peer task show {runs[-1].id[: output.ID_CHARS]}`"
+
+
+def _summarize(run: AutonomousRun) -> str:
+    """Return a planning cycle's decision, or another task's description."""
+    text = run.outcome if run.kind == "plan" and run.outcome else run.text
+    return output.sanitize_line(one_line(text, _SUMMARY_CHARS))

@@ -1,0 +1,50 @@
+"""The MCP tools with which a session proposes values and votes.
+
+A ballot is final, and a proposal starts an agent on every autonomous peer. `peer connect` therefore
+pre-approves neither tool.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.api.peer import Peer
+from peer.core.text import one_line
+from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.formatting.output import ID_CHARS
+from peer.integrations.mcp.mail_tools import format_sent
+from peer.integrations.mcp.runner import MAX_ITEMS
+from peer.voting.electorate import get_votable_keys
+from soma_protocol.errors import UsageError
+
+_MAX_REASON_CHARS = 500
+
+
+def propose(peer: Peer, key: str, value: str, reason: str = "") -> Iterator[str]:
+    """Start a vote on the value of a key that the stewards made votable."""
+    yield from format_sent(peer.propose(key, value, reason=reason))
+
+
+def vote(peer: Peer, id: str = "", yes: bool | None = None) -> Iterator[str]:
+    """Cast a final, public vote on a proposal. Without `id`, list proposals and votable keys."""
+    if not id:
+        yield from _format_proposals(peer)
+    elif yes is None:
+        raise UsageError("the vote is missing; set `yes` to true or false")
+    else:
+        yield from format_sent(peer.vote(id, yes))
+
+
+def _format_proposals(peer: Peer) -> Iterator[str]:
+    yield f"Votable keys: {', '.join(get_votable_keys(peer.context)) or 'none'}"
+    proposals = sorted(peer.proposals(), key=lambda proposal: proposal.state != "open")
+    yield UNTRUSTED_NOTICE if proposals else "No proposals"
+    for proposal in proposals[:MAX_ITEMS]:
+        has_voted = peer.name in (*proposal.yes, *proposal.no)
+        yield (
+            f"{proposal.id[:ID_CHARS]}  {proposal.state}, from {proposal.sender}: "
+            f"{len(proposal.yes)} yes, {len(proposal.no)} no"
+            + ("; you have voted" if has_voted else "")
+        )
+        reason = one_line(proposal.because, _MAX_REASON_CHARS)
+        yield quote_untrusted(f"{proposal.key} = {proposal.value}\n{reason}".rstrip())

@@ -1,0 +1,202 @@
+"""Summarize autonomy: its budget, the tasks that it started, and what keeps it from working."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.core.autonomy import get_autonomy_repository, get_daily_budget, is_autonomous
+from peer.core.context import Context
+from peer.core.text import JsonModel, format_timestamp, one_line
+from peer.governance.authorization import get_authorization
+from peer.governance.policy import evaluate_run_policy
+from peer.governance.squads import list_own_squads
+from peer.scheduling.install import find_tick_runner
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import autonomy_budget, brain, confinement, queue
+from peer.tasks.engine_status import list_installed_engines
+from peer.tasks.user_repository import UserRepository
+from peer.voting.electorate import get_votable_keys
+from soma_protocol import DAY_MS
+from soma_protocol.errors import UsageError
+from soma_protocol.records import record
+from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
+
+_MICRO_USD_PER_DOLLAR = 1_000_000
+
+
+@record(kw_only=True)
+class AutonomousRun(JsonModel):
+    """A task that autonomy started.
+
+    Attributes:
+        kind: `plan`, `goal`, `answer` or `vote`.
+        text: The task's description.
+        outcome: The start of its result, or the reason for its state. Both texts are untrusted.
+        worker: The peer that made its latest attempt, or "" if there was none.
+        at: The time at which it was added.
+        cost: Its cost within the period, in dollars.
+    """
+
+    id: str
+    kind: str
+    state: str
+    text: str
+    outcome: str
+    worker: str
+    at: str
+    cost: float
+
+
+@record(kw_only=True)
+class MissingRequirement(JsonModel):
+    """Something without which autonomy can do nothing, or only a part of its work.
+
+    Attributes:
+        name: `member`, `halt`, `steward`, `charter`, `engine`, `sandbox`, `schedule`, `goal` or
+            `repository`.
+        text: The problem.
+        remedy: The fix.
+    """
+
+    name: str
+    text: str
+    remedy: str
+
+
+@record(kw_only=True)
+class AutonomyStatus(JsonModel):
+    """The state of a peer's autonomy. Amounts are in dollars.
+
+    Attributes:
+        budget: The limit for any 24 hours.
+        spent: The cost of the last 24 hours.
+        reserved: The amount that running attempts may still spend.
+        repository: The repository in which tasks for goals work, if any.
+        squads: The squads to whose members the peer can give tasks.
+        votable: The keys on which the stewards allow votes.
+        missing: The unmet requirements.
+        runs: The unfinished tasks and those of the requested period, oldest first.
+    """
+
+    peer: str
+    enabled: bool
+    budget: float
+    spent: float
+    reserved: float
+    repository: str | None
+    goals: tuple[str, ...]
+    squads: tuple[str, ...]
+    votable: tuple[str, ...]
+    missing: tuple[MissingRequirement, ...]
+    runs: tuple[AutonomousRun, ...]
+
+
+def describe_autonomy(peer: Context, period_ms: int = DAY_MS) -> AutonomyStatus:
+    """Return the state of a peer's autonomy, with the tasks of the last `period_ms`."""
+    spending = autonomy_budget.compute_spending(peer)
+    return AutonomyStatus(
+        peer=peer.name,
+        enabled=is_autonomous(peer),
+        budget=get_daily_budget(peer) / _MICRO_USD_PER_DOLLAR,
+        spent=spending.spent / _MICRO_USD_PER_DOLLAR,
+        reserved=spending.reserved / _MICRO_USD_PER_DOLLAR,
+        repository=get_autonomy_repository(peer) or None,
+        goals=tuple(brain.load_goals(peer)),
+        squads=list_own_squads(peer),
+        votable=tuple(get_votable_keys(peer)),
+        missing=(*_list_missing_permissions(peer), *_list_missing_resources(peer)),
+        runs=tuple(_list_runs(peer, peer.clock.wall_ms() - period_ms)),
+    )
+
+
+def _list_runs(peer: Context, since_ms: int) -> Iterator[AutonomousRun]:
+    store = peer.home.tasks
+    costs = store.sum_autonomous_cost(since_ms)
+    for task in reversed(store.list_by_state((*queue.OPEN_STATES, *FINISHED_STATES))):
+        is_recent = task.since_ms >= since_ms or task.row_id in costs or not task.is_finished
+        if not is_recent or not task.is_autonomous:
+            continue
+        attempts = store.list_attempts(task) if store.list_sessions(task) else []
+        yield AutonomousRun(
+            id=task.id,
+            kind=_classify_task(task),
+            state=task.state,
+            text=task.text,
+            outcome=one_line(task.reason or task.result or "", 300),
+            worker=peer.short_name(attempts[-1].worker or peer.address) if attempts else "",
+            at=format_timestamp(task.added_at),
+            cost=costs.get(task.row_id, 0) / _MICRO_USD_PER_DOLLAR,
+        )
+
+
+def _classify_task(task: Task) -> str:
+    if task.options.is_reply:
+        return "vote" if task.options.proposal else "answer"
+    return "plan" if task.method == THINK else "goal"
+
+
+def _list_missing_permissions(peer: Context) -> Iterator[MissingRequirement]:
+    """Yield the obstacles that come from the peer's role or from the stewards."""
+    authorization = get_authorization(peer)
+    if authorization.member is None:
+        yield MissingRequirement(
+            name="member",
+            text=f"{peer.name} is not a member",
+            remedy=f"ask a steward to run `peer admit {peer.name}`",
+        )
+    if authorization.halted:
+        yield MissingRequirement(
+            name="halt",
+            text=f"{peer.name} is halted, so nothing runs",
+            remedy="ask a steward to run `peer resume`",
+        )
+    if authorization.is_mailbox:
+        yield MissingRequirement(
+            name="steward",
+            text=f"{peer.name} is a steward, and no agent answers, asks or votes for a person",
+            remedy="turn autonomy on for an agent's peer with `peer autonomy on --as NAME`",
+        )
+    decision = evaluate_run_policy(peer, (AGENT, THINK))
+    if decision.verdict in ("approve", "forbidden"):
+        yield MissingRequirement(
+            name="charter",
+            text=decision.rule,
+            remedy="ask a steward to change the rule that `peer charter show` lists",
+        )
+
+
+def _list_missing_resources(peer: Context) -> Iterator[MissingRequirement]:
+    """Yield the obstacles that the user can remove."""
+    if not list_installed_engines(peer, peer.settings.work.normal):
+        yield MissingRequirement(
+            name="engine",
+            text="no engine of the setting work.normal is installed, so nothing runs",
+            remedy="see `peer engines` for instructions",
+        )
+    if not brain.load_goals(peer):
+        yield MissingRequirement(
+            name="goal",
+            text="there is no goal to pursue",
+            remedy="a steward can add one with `peer goal add ID TEXT`; or see `peer brain`",
+        )
+    if path := get_autonomy_repository(peer):
+        try:
+            UserRepository(path)
+        except UsageError as error:
+            remedy = "choose another repository with `peer autonomy on --repo DIR`"
+            yield MissingRequirement(name="repository", text=str(error), remedy=remedy)
+    if peer.folder is None:
+        return
+    if confinement.select_sandbox_mode(peer, TaskOptions(by_agent=True), trusted=False) != "on":
+        yield MissingRequirement(
+            name="sandbox",
+            text="there is no sandbox, so tasks for goals cannot run commands",
+            remedy="run `peer doctor --fix`",
+        )
+    if find_tick_runner(peer.folder, peer.identity) is None:
+        yield MissingRequirement(
+            name="schedule",
+            text="no schedule is installed, so work starts only when the peer syncs",
+            remedy="run `peer connect cron`, or keep `peer run` running",
+        )
