@@ -22,7 +22,8 @@ _PRIVATE_KEY = (
     r"[\s\S]*?(?:-----END [A-Z0-9 ]{0,40}-----|\Z)"
 )
 _PLACEHOLDER_PASSWORD = (
-    r"(?i:(?:my|your|the|some|db)?[_-]?(?:pass(?:word|wd)?|secret|token)|changeme|example|redacted)"
+    r"(?i:(?:(?:my|your|the|some|db|api|app|auth|access|client|master)[_-]?){0,2}"
+    r"(?:pass(?:word|wd)?|secret|token|key)|changeme|example|redacted)"
     r"|[A-Z]+(?:_[A-Z]+)+"
 )
 _URL_PASSWORD = (

@@ -73,6 +73,7 @@ def test_known_format_is_found_and_masked(secret: str) -> None:
         f"The file starts with {KEY_HEADER} and must have mode 600.",
         "postgres://user:password@db/shop, https://bot:${TOKEN}@example.org",
         "postgres://postgres:postgres@db:5432 or redis://:letmein@localhost",
+        "twilio://AccountSid:AuthToken@FromPhoneNo",
         "git@example.org:team/shop.git, https://example.org:8080/@ann",
         "call hf_hub_download, and set npm_config_registry",
     ],
