@@ -214,8 +214,7 @@ class InboxApi(PeerBase):
             author: Search only this peer's items.
             limit: The maximum number of results.
         """
-        hits = self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
-        return self.exclude_other_squads(hits)
+        return self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
 
     def thread(self, id: str) -> list[Message]:
         """Return all messages in the conversation that contains item `id`, oldest first.
@@ -240,24 +239,7 @@ class InboxApi(PeerBase):
 
     def feed(self, author: str | None = None, *, limit: int = 50) -> list[Message]:
         """Return the items published by all peers, or only by `author`, newest first."""
-        return self.exclude_other_squads(self._mailbox().list_feed(author, limit))
-
-    def exclude_other_squads(self, messages: list[Message]) -> list[Message]:
-        """Return messages without the published items of squads that this peer is not in."""
-        from peer.governance.squads import list_own_squads
-
-        own_squads = list_own_squads(self.context)
-        required = self.home.knowledge.find_squads([message.id for message in messages])
-        return [
-            message
-            for message in messages
-            if message.to != "all"
-            # An item has no node until a tick has processed it.
-            or (
-                message.more.get("squad") in (None, *own_squads)
-                and required.get(message.id, set()).issubset(own_squads)
-            )
-        ]
+        return self._mailbox().list_feed(author, limit)
 
     def proposals(self, *, everything: bool = False) -> list[ProposalStatus]:
         """Return the open and agreed proposals, or all known ones if `everything` is set."""
@@ -284,13 +266,14 @@ class InboxApi(PeerBase):
         Raises:
             UsageError: A topic is invalid, or `days` is less than 1.
         """
+        from peer.core.clock import SystemClock
         from peer.core.validation import validate_topics
         from peer.knowledge.digest import build_digest
         from peer.knowledge.visibility import build_owner_beliefs
 
         if days < 1:
             raise UsageError(f"a digest must cover at least 1 day, not {days}")
-        beliefs = build_owner_beliefs(self.context)
+        beliefs = build_owner_beliefs(self.home, self.identity, SystemClock().wall_ms())
         return build_digest(beliefs, validate_topics(topics), beliefs.day - days + 1)
 
     def outbox(self) -> list[Message]:

@@ -68,7 +68,7 @@ class KnowledgeApi(PeerBase):
         """
         from peer.core.clock import SystemClock
         from peer.core.validation import validate_topics
-        from peer.governance.squads import list_own_squads
+        from peer.governance.squads import load_own_squads
         from peer.knowledge.recall import KnowledgeSearch, Query
 
         if topic is not None:
@@ -88,9 +88,9 @@ class KnowledgeApi(PeerBase):
             embed_all=embed_all,
             private=private and not (session and session.wake_depth),
         )
-        search = KnowledgeSearch(
-            self.home, self.address, SystemClock().wall_ms(), squads=list_own_squads(self.context)
-        )
+        has_squad_items = self.home.knowledge.has_squad_items()
+        squads = load_own_squads(self.home, self.identity) if has_squad_items else ()
+        search = KnowledgeSearch(self.home, self.address, SystemClock().wall_ms(), squads=squads)
         return search.run(request, progress, size or _measure_json_bytes)
 
     def topics(self) -> dict[str, int]:
@@ -184,10 +184,11 @@ class KnowledgeApi(PeerBase):
 
     @property
     def _provenance(self) -> Provenance:
+        from peer.core.clock import SystemClock
         from peer.knowledge.provenance import Provenance
         from peer.knowledge.visibility import build_owner_beliefs
 
-        return Provenance(build_owner_beliefs(self.context))
+        return Provenance(build_owner_beliefs(self.home, self.identity, SystemClock().wall_ms()))
 
 
 def _measure_json_bytes(result: RecallResult) -> int:

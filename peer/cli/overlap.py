@@ -12,7 +12,7 @@ from peer.core.context import Context
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
 from peer.tasks.plan_file import TaskRequest
-from peer.worker.overlap import describe_overlaps, find_overlaps_before_submission
+from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
 from soma_protocol.errors import SomaError
 
 

@@ -5,12 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.core.context import Context
-from peer.governance.authorization import get_authorization
+from peer.governance.authorization import get_authorization, load_effective_roster
+from peer.storage import Home
+from peer.storage.paths import Identity
 
 
 def list_own_squads(peer: Context) -> tuple[str, ...]:
     """Return the names of the local peer's squads."""
     return list_squads_of(peer, peer.address)
+
+
+def load_own_squads(home: Home, identity: Identity) -> tuple[str, ...]:
+    """Return the same as `list_own_squads`, for commands that do not load the peer's key."""
+    roster = load_effective_roster(home, identity.network, identity.cluster)
+    member = roster.get_member(identity.name) if roster else None
+    return member.squads if member and member.active else ()
 
 
 def list_squads_of(peer: Context, address: str) -> tuple[str, ...]:

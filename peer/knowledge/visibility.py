@@ -30,10 +30,11 @@ from functools import partial
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.goals import load_policy
-from peer.governance.squads import list_common_squads, list_own_squads
+from peer.governance.squads import list_common_squads, load_own_squads
 from peer.knowledge.beliefs import Beliefs
 from peer.storage import Home
 from peer.storage.knowledge import KnowledgeNode
+from peer.storage.paths import Identity
 from soma_protocol import canonical
 from soma_protocol.messages import Answer, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
@@ -71,16 +72,17 @@ def filter_visible(
 def filter_by_squads(
     home: Home, squads: Collection[str], nodes: Iterable[KnowledgeNode]
 ) -> list[KnowledgeNode]:
-    """Return the items that a member of exactly these squads may see (SQUAD-3), in order."""
+    """Return the items that a member of exactly these squads may see (SQUAD-4), in order."""
     candidates = list(nodes)
     required = home.knowledge.find_squads([node.id for node in candidates])
     return [node for node in candidates if required.get(node.id, set()).issubset(squads)]
 
 
-def build_owner_beliefs(peer: Context) -> Beliefs:
-    """Build the local peer's own view of its knowledge, without the items of other squads."""
-    visible = partial(filter_by_squads, peer.home, list_own_squads(peer))
-    return Beliefs(peer.home, peer.address, peer.clock.wall_ms(), visible, is_owner=True)
+def build_owner_beliefs(home: Home, identity: Identity, now_ms: int) -> Beliefs:
+    """Build a peer's own view of its knowledge, without the items of other squads."""
+    squads = load_own_squads(home, identity) if home.knowledge.has_squad_items() else ()
+    visible = partial(filter_by_squads, home, squads)
+    return Beliefs(home, identity.address, now_ms, visible, is_owner=True)
 
 
 def build_reader_beliefs(peer: Context, readers: Collection[str]) -> Beliefs:

@@ -201,7 +201,22 @@ class Mailbox:
     def list_feed(self, author: str | None, max_items: int) -> list[Message]:
         """Return published items, newest first, from one author or from all if `author` is None."""
         address = author and to_full_address(author, self.identity.cluster)
-        return self.to_messages(self.home.messages.list_published(address, max_items))
+        published = self.to_messages(self.home.messages.list_published(address, max_items))
+        return self._exclude_other_squads(published)
+
+    def _exclude_other_squads(self, messages: list[Message]) -> list[Message]:
+        """Leave out the published items of squads that this peer is not in (SQUAD-4)."""
+        published = [message for message in messages if message.to == ALL]
+        required = self.home.knowledge.find_squads([message.id for message in published])
+        for message in published:  # An item enters the graph only when a tick processes it.
+            if "squad" in message.more:
+                required.setdefault(message.id, set()).add(message.more["squad"])
+        if not required:
+            return messages
+        from peer.governance.squads import load_own_squads
+
+        squads = load_own_squads(self.home, self.identity)
+        return [message for message in messages if required.get(message.id, set()).issubset(squads)]
 
     def search(
         self, query: str, author: str | None, since_ms: int, max_items: int, progress: Progress
@@ -225,7 +240,9 @@ class Mailbox:
         index.update(progress)
         address = author and to_full_address(author, self.identity.cluster)
         row_ids = index.search(query_words, author=address, since_ms=since_ms, max_hits=max_items)
-        hits = self.to_messages(self.home.messages.get_by_row_ids(row_ids))
+        hits = self._exclude_other_squads(
+            self.to_messages(self.home.messages.get_by_row_ids(row_ids))
+        )
         return [
             message.with_fields(snippet=make_snippet(message.text, query_words)) for message in hits
         ]

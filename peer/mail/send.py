@@ -41,8 +41,9 @@ from peer.delivery.send import (
     write_pages,
 )
 from peer.governance import policy
-from peer.governance.authorization import Authorization, get_authorization, get_known_paths
+from peer.governance.authorization import Authorization, get_authorization
 from peer.governance.secret_screening import screen_body
+from peer.mail.reachability import refresh_if_reachable
 from peer.mail.recipients import (
     Recipient,
     describe_unknown_sessions,
@@ -52,7 +53,6 @@ from peer.mail.recipients import (
 )
 from peer.sessions.sender import SenderFields, describe_sender, record_sent
 from peer.storage.messages import StoredMessage
-from peer.storage.paths import find_local_steward_documents
 from peer.storage.sent import SentPage
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import (
@@ -62,7 +62,6 @@ from soma_protocol.errors import (
     ShareError,
     SomaError,
     UsageError,
-    WrongShareError,
 )
 from soma_protocol.governance.effective import GoalWarning
 from soma_protocol.messages import (
@@ -86,7 +85,6 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
 from soma_protocol.relay import LOCAL_TOPIC
-from soma_registry import steward_documents
 
 if TYPE_CHECKING:
     from peer.mail.attachments import AttachmentSource, StoredAttachment
@@ -542,67 +540,10 @@ def check_may_send(peer: Context) -> Authorization:
     return authorization
 
 
-def _refresh_if_reachable(peer: Context) -> bool:
-    """Refresh the steward documents and return whether the shared folder is available.
-
-    A hung folder counts as unavailable, because a sender must not wait for it.
-
-    Raises:
-        WrongShareError: The folder belongs to another network.
-    """
-    try:
-        if _are_documents_current(peer):
-            return True
-        from peer.governance import refresh
-
-        refresh.refresh_documents(peer, fail_fast=True)
-    except WrongShareError:
-        raise
-    except ShareError:
-        return False
-    return True
-
-
-def _are_documents_current(peer: Context) -> bool:
-    """Return whether the home already has every steward document in the shared folder.
-
-    Only file names are compared. Ticks check that the known files are intact.
-    """
-    if peer.should_skip_poll("stewards"):
-        return True
-    polled_ms = peer.last_polled_ms.pop("stewards")
-    # A paused peer must not restore documents to the shared folder.
-    key_state.require_not_paused(peer)
-    known_paths = get_known_paths(peer.home)
-    if not known_paths.issuperset(find_local_steward_documents(peer.folder, peer.identity.network)):
-        return False
-    share = peer.share
-    marker = peer.home.state.get_bytes("marker")
-
-    def rank(path: str) -> tuple[bool, str]:
-        return path in known_paths, path
-
-    def is_known() -> bool:
-        # Check both under one timeout: a hung drive may still serve the marker from its cache.
-        if steward_documents.fetch_marker(share) != marker:
-            return False
-        return known_paths.issuperset(
-            steward_documents.list_document_paths(share, len(known_paths) + 1, rank)
-        )
-
-    try:
-        if not peer.call_with_timeout(is_known):
-            return False
-    except WrongShareError:  # The marker may have been deleted; a full refresh decides.
-        return False
-    peer.last_polled_ms["stewards"] = polled_ms
-    return True
-
-
 def _prepare_to_send(peer: Context, to: Sequence[str]) -> bool:
     """Load new steward documents, and return whether the shared folder is needed and available."""
     if not all(is_own_address(peer, name) for name in to):
-        return _refresh_if_reachable(peer)
+        return refresh_if_reachable(peer)
     from peer.governance.refresh import read_local_documents
 
     read_local_documents(peer)  # A halt that was signed on this machine applies at once.

@@ -353,7 +353,7 @@ class _EntryCollector:
         self._home = peer.home
         self._range = after_row_id, last_row_id
         self._mailbox = Mailbox(peer.home, peer.identity)
-        self._beliefs = build_owner_beliefs(peer)
+        self._beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
 
     def collect_sections(self) -> dict[str, Iterator[BriefingEntry]]:
         """Return the entries of every section, by its name in `SECTIONS`."""

@@ -45,11 +45,11 @@ from peer.tasks.launcher import (
     start_worker,
 )
 from peer.tasks.process import kill_leftover_processes
+from peer.tick.overlap import publish_announcements
 from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.overlap import publish_announcements
 
 TaskRunner = Callable[[Context, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000

@@ -15,6 +15,7 @@ from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.core.settings import load_settings
 from peer.core.text import one_line
+from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.probe import update_sandbox_notice
@@ -24,10 +25,10 @@ from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import FILES
 from peer.tasks.process import TaskProcess
+from peer.tick.overlap import announce_start, describe_overlaps
 from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.overlap import announce_attempt
 from peer.worker.select_engine import reject_task
 from peer.worker.work import run_and_save
 from soma_protocol import canonical
@@ -36,6 +37,10 @@ from soma_protocol.tasks import AGENT, SHELL, THINK, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
 _SLOT_BUSY = "a process of an earlier task is still running and cannot be killed"
+_OVERLAP_ADVICE = (
+    "Other peers may already be doing this work. If it is the same work, do not repeat it: ask the"
+    " submitter if you can, or else say so in your result."
+)
 _SLOT_BUSY_RETRY_MS = 60_000
 MAX_RESULT_CHARS = 60_000
 _REPORT_HOURS = 24
@@ -203,7 +208,10 @@ def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
     if method not in (AGENT, THINK) and attempt.skill is None:
         reason = f"the skill {method} was withdrawn, or is not available for this task"
         return reject_task(attempt.peer, attempt.task, reason)
-    announce_attempt(attempt)
+    if overlaps := announce_start(attempt.peer, attempt.task):
+        description = "\n".join(describe_overlaps(overlaps))
+        attempt.write_log(description)
+        attempt.remarks.append(f"{_OVERLAP_ADVICE} {UNTRUSTED_NOTICE}\n{description}")
     return (
         run_brain_cycle(attempt.peer, attempt.task, lambda: run_agent(attempt))
         if attempt.task.method == THINK

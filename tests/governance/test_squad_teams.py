@@ -17,6 +17,7 @@ from peer.tasks import dispatch, submit
 from peer.tasks.methods import find_skill, list_skills
 from peer.views.usage import summarize_usage
 from soma_protocol.governance.documents import SquadSkill
+from tests.support import homes
 from tests.support.cli_tasks import add_script_engine
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import PeerCli, make_network
@@ -35,7 +36,7 @@ def kay(tmp_path: Path) -> PeerCli:
 
 
 def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli) -> None:
-    """SQUAD-2."""
+    """SQUAD-3."""
     assert kay("send", "squad:dev", "hi", "--as", "core", "--json").json["to"] == ["scout"]
     assert kay("inbox", "--as", "librarian", "--json").json == []
     kay("send", "squad:ops", "hi", "--as", "core", code=3)
@@ -53,7 +54,7 @@ def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli
 
 
 def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) -> None:
-    """SQUAD-3."""
+    """SQUAD-4."""
     share = ("share", "--topic", "kiln", "--as", "core", "--json")
     [first_id] = kay(*share, "Zebra glaze cracks", "--squad", "dev").json["ids"]
     assert kay(*share, "Zebra glaze peels", "--supersedes", first_id).json["squad"] == "dev"
@@ -79,14 +80,14 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
 
 
 def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() -> None:
-    """SQUAD-3."""
+    """SQUAD-4."""
     network = make_squad_network("core", "scout")
     core, scout, kay = (network.peers[name] for name in ("core", "scout", "kay"))
     [insight_id] = send_items(core, ["all"], [build_insight("Wet", (), 0.9, squad="dev")]).ids
     network.run_rounds(2)
     [dispute_id] = send_items(scout, ["all"], [build_dispute("It is dry")], re=insight_id).ids
     network.run_rounds(2)
-    nodes = core.home.knowledge.get_many([insight_id, dispute_id]).values()
+    nodes = homes.get_nodes(core, [insight_id, dispute_id]).values()
     assert len(filter_visible(core, [scout.address], nodes)) == 2
     assert filter_visible(core, [scout.address, kay.address], nodes) == []
     assert filter_visible(core, ["scout@other.eu"], nodes) == []
@@ -94,7 +95,7 @@ def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() 
 
 
 def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:
-    """SQUAD-3."""
+    """SQUAD-4."""
     networks = make_linked_clusters("lab", "plant")
     for network in networks:
         network.roles = {
@@ -104,9 +105,7 @@ def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:
     bodies = [build_insight("Wet", (), 0.9, squad="dev"), build_insight("Dry", (), 0.9)]
     scoped_id, public_id = send_items(networks[0].peers["ada"], ["all"], bodies).ids
     run_all_rounds(networks, 12)
-    assert set(networks[1].peers["ada"].home.knowledge.get_many([scoped_id, public_id])) == {
-        public_id
-    }
+    assert set(homes.get_nodes(networks[1].peers["ada"], [scoped_id, public_id])) == {public_id}
 
 
 def test_skill_follows_the_stewards_charter_and_the_membership() -> None:
@@ -123,7 +122,7 @@ def test_skill_follows_the_stewards_charter_and_the_membership() -> None:
     approve_skill(network.signing, SquadSkill(squad="dev", name="release", text="Sign the tag."))
     network.run_rounds(2)
     task = dispatch_task(network, "1.0", "release", squad="dev")
-    skill = find_skill(scout, "release", scout.home.tasks.get(task.id))
+    skill = find_skill(scout, "release", homes.get_task(scout, task.id))
     assert skill is not None
     assert skill.text == "Sign the tag."
     outsiders_task = task._replace(options_json="{}", submitter=network.peers["kay"].address)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from peer.core import settings
@@ -10,9 +12,14 @@ from peer.storage.task_options import TaskOptions
 from peer.tasks import commands, submit
 from peer.tasks.overlap import find_overlapping_work, measure_overlap
 from peer.tasks.team_work import list_active_work
+from peer.tick.overlap import publish_announcements
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder
+from tests.support import homes
+from tests.support.cli_tasks import add_script_engine, open_peer_context
+from tests.support.mcp_client import connect_mcp, run_async
 from tests.support.network import DAY_MS, Network
+from tests.support.peer_cli import PeerCli, make_network
 from tests.support.task_network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
@@ -103,7 +110,7 @@ def test_setting_also_keeps_the_worker_from_announcing(network: Network) -> None
     task = dispatch_task(network, MIGRATION, on="scout")
     network.run_rounds(2)
     scout = network.peers["scout"]
-    assert scout.home.tasks.get(task.id).options.private
+    assert homes.get_task(scout, task.id).options.private
     assert list_states(network, "librarian") == []
 
 
@@ -131,6 +138,46 @@ def test_shared_label_alone_is_no_overlap(network: Network) -> None:
     submit.add_task(network.peers["core"], MIGRATION, options=TaskOptions(labels=("billing",)))
     network.run_rounds(2)
     assert find_overlapping_work(network.peers["scout"], "Translate the billing emails") == []
+
+
+@pytest.fixture
+def scout_and_task_id(tmp_path: Path) -> tuple[PeerCli, str]:
+    """Return scout's command line, and a task that core announced after scout's last tick."""
+    make_network(tmp_path)("tick", "--all")
+    scout = PeerCli(tmp_path, {"PEER_NAME": "scout"})
+    scout("config", "set", "work.sandbox", "off")
+    add_script_engine(scout, "parrot", 'printf "%s" "$1"')
+    with open_peer_context(scout, "core") as core:
+        task = submit.add_task(core, MIGRATION)
+        publish_announcements(core)
+    return scout, task.id[:8]
+
+
+def test_submitter_and_agent_are_told_of_overlap(scout_and_task_id: tuple[PeerCli, str]) -> None:
+    scout, task_id = scout_and_task_id
+    result = scout("do", "--no-repo", "--wait", "Move the billing database to Postgres")
+    assert task_id in result.stderr
+    assert task_id in result.stdout  # The engine returns its prompt.
+    plan = scout.base / "plan.toml"
+    plan.write_text(f'[[task]]\nname = "move"\ntext = "{MIGRATION}"\n')
+    assert task_id in scout("do", "--no-repo", "--wait", "--plan", plan).stderr
+    work = {row["name"]: row["work"] for row in scout("peers", "--json").json}
+    assert [entry["text"] for entry in work["core"]] == [MIGRATION]
+
+
+def test_agent_adds_an_overlapping_task_only_by_repeating_its_call(
+    scout_and_task_id: tuple[PeerCli, str],
+) -> None:
+    scout, task_id = scout_and_task_id
+
+    async def add_twice() -> None:
+        async with connect_mcp(scout, "scout") as call:
+            assert task_id in await call("add_task", text=MIGRATION, repo="none")
+            assert scout("tasks", "--all", "--json").json == []
+            added_id = (await call("add_task", text=MIGRATION, repo="none"))[:8]
+            scout("task", "watch", added_id)
+
+    run_async(add_twice)
 
 
 @pytest.mark.parametrize(

@@ -63,8 +63,6 @@ def command(
             limit,
             lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
         )
-    if mailbox.home.knowledge.has_squad_items():
-        matches = invocation.open_peer().exclude_other_squads(matches)
     output.print_result(
         invocation,
         matches,

@@ -6,7 +6,7 @@ from peer.core.context import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.worker.overlap import describe_overlaps, find_overlaps_before_submission
+from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
 
 
 class OverlapGuard:

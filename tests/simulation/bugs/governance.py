@@ -32,7 +32,7 @@ BUGS = (
         "Makes `send` create its folders before reading orders, so a failed write hides a halt.",
         (
             Edit(
-                "peer.mail.send:_refresh_if_reachable",
+                "peer.mail.reachability:refresh_if_reachable",
                 "        refresh.refresh_documents(",
                 "        peer.share.make_folder(f'peers/{peer.name}/inbox')\n"
                 "        refresh.refresh_documents(",

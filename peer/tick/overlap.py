@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from peer.core.context import Context
-from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.core.untrusted import quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.knowledge.visibility import is_external
 from peer.sessions.repository import identify_repository
@@ -22,7 +22,6 @@ from peer.tasks.readers import list_readers
 from peer.tasks.repositories import identify_task_repository
 from peer.tasks.team_work import AnnouncedWork
 from peer.tick.presence import fetch_presence, publish_presence
-from peer.worker.attempt import Attempt
 from soma_protocol.tasks import THINK, infer_method
 
 _STATE_PHRASES = {
@@ -30,10 +29,6 @@ _STATE_PHRASES = {
     "running": "is running a similar task",
     "announced": "has announced similar work",
 }
-_AGENT_ADVICE = (
-    "Other peers may already be doing this work. If it is the same work, do not repeat it: ask the"
-    " submitter if you can, or else say so in your result."
-)
 
 
 def publish_announcements(peer: Context) -> None:
@@ -74,23 +69,17 @@ def find_overlaps_before_submission(
     return overlaps
 
 
-def announce_attempt(attempt: Attempt) -> None:
-    """Announce an agent's task, and put any overlapping work into its log and its prompt."""
-    peer = attempt.peer
-    task = attempt.task
+def announce_start(peer: Context, task: Task) -> list[AnnouncedWork]:
+    """Announce a task whose agent is about to start, and return the work that it overlaps."""
     is_duplicable = not (task.method == THINK or task.options.is_reply or task.options.review_of)
     if not is_duplicable or not _has_other_members(peer):
-        return
+        return []
     publish_announcements(peer)
     fetch_presence(peer)
     repository = identify_task_repository(peer, task)
-    matches = _select_for_agent(
+    return _select_for_agent(
         peer, task, find_overlapping_work(peer, task.text, repository=repository)
     )
-    if matches:
-        description = "\n".join(describe_overlaps(matches))
-        attempt.write_log(description)
-        attempt.remarks.append(f"{_AGENT_ADVICE} {UNTRUSTED_NOTICE}\n{description}")
 
 
 def _select_for_agent(
