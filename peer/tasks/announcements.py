@@ -51,7 +51,19 @@ def _digest_task_repository(peer: Context, task: Task) -> str | None:
     return digest_repository(state.scope if state else None)
 
 
-def is_announcing(peer: Context) -> bool:
+def may_announce_new_task(peer: Context, parent: Task | None) -> bool:
+    """Return whether a task that is being submitted may be announced (ANN-1).
+
+    An agent's subtask is covered by its parent, and its text could carry data out of a sandbox.
+
+    Args:
+        peer: The submitter.
+        parent: The task whose agent submits it, if any.
+    """
+    return (parent is None or parent.method == THINK) and _is_announcing(peer)
+
+
+def _is_announcing(peer: Context) -> bool:
     """Return whether the local peer's settings and the charter let it announce tasks."""
     if peer.settings.work.announce != "yes":
         return False
@@ -61,8 +73,7 @@ def is_announcing(peer: Context) -> bool:
 def _is_announceable(peer: Context, task: Task) -> bool:
     """Return whether a task may be announced (ANN-1).
 
-    Commands, answers, reviews and brain cycles are not work that another peer could duplicate. An
-    agent's subtask is covered by its parent, and its text could carry data out of a sandbox.
+    Commands, answers, reviews and brain cycles are not work that another peer could duplicate.
     """
     options = task.options
     if options.private or options.question or options.review_of:
@@ -71,17 +82,14 @@ def _is_announceable(peer: Context, task: Task) -> bool:
         return False
     if task.method == THINK or not uses_agent(peer, task.method):
         return False
-    if task.submitter:
-        return cluster_of(task.submitter) == peer.identity.cluster
-    ancestors = [other for other in peer.home.tasks.list_ancestry(task) if other.id != task.id]
-    return all(other.method == THINK or other.options.every for other in ancestors)
+    return not task.submitter or cluster_of(task.submitter) == peer.identity.cluster
 
 
 def record_announcements(peer: Context) -> None:
     """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
     recent = peer.home.tasks.list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
     selected = [task for task in recent if _is_announceable(peer, task)]
-    if selected and not (get_authorization(peer).may_act and is_announcing(peer)):
+    if selected and not (get_authorization(peer).may_act and _is_announcing(peer)):
         selected = []
     announcements = [
         AnnouncedTask(

@@ -21,7 +21,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import budgets, integration, permissions, repositories, submissions
-from peer.tasks.announcements import is_announcing
+from peer.tasks.announcements import may_announce_new_task
 from peer.tasks.dispatch import select_coordinator, validate_remote_task
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.integration import has_unmerged_commits
@@ -191,8 +191,6 @@ def prepare_task(
         options = replace(options, by_agent=True)
     if options.labels:
         options = replace(options, labels=validate_topics(options.labels))
-    if options.is_remote and not is_announcing(peer):  # The worker would announce it otherwise.
-        options = replace(options, private=True)
     if parent is not None and parent.is_autonomous:
         options = replace(options, autonomous=True)
     text, method = _validate_task(peer, text, method, options, priority)
@@ -202,6 +200,8 @@ def prepare_task(
     if parent is not None and not options.engine and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=parent.options.engine)
+    if uses_agent(peer, method) and not may_announce_new_task(peer, parent):
+        options = replace(options, private=True)  # This also binds the peer that runs it.
     if options.repo:
         options = replace(options, repo=os.path.abspath(options.repo))
     if options.reviewer:

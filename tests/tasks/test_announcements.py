@@ -96,6 +96,8 @@ def test_private_tasks_commands_and_subtasks_are_not_announced(network: Network)
     core = network.peers["core"]
     parent = start_task(core, MIGRATION)
     submit.add_task(core, "Read the zebra file", parent=parent)
+    remote = submit.add_task(core, "Feed the zebra", parent=parent, options=TaskOptions(on="scout"))
+    assert remote.options.private
     submit.add_task(core, "Count the zebra herd", options=TaskOptions(private=True))
     submit.add_task(core, "echo zebra")
     network.run_rounds()

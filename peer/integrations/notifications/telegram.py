@@ -219,7 +219,10 @@ def _handle_text(peer: Context, entry: _Input) -> str:
             case [word, *_] if word.startswith("/"):
                 return _HELP
         task = submit.add_task(
-            peer, entry.text, key=f"{LABEL}:{entry.first_id}", options=TaskOptions(labels=(LABEL,))
+            peer,
+            entry.text,
+            key=f"{LABEL}:{entry.first_id}",
+            options=TaskOptions(labels=(LABEL,), private=True),
         )
     except SomaError as error:
         return str(error)
