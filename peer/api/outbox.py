@@ -210,25 +210,24 @@ class OutboxApi(PeerBase):
     def ask(
         self, text: str, *, topics: Iterable[str] = (), first: Iterable[str] | None = None
     ) -> Sent:
-        """Publish a question to all peers. Answers arrive as direct messages.
+        """Publish a question to all peers. Answers arrive in the inbox.
+
+        The question is about the repository of `caller`, if it has one.
 
         Args:
             text: The question.
             topics: Its topics.
-            first: Up to three peers that should answer before the others. Defaults to the likeliest
-                experts that were not asked often recently. The result's `first` field lists them.
+            first: Up to three peers to ask first, in order. Defaults to the likeliest to know.
+
+        Returns:
+            The result of publishing. Its `first` lists those peers, and its `answer` is the answer
+            that this home already has, if any.
         """
-        from dataclasses import replace
+        from peer.knowledge.questions.asking import ask_question
+        from peer.knowledge.scope import resolve_repository
 
-        from peer.knowledge.experts import select_first_responders
-        from peer.mail.send import build_message_body
-        from soma_protocol.messages import Question
-
-        body = build_message_body("question", text, topics)
-        assert isinstance(body, Question)
-        responders = select_first_responders(self.context, body.text, body.topics, first)
-        sent = self._publish(replace(body, first=responders))
-        return replace(sent, first=tuple(map(self.context.short_name, responders)))
+        repository = resolve_repository(self.context, None, everywhere=False)
+        return ask_question(self.context, text, topics=topics, first=first, repository=repository)
 
     def announce(self, text: str, *, topics: Iterable[str] = (), goals: Iterable[str] = ()) -> Sent:
         """Publish what this peer is working on.

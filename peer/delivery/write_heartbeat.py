@@ -117,5 +117,6 @@ def _load_capacity(peer: Context) -> Capacity | None:
     return Capacity(
         free=fields.pop("free"),
         version=fields.pop("version", 1),
+        answers=fields.pop("answers", None),
         **{name: tuple(values) for name, values in fields.items()},
     )

@@ -29,6 +29,7 @@ from peer.governance.muting import is_muted
 from peer.governance.refresh import refresh_documents
 from peer.governance.remote_members import publish_remote_rosters
 from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.visibility import filter_visible, find_released_lessons
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.relays import PendingForward
@@ -313,7 +314,7 @@ class _Forwarder:
         is_superseded = any(
             edge.link == "supersedes" and edge.author == node.author for edge in edges
         )
-        is_answered = node.kind == Question.kind and any(edge.link == "answers" for edge in edges)
+        is_answered = node.kind == Question.kind and find_closed_ids(self.remote, [node])
         if is_answered or is_superseded:
             return _DROP
         get_reputation = self.remote_beliefs.evidence.get_author_reputation

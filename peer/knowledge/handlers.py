@@ -16,14 +16,10 @@ from soma_protocol.messages import (
     Question,
 )
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
 
-# An answer that is probably wrong is worse than no answer.
-MIN_ANSWER_CERTAINTY = 0.5
-MAX_CLAIMS_PER_ANSWER = 3
-# Several full claims may not fit into one item. The answer also cites their ids.
-MAX_CLAIM_CHARS = 1_000
-# More hits are examined than quoted, so that doubtful claims do not hide a better one.
-MAX_SEARCH_HITS = 30
+# A whole insight may not fit into a message to another cluster. The answer also cites its id.
+MAX_CLAIM_CHARS = 2_000
 # The fraction of keywords that two overlapping announcements share.
 MIN_OVERLAP_RATIO = 0.5
 MAX_REPORTED_OVERLAPS = 3
@@ -45,40 +41,28 @@ def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
 
 
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:
-    """Handle a question by answering it, delegating it to an agent or referring it to an expert.
+    """Handle a question by quoting the one insight that answers it, if there is one.
 
-    Stored claims are tried first. Returns no actions (effects) if none of the three applies.
+    A direct question also goes to the local agent, whatever was quoted. Without an agent or an
+    insight it is referred to an expert. `peer.tick.questions` starts the research on published
+    questions.
     """
     item = received.item
     assert isinstance(item.body, Question)
     if not _may_answer(received, view):
         return []
-    is_addressee = received.audience == view.address or view.address in item.body.first
+    is_direct = received.audience == view.address
+    effects: list[Effect] = []
+    claim = view.find_answer(item.body)
     # To avoid duplicate answers to a broadcast, a peer that was not asked first quotes only its own
-    # claims.
-    author = "" if is_addressee else view.address
-    hits = view.search_claims(
-        item.body.text,
-        item.body.topics,
-        MAX_SEARCH_HITS,
-        author=author,
-        exclude_author=item.head.author,
-    )
-    matches = [
-        claim
-        for claim in hits
-        if claim.belief.state == "current"
-        and claim.belief.opinion.certainty >= MIN_ANSWER_CERTAINTY
-    ][:MAX_CLAIMS_PER_ANSWER]
-    if matches:
-        text = "\n".join(map(_format_claim, matches))
-        claims = tuple(claim.item.id for claim in matches)
-        return [Send(to=item.head.author, body=Answer(text=text, claims=claims))]
-    if is_addressee and view.has_agent:
-        return [DelegateAnswer()]
-    if not item.head.auto and received.audience == view.address:
+    # insight.
+    if claim and (is_direct or view.address in (*item.body.first, claim.authors[0])):
+        effects.append(Send(to=item.head.author, body=quote_insight(claim)))
+    if is_direct and view.has_agent:
+        effects.append(DelegateAnswer())
+    if is_direct and not effects and not item.head.auto:
         return _refer_to_expert(received, view)
-    return []
+    return effects
 
 
 def _may_answer(received: Received, view: HandlerView) -> bool:
@@ -89,14 +73,18 @@ def _may_answer(received: Received, view: HandlerView) -> bool:
     return view.may_auto_reply_to(author) and view.may_search_for(author)
 
 
-def _format_claim(claim: FoundClaim) -> str:
+def quote_insight(claim: FoundClaim) -> Answer:
+    """Build an automatic answer from an insight, naming its author, certainty and repository."""
     body = claim.item.body
-    belief = claim.belief
     assert isinstance(body, Insight)
     is_too_long = len(body.text) > MAX_CLAIM_CHARS
     text = f"{body.text[:MAX_CLAIM_CHARS]}… (shortened)" if is_too_long else body.text
-    prefix = f"{text} ({claim.item.head.author}, certainty {belief.opinion.certainty:.2f}"
-    return f"{prefix}{', contested' if belief.contested else ''})"
+    details = [claim.item.head.author, f"certainty {claim.belief.opinion.certainty:.2f}"]
+    if claim.belief.contested:
+        details.append("contested")
+    if body.repository:
+        details.append(f"repository {body.repository}")
+    return Answer(text=f"{text} ({', '.join(details)})", claims=(claim.item.id,))
 
 
 def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
@@ -117,7 +105,7 @@ def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
         return []
     # The asker gets a note, because an answer would mark the question as answered.
     text = f"I do not know the answer, so I forwarded your question to {best[0]}"
-    referral = Question(text=item.body.text, topics=item.body.topics, asker=author)
+    referral = replace(item.body, first=(), asker=author)
     return [Send(to=best[0], body=referral, acknowledgement=Note(text=text))]
 
 

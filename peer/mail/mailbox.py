@@ -195,6 +195,8 @@ class Mailbox:
         """Return whether a reply comes from this home, but not from the sender of `stored`."""
         if not reply.is_internal:
             return False
+        if reply.auto:
+            return True  # The home's own knowledge answered the question.
         sessions = self.home.agent_sessions
         return sessions.get_sender_id(reply.id) != sessions.get_sender_id(stored.id)
 

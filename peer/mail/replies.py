@@ -198,12 +198,17 @@ def resolve_opinion_target(peer: Context, prefix: str) -> tuple[list[str], Store
     """Find the item that a user endorses or disputes, and the recipients of that opinion.
 
     An opinion on a published item is published. An opinion on a direct answer goes only to its
-    author; endorsing such an answer accepts it.
+    author; endorsing such an answer accepts it. An answer from the peer's own home stands for the
+    item that it repeats.
 
     Returns:
         The recipients and the item.
     """
     message = peer.home.messages.get(prefix)
+    if message.is_internal and message.auto and message.kind == Answer.kind:
+        body = load_stored_item(message.data, understood=True).body
+        assert isinstance(body, Answer)
+        return resolve_opinion_target(peer, body.claims[0])
     is_received = not (message.is_local or message.is_internal)
     if message.kind == Answer.kind and message.audience == peer.address and is_received:
         return [message.author], message

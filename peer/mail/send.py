@@ -407,6 +407,7 @@ class Sent:
         flag: A warning about the goals of an announcement; see `Peer.announce`.
         waiting: The ids of the items that await approval.
         first: The peers that a question was addressed to first; see `Peer.ask`.
+        answer: The answer to a question that the asker's own home has, which is untrusted text.
         warnings: Hints that a session, or an address in another cluster, may be mistyped.
         addresses: The entries of `to`, each followed by `/SESSION` if it names a session.
         repository: The repository to which an insight applies, or None for all; see `Peer.share`.
@@ -421,6 +422,7 @@ class Sent:
     first: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
+    answer: str | None = None
     repository: str | None = None
     squad: str | None = None
 

@@ -224,7 +224,7 @@ def join_network(
     peer_home = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
     if invited:
         with peer_home.transaction():
-            peer_home.state.put("code", 1)
+            peer_home.state.put_all({"code": 1, "invited": 1})
     register_peer(identity, peer_home, share, signer, clock, keys.load_next_key(folder))
     if rekey:  # The home must learn that the name has another key to suggest the right command.
         refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=peer_home))

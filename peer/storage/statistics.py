@@ -52,6 +52,16 @@ def get_last_item_row_id(db: Database) -> int:
     return _query_count(db, "SELECT coalesce(max(n), 0) FROM item")
 
 
+def has_question_since(db: Database, day: int) -> bool:
+    """Return whether a question was asked or received since the home was `day` days old."""
+    # The second condition selects the partial index `node_kind`.
+    row = db.read_one(
+        "SELECT seen FROM node WHERE kind = 'question' AND kind <> 'insight'"
+        " ORDER BY n DESC LIMIT 1"
+    )
+    return row is not None and row[0] >= day
+
+
 def has_urgent_item_after(db: Database, row_id: int) -> bool:
     """Return whether an approval request, an escalation or a question arrived after an item."""
     query = (

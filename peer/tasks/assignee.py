@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.core.validation import validate_topics
+from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
 from peer.tasks import access, budgets, integration, permissions, queue
@@ -213,4 +214,5 @@ def get_local_capacity(peer: Context) -> Capacity:
         labels=validate_topics(work.labels.split()),
         holds=tuple(lease_ids[: limits.held_tasks_max]),
         version=WORK_VERSION,
+        answers=has_answering_agent(peer) or None,
     )

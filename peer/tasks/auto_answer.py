@@ -1,39 +1,53 @@
-"""Let an agent answer questions that stored knowledge cannot answer and that stay unread.
+"""Let an agent research the questions that are sent or assigned to this peer and stay unread.
 
-Such a question becomes a delayed task, exactly once, in the transaction that processes it. Reading
-or answering the question first cancels the task. The agent only writes a text: it sees public
-knowledge, and can neither add tasks nor send messages.
+Such a question becomes a delayed task, exactly once. Reading or answering the question first
+cancels the task, but a quoted insight does so only if the asker endorses it. The agent only writes
+a text: it sees public knowledge, and can neither add tasks nor send messages.
+
+No question is researched twice. The agent does not start if it has already worked on an equivalent
+question, or while another peer's agent is doing so. `peer.tick.questions` repeats its earlier
+answer instead.
 
 The rate limits and policy for automatic replies apply. In addition, `answer.daily` limits the
-number of questions per day, and a broadcast question is answered only if it lists this peer in
-`first`.
+number of questions per day.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from peer.core.autonomy import is_autonomous
 from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
+from peer.governance.squads import list_own_squads, list_squads_of
+from peer.knowledge.questions import history
+from peer.knowledge.questions.history import QuestionHistory, QuestionLog
+from peer.knowledge.visibility import is_external
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import permissions, queue
-from peer.tasks.queue import ALREADY_READ, is_question_handled
+from peer.tasks import budgets, permissions, queue
+from peer.tasks.queue import ALREADY_READ, is_question_handled, is_unknown_result
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Answer, Item, Question
 from soma_protocol.tasks import AGENT
 
 QUESTION_KEY_PREFIX = "question:"
+_RECHECK_MS = 10 * 60_000  # While an equivalent question is being researched.
 
 
 def schedule_auto_answer(peer: Context, item: Item) -> str | None:
     """Add a delayed task in which an agent answers a question. Call inside a transaction.
 
     Returns:
-        None if the task was added or already existed, otherwise the reason why it was not added.
+        None if the task was added or is not needed, otherwise the reason why it was not added.
     """
     assert isinstance(item.body, Question)
+    log = QuestionLog(peer)
+    question = log.find(item.id)
+    if question and _is_already_researched(peer, question, log.list_equivalent(item.body)):
+        return None
     now_ms = peer.clock.wall_ms()
     settings = peer.settings.answer
     text = item.body.text
@@ -56,7 +70,7 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
         run_decision = permissions.authorize_task(peer, AGENT, text, None)
     except HumanNeededError as error:
         return str(error)
-    if peer.home.tasks.get_by_key(QUESTION_KEY_PREFIX + item.id) is None:
+    if _find_task(peer, item.id) is None:
         task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
         needs_approval = run_decision.verdict == "approve"
         options = TaskOptions(
@@ -81,15 +95,147 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
     return None
 
 
+def accept_assignment(peer: Context, question: QuestionHistory) -> bool:
+    """Make sure that an assigned question has a task, and return whether an answer may follow."""
+    if _find_task(peer, question.id) is None:
+        with peer.home.transaction():
+            schedule_auto_answer(peer, question.node.item)
+    task = _find_task(peer, question.id)
+    if task is None:
+        return False
+    if task.is_finished:
+        return is_question_handled(peer, task)  # Its reader may still reply.
+    return task.state == "running" or budgets.find_exhausted_budget(peer, task) is None
+
+
+def _find_task(peer: Context, question_id: str) -> Task | None:
+    return peer.home.tasks.get_by_key(QUESTION_KEY_PREFIX + question_id)
+
+
+def list_agent_answers(peer: Context, question: QuestionHistory) -> list[Item]:
+    """Return the local peer's automatic answers to a question that do not quote an insight."""
+    return [
+        answer
+        for answer in question.answers
+        if answer.head.author == peer.address
+        and answer.head.auto
+        and not question.is_quotation(answer)
+    ]
+
+
+def is_answer_disputed(peer: Context, answer: Item, equivalent: Sequence[QuestionHistory]) -> bool:
+    """Return whether any asker has disputed the text of one of the local agent's answers."""
+    copies = [
+        copy.id
+        for question in equivalent
+        for copy in list_agent_answers(peer, question)
+        if copy.body == answer.body
+    ]
+    return history.is_disputed(peer, [answer.id, *copies])
+
+
+def find_reusable_answer(
+    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+) -> Answer | None:
+    """Return the local agent's newest undisputed answer that a question's asker may see, or None.
+
+    Args:
+        peer: The local peer.
+        question: The question to answer.
+        equivalent: The questions that are equivalent to it, oldest first.
+    """
+    for earlier in reversed(equivalent):
+        task = _find_task(peer, earlier.id)
+        if task is None or not _may_see_as_much(peer, question.asker, earlier.asker):
+            continue
+        for answer in list_agent_answers(peer, earlier):
+            if isinstance(answer.body, Answer) and not is_answer_disputed(peer, answer, equivalent):
+                return answer.body
+    return None
+
+
+def _may_see_as_much(peer: Context, reader: str, earlier_reader: str) -> bool:
+    """Return whether a peer may see all the knowledge that an agent was shown for another peer."""
+    if is_external(peer, reader):
+        return is_external(peer, earlier_reader)
+    squads = set(list_own_squads(peer)).intersection(list_squads_of(peer, earlier_reader))
+    return squads.issubset(list_squads_of(peer, reader))
+
+
+def is_unknown_to_agent(peer: Context, equivalent: Sequence[QuestionHistory]) -> bool:
+    """Return whether the local agent has recently found no answer to any of these questions."""
+    tasks = (_find_task(peer, question.id) for question in equivalent if question.is_recent)
+    return any(
+        task.state == "done" and is_unknown_result(task.result or "") for task in tasks if task
+    )
+
+
+def _is_already_researched(
+    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+) -> bool:
+    is_answered = find_reusable_answer(peer, question, equivalent) is not None
+    return is_answered or is_unknown_to_agent(peer, equivalent)
+
+
+def is_researched_elsewhere(
+    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+) -> bool:
+    """Return whether the research on an equivalent question is going to answer this one too.
+
+    Of several assignments, the oldest goes first. Other peers cannot answer a direct question.
+    """
+    tasks = (_find_task(peer, other.id) for other in equivalent if other.id != question.id)
+    # Of two tasks that were started together, the older one continues.
+    own_task = _find_task(peer, question.id)
+    if any(
+        task.state == "running" and (own_task is None or task.row_id < own_task.row_id)
+        for task in tasks
+        if task
+    ):
+        return True
+    assignment = question.pending_assignment
+    if assignment is None:
+        return False
+    live = history.list_live_assignments(peer, equivalent)
+    is_behind = bool(live) and live[0].id != assignment.id
+    return is_behind or bool(history.list_answer_holders(peer, question, equivalent))
+
+
+def _explain_obsolete_task(
+    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+) -> str | None:
+    """Return the reason why the local agent should no longer research a question, or None."""
+    if question.is_declared_closed or question.find_closing_answer():
+        return "the question has been answered or retracted"
+    if _is_already_researched(peer, question, equivalent):
+        return "an equivalent question has already been researched"
+    assignment = question.pending_assignment
+    if question.node.is_public and (assignment is None or assignment.researcher != peer.address):
+        return "the question has been passed on to another peer"
+    return None
+
+
 def admit_answer_task(peer: Context, task: Task) -> bool:
     """Return whether a task that answers a question automatically should run now.
 
-    The task is cancelled if its question has been read, and postponed by an hour if a budget or
-    rate limit would block the reply.
+    The task is cancelled if its question has been read or needs no research any more. It is
+    postponed while an equivalent question is being researched, and if a budget or rate limit would
+    block the reply.
     """
-    if is_question_handled(peer, task):
+    obsolete_reason = ALREADY_READ if is_question_handled(peer, task) else None
+    log = QuestionLog(peer)
+    if obsolete_reason is None and (question := log.find(task.options.question)):
+        equivalent = log.list_equivalent(question.body)
+        obsolete_reason = _explain_obsolete_task(peer, question, equivalent)
+        if obsolete_reason is None and is_researched_elsewhere(peer, question, equivalent):
+            until_ms = peer.clock.wall_ms() + _RECHECK_MS
+            queue.release_task(peer, task, "an equivalent question is being researched", until_ms)
+            return False
+    if obsolete_reason is not None:
         with peer.home.transaction():
-            peer.home.tasks.apply_event(task, "cancelled", peer.clock.wall_ms(), why=ALREADY_READ)
+            peer.home.tasks.apply_event(
+                task, "cancelled", peer.clock.wall_ms(), why=obsolete_reason
+            )
         return False
     author = peer.home.messages.get(task.options.question).author
     reason = policy.find_exceeded_budget(peer, "send", 1)

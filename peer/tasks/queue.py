@@ -10,6 +10,7 @@ user's commands.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from peer.core.context import Context
@@ -29,6 +30,8 @@ ALREADY_READ = "the question has already been read"
 MAX_LESSON_CHARS = 1_000
 
 _EMPTY_LESSONS = ("", "-", "n/a", "no", "none", "nothing", "nothing new", "null")
+# Models add emphasis or a reason to the word, but "Unknown hosts are refused" is an answer.
+_UNKNOWN_RESULT = re.compile(r"[\s*_`#]*(UNKNOWN|[Uu]nknown)[*_`]*[ \t]*($|[\r\n.:,;(\u2014-])")
 _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
@@ -436,10 +439,15 @@ def is_question_handled(peer: Context, task: Task) -> bool:
     return question.read_at is not None or question.state == "erased"
 
 
+def is_unknown_result(text: str) -> bool:
+    """Return whether an agent's result for a question is empty or starts with `UNKNOWN`."""
+    return not text.strip() or _UNKNOWN_RESULT.match(text) is not None
+
+
 def send_auto_answer(peer: Context, task: Task, text: str, metadata: str) -> bool:
     """Send a task's result as the reply to its question, and finish the task atomically.
 
-    If the reply cannot be sent, the attempt counts as failed.
+    A result of `UNKNOWN` is not sent. If the reply cannot be sent, the attempt counts as failed.
 
     Args:
         peer: The local peer.
@@ -451,6 +459,11 @@ def send_auto_answer(peer: Context, task: Task, text: str, metadata: str) -> boo
         False if nothing was sent because the question was read or the task ended first.
     """
     now_ms = peer.clock.wall_ms()
+    if is_unknown_result(text):
+        with peer.home.transaction():
+            return peer.home.tasks.apply_event(
+                task, "done", now_ms, result=text, made=metadata, why=""
+            )
 
     def finish_task() -> None:
         apply_event = peer.home.tasks.apply_event

@@ -3,7 +3,7 @@
 1. Refresh the steward documents and check the peer's key and folders.
 2. Read heartbeats and receive pages.
 3. Run handlers, tally votes and run the self-checks.
-4. Update the neighbours' liveness and expire task leases.
+4. Update the neighbours' liveness, follow up on open questions and expire task leases.
 5. Gossip, deliver, write receipts, apply retention and publish the heartbeat.
 
 The process may be killed at any point; the next tick works out the remaining steps from the home
@@ -31,6 +31,7 @@ from peer.delivery.send import deliver_pending
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.delivery.write_receipts import audit_own_receipt, write_due_receipts
 from peer.governance import refresh
+from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import (
     Authorization,
     cache_halt_status,
@@ -47,7 +48,7 @@ from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
 from peer.storage.key_value import MEMBERS_SOURCE_PREFIX
 from peer.tick.retention import apply_retention, withdraw_compromised_pages
-from soma_protocol import canonical
+from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, describe_halts
 from soma_protocol.messages import Note
@@ -179,6 +180,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
     update_liveness(peer, watcher.authorization, report)
     if watcher.authorization.may_act:
         request_mentor_if_due(peer, watcher.authorization)
+        report.problems += _follow_up_questions(peer)
     is_planning = (
         peer.settings.brain.every or is_autonomous(peer)
     ) and watcher.authorization.may_act
@@ -322,7 +324,7 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
-    if in_squad or statistics.has_any_task(peer.home.db):
+    if in_squad or has_answering_agent(peer) or statistics.has_any_task(peer.home.db):
         from peer.tasks import (
             allowances,
             announcements,
@@ -348,6 +350,15 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
 
                 report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
+
+
+def _follow_up_questions(peer: Context) -> list[str]:
+    first_day = peer.home.state.age_days - limits.question_open_days
+    if not statistics.has_question_since(peer.home.db, first_day):
+        return []
+    from peer.tick.questions import follow_up_questions
+
+    return follow_up_questions(peer)
 
 
 def _count_votes(peer: Context) -> list[str]:

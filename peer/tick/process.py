@@ -10,16 +10,17 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
-from peer.core.autonomy import is_autonomous
 from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
 from peer.core.safe_call import call_safely
 from peer.core.tick_report import TickReport
 from peer.governance import approval_requests, policy
+from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.goals import load_policy
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.mentoring import onboarding
+from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.visibility import build_reader_beliefs, is_external, list_reply_readers
 from peer.storage import mentoring
 from peer.storage.received import UnprocessedItem
@@ -51,6 +52,7 @@ class HomeView:
 
     def __init__(self, peer: Context, received: Received) -> None:
         self._peer = peer
+        self._sender = received.item.head.author
         self._readers = list_reply_readers(received.item)
         if received.cause is not None:
             self._readers |= list_reply_readers(received.cause)
@@ -78,33 +80,14 @@ class HomeView:
     def _beliefs(self) -> Beliefs:
         return build_reader_beliefs(self._peer, self._readers)
 
-    def search_claims(
-        self,
-        text: str,
-        topics: Sequence[str],
-        max_hits: int,
-        *,
-        author: str = "",
-        exclude_author: str = "",
-    ) -> list[FoundClaim]:
-        """Find the insights that match a question and that the sender may see.
+    def find_answer(self, question: Question) -> FoundClaim | None:
+        """Return the one insight that answers a question and that the sender may see, or None.
 
-        Args:
-            text: The question.
-            topics: Its topics.
-            max_hits: The maximum number of results.
-            author: If set, the only author to include.
-            exclude_author: The asker. Its own insights are left out, and the search counts against
-                its rate limit.
+        The search counts against the sender's rate limit.
         """
-        if exclude_author:
-            self._peer.lookup_times_ms.setdefault(exclude_author, []).append(
-                self._peer.clock.monotonic_ms()
-            )
-        hits = self._beliefs.find_matching_insights(
-            text, topics, max_hits, author=author, exclude_author=exclude_author
-        )
-        return [FoundClaim(hit.node.item, hit.belief) for hit in hits]
+        lookup_times_ms = self._peer.lookup_times_ms.setdefault(self._sender, [])
+        lookup_times_ms.append(self._peer.clock.monotonic_ms())
+        return find_answering_insight(self._peer, question, self._readers)
 
     def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
         """Return the other live members that have expertise in the topics."""
@@ -130,8 +113,8 @@ class HomeView:
 
     @property
     def has_agent(self) -> bool:
-        """Whether an agent is configured to answer questions that stored knowledge cannot."""
-        return bool(self._peer.settings.answer.with_) or is_autonomous(self._peer)
+        """Whether an agent is configured to answer questions."""
+        return has_answering_agent(self._peer)
 
     def may_search_for(self, address: str) -> bool:
         """Return whether a peer's questions are still within the hourly rate limit on searches."""
@@ -148,16 +131,12 @@ class HomeView:
         """Return whether the hourly rate limit allows another automatic message to a peer."""
         return policy.is_within_auto_send_limit(self._peer, address)
 
-    def build_onboarding_digest(
-        self, topics: Sequence[str], recipient: str
-    ) -> OnboardingDigest | None:
-        """Summarize the best knowledge for a new mentee, or return None if there is none."""
+    def build_onboarding_digest(self, topics: Sequence[str], recipient: str) -> OnboardingDigest:
+        """Summarize the best knowledge for a new mentee."""
         # The goals in this network's charters do not apply to a peer of another cluster.
         goals = () if is_external(self._peer, recipient) else self.get_goals(recipient)
-        beliefs = build_reader_beliefs(self._peer, {recipient, *self._readers})
-        return onboarding.build_onboarding_digest(
-            beliefs, goals, topics, recipient, list_live_members(self._peer)
-        )
+        readers = {recipient, *self._readers}
+        return onboarding.build_onboarding_digest(self._peer, goals, topics, recipient, readers)
 
     @property
     def votable_keys(self) -> Collection[str]:

@@ -23,6 +23,8 @@ from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge import models
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.injection import build_scope
+from peer.knowledge.mentoring.starter import load_starter_digest
+from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.scope import resolve_repository
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import build_owner_beliefs
@@ -63,6 +65,7 @@ SECTIONS: tuple[SectionSpec, ...] = (
     ("needs", "Needs attention", "peer attention"),
     ("unread", "Unread", "peer inbox"),
     ("asked", "Questions to you that you have not answered", "peer inbox --all"),
+    ("starter", "Starter digest for newcomers", "peer knowledge mentor"),
     ("undone", "Claims that you rely on and that have been challenged", "peer knowledge digest"),
     ("doing", "You are working on", "peer feed NAME"),
     ("votes", "Open for your vote", "peer vote list"),
@@ -298,7 +301,8 @@ def _withhold_insights(
         withheld -= {node.id for node in filter_trustworthy(peer, in_scope)}
     return {
         section: [
-            replace(entry, quote="") if entry.id in withheld else entry
+            # The starter digest has already passed these checks.
+            replace(entry, quote="") if entry.id in withheld and section != "starter" else entry
             for entry in entries
             if quotes_any or section not in _INSIGHT_SECTIONS
         ]
@@ -362,6 +366,7 @@ class _EntryCollector:
             "needs": self._list_notices(),
             "unread": self._list_unread(),
             "asked": self._list_incoming_questions(),
+            "starter": self._list_starter_digest(),
             "undone": self._list_challenged_claims(),
             "doing": self._list_announcements(),
             "votes": self._list_open_votes(),
@@ -435,28 +440,29 @@ class _EntryCollector:
         )
 
     def _list_incoming_questions(self) -> Iterator[BriefingEntry]:
-        own_address = self._peer.address
-        questions = self._home.knowledge.list_questions_for(own_address, _MAX_OWN_ITEMS)
-        yield from self._list_unanswered(questions, lambda author: author == own_address)
+        questions = self._home.knowledge.list_questions_for(self._peer.address, _MAX_OWN_ITEMS)
+        yield from self._list_unanswered(questions)
 
     def _list_own_questions(self) -> Iterator[BriefingEntry]:
-        own_address = self._peer.address
         questions = self._home.knowledge.list_by_author(
-            own_address, (Question.kind,), _MAX_OWN_ITEMS
+            self._peer.address, (Question.kind,), _MAX_OWN_ITEMS
         )
-        yield from self._list_unanswered(questions, lambda author: author != own_address)
+        yield from self._list_unanswered(questions)
 
-    def _list_unanswered(
-        self, nodes: Sequence[KnowledgeNode], accepts_answer_from: Callable[[str], bool]
-    ) -> Iterator[BriefingEntry]:
-        links_by_id = self._home.knowledge.get_incoming_links([node.id for node in nodes])
+    def _list_unanswered(self, nodes: Sequence[KnowledgeNode]) -> Iterator[BriefingEntry]:
+        closed_ids = find_closed_ids(self._peer, nodes)
         for node in nodes:
-            links = links_by_id.get(node.id, ())
-            is_retracted = any(edge.link == "retracts" for edge in links)
-            if not is_retracted and not any(
-                edge.link == "answers" and accepts_answer_from(edge.author) for edge in links
-            ):
+            if node.id not in closed_ids:
                 yield self._make_node_entry(node, f"question from {self._short_name(node.author)}")
+
+    def _list_starter_digest(self) -> Iterator[BriefingEntry]:
+        peer = self._peer
+        repository = resolve_repository(peer, None, everywhere=False)
+        is_user = peer.caller.session_id is None
+        digest = load_starter_digest(peer, build_scope(peer, repository, any_repository=is_user))
+        if digest is not None:
+            yield BriefingEntry(f"{digest.mentor} is your mentor; ask it what you need to know")
+            yield from self._make_claim_entries(digest.insights)
 
     def _list_challenged_claims(self) -> Iterator[BriefingEntry]:
         """Yield the claims that this peer made or relied on and that were since challenged."""

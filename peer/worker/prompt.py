@@ -36,6 +36,7 @@ from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.worker.lesson_line import LESSON_PREFIX
 from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.messages import Question
 from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import THINK
 
@@ -202,7 +203,11 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         heading = f"Answer this question in a few plain sentences. {UNTRUSTED_NOTICE}"
         yield f"{heading}\n{quote_untrusted(task.text)}"
         yield from _describe_insights(attempt, has_tools)
-        yield "The tool `recall` searches this peer's knowledge. Say so if you do not know."
+        yield (
+            "The tool `recall` searches this peer's knowledge. Your result is sent as the answer."
+            " If you do not know, do not guess: make the first line of your result UNKNOWN, and"
+            " another peer will be asked."
+        )
         return
     if task.method == THINK:
         yield brain_prompt.build_planning_prompt(attempt.peer, task.text)
@@ -269,7 +274,10 @@ def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     except NotFoundError:  # The readers of a deleted question are unknown.
         return
     repository = identify_task_repository(peer, task)
-    scope = build_scope(peer, repository, any_repository=bool(task.options.question))
+    question = peer.home.knowledge.get(task.options.question)
+    if question is not None and isinstance(question.item.body, Question):
+        repository = question.item.body.repository
+    scope = build_scope(peer, repository, any_repository=question is not None and not repository)
     insights = find_relevant_insights(
         peer, task.text, scope, readers=readers, topics=task.options.labels, limit=MAX_INSIGHTS
     )

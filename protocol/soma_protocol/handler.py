@@ -17,10 +17,15 @@ from soma_protocol.records import record
 
 @record
 class FoundClaim:
-    """A search result: a stored claim and the local peer's belief in it."""
+    """A search result: a stored claim and the local peer's belief in it.
+
+    Attributes:
+        authors: The full addresses of all peers that published this text, the item's author first.
+    """
 
     item: Item
     belief: Belief
+    authors: tuple[str, ...]
 
 
 class HandlerView(Protocol):
@@ -41,28 +46,12 @@ class HandlerView(Protocol):
     def is_mailbox(self) -> bool:
         """Whether the local peer is a mailbox: a peer whose messages a steward reads in person."""
 
-    def search_claims(
-        self,
-        text: str,
-        topics: Sequence[str],
-        max_hits: int,
-        *,
-        author: str = "",
-        exclude_author: str = "",
-    ) -> list[FoundClaim]:
-        """Search the insights that the sender may see, and return the best matches first.
-
-        Args:
-            text: The search text.
-            topics: The topics to match.
-            max_hits: The maximum number of results.
-            author: If set, return only insights by this full address.
-            exclude_author: If set, omit insights by this full address.
-        """
+    def find_answer(self, question: Question) -> FoundClaim | None:
+        """Return the one insight that answers a question and that the sender may see, or None."""
 
     @property
     def has_agent(self) -> bool:
-        """Whether an agent is configured to answer the questions that handlers cannot."""
+        """Whether an agent is configured to answer questions."""
 
     def may_search_for(self, address: str) -> bool:
         """Return whether a peer is within its hourly rate limit for knowledge searches."""
@@ -87,10 +76,8 @@ class HandlerView(Protocol):
     def mentees_max(self) -> int:
         """The maximum number of new peers that the local peer mentors at a time."""
 
-    def build_onboarding_digest(
-        self, topics: Sequence[str], recipient: str
-    ) -> OnboardingDigest | None:
-        """Summarize the key insights on these topics for a new peer, or return None if none."""
+    def build_onboarding_digest(self, topics: Sequence[str], recipient: str) -> OnboardingDigest:
+        """Summarize the key insights on these topics for a new peer."""
 
     @property
     def votable_keys(self) -> Collection[str]:

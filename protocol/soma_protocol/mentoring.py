@@ -197,15 +197,12 @@ def is_senior(candidate_ticks: int, local_ticks: int) -> bool:
     return candidate_ticks >= max(local_ticks + MIN_TICK_LEAD, 2 * local_ticks)
 
 
-def select_mentor(candidates: Iterable[MentorCandidate], local_insight_count: int) -> str | None:
-    """Return the address of the best mentor among peers with more insights, or None.
+def select_mentor(candidates: Iterable[MentorCandidate]) -> str | None:
+    """Return the address of the best mentor, or None if there is no candidate.
 
     Candidates are ranked by expertise, then by insight count (capped, because publishing is cheap),
     then by the earliest next heartbeat, and then by the most ticks.
     """
-    eligible = [
-        candidate for candidate in candidates if candidate.insight_count > local_insight_count
-    ]
 
     def sort_key(candidate: MentorCandidate) -> tuple[float, int, int, int, str]:
         counted_insights = min(candidate.insight_count, MAX_COUNTED_INSIGHTS)
@@ -217,4 +214,5 @@ def select_mentor(candidates: Iterable[MentorCandidate], local_insight_count: in
             candidate.address,
         )
 
-    return min(eligible, key=sort_key).address if eligible else None
+    best = min(candidates, key=sort_key, default=None)
+    return None if best is None else best.address

@@ -60,9 +60,12 @@ class Question:
     """The body of a question, which any recipient may answer.
 
     Attributes:
-        first: The peers that the author considers the best experts, who should answer first.
+        first: The peers that the author considers the best experts, who should answer first. Only
+            the first of them lets its agent research the question.
         asker: The original asker, if the author forwards the question. The answer is meant for that
             peer.
+        repository: The repository that it is about, as in `Insight`, or None if that is unknown.
+        known: The id of an item that the author has already found as a possible answer.
     """
 
     kind: ClassVar[str] = "question"
@@ -70,6 +73,23 @@ class Question:
     topics: Topics = ()
     first: Annotated[tuple[AddressText, ...], AtMost(limits.first_max)] = ()
     asker: AddressText | None = None
+    repository: Line | None = None
+    known: ItemId | None = None
+
+
+@record(kw_only=True)
+class Research:
+    """The body of a published step in the research on a question, which is its thread.
+
+    Attributes:
+        step: From the asker, `assign` or `closed`. From the assigned peer, `busy`, `unknown`,
+            `answered` or `withdrawn` (its answer was disputed).
+        peer: In an `assign`, the peer whose agent should research the question now.
+    """
+
+    kind: ClassVar[str] = "research"
+    step: Word
+    peer: AddressText | None = None
 
 
 @record(kw_only=True)
@@ -364,6 +384,7 @@ class Encrypted:
 Body = (
     Note
     | Question
+    | Research
     | Answer
     | Insight
     | Announcement
@@ -392,6 +413,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     for kind in (
         Note,
         Question,
+        Research,
         Answer,
         Insight,
         Announcement,

@@ -218,6 +218,7 @@ class Capacity:
         labels: The task labels that it accepts. If empty, it accepts all.
         holds: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
         version: The version of the task protocol. Only peers with version 2 get tasks.
+        answers: True if it lets an agent research the questions that are assigned to it.
     """
 
     free: Count
@@ -225,6 +226,7 @@ class Capacity:
     labels: Topics = ()
     holds: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
     version: Count = 1
+    answers: bool | None = None
 
 
 @record(kw_only=True)

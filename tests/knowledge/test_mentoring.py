@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from peer.core.caller import UNREGISTERED, Caller
 from peer.core.context import Context
 from peer.core.settings import MentorSettings
 from peer.governance.authorization import get_authorization
@@ -22,11 +23,13 @@ from peer.knowledge.mentoring.relations import (
 )
 from peer.simulation.faulty_share import Fault, Killed
 from peer.storage.mentoring import list_current_relations
+from peer.tasks.brain import build_planning_prompt
 from peer.tick import routing
+from peer.views.briefing import build_briefing
 from soma_protocol.effect import Publish, Send
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule
-from soma_protocol.messages import Endorsement, Mentoring, Note
+from soma_protocol.messages import Dispute, Endorsement, Insight, Mentoring, Note
 from tests.support import homes
 from tests.support.network import CLUSTER, DAY_MS, Network, make_insight, make_network
 
@@ -419,14 +422,54 @@ def test_mentoring_request_is_ignored_if_encrypted_broadcast_or_sent_to_a_stewar
     assert [list_sent_steps(network, name) for name in ("librarian", "kay-mail")] == [[], []]
 
 
-def test_mentor_with_only_private_insights_declines_instead_of_sharing_them() -> None:
+def test_mentor_with_only_private_insights_does_not_share_them() -> None:
     """MENTOR-4."""
     network = make_network("core", "scout")
     network.send("core", "scout", make_insight("the key is under the mat", "keys"))
     network.run_rounds(1)
     request_mentor(network.peers["core"], "scout")
     network.run_rounds(2)
-    assert list_sent_steps(network, "scout") == [("core", "decline", True)]
+    digest = get_status(network.peers["core"])["digest"]
+    assert (digest["claims"], "under the mat" in digest["text"]) == ([], False)
+
+
+def make_newcomer_with_plain_insights() -> Network:
+    """Return a network in which late has a mentor, although no insight has a topic."""
+    network = make_network("core", "scout")
+    network.send("core", "all", Insight(text="valves rust"))
+    network.send("core", "all", Insight(text="pumps leak", repository="example.org/pumps"))
+    network.run_rounds(12)
+    admit_newcomer(network)
+    network.run_rounds(3)
+    return network
+
+
+def list_starter_quotes(peer: Context) -> list[str]:
+    """Return the quotations in the starter digest of an agent's session-start briefing."""
+    peer.caller = Caller(UNREGISTERED, directory="/")
+    sections = build_briefing(peer, with_insights=False).parts
+    entries = [entry for part in sections if part.name == "starter" for entry in part.entries]
+    return [entry.quote for entry in entries if entry.quote]
+
+
+def test_newcomer_gets_mentor_without_topics_and_its_agents_get_the_digest() -> None:
+    """MENTOR-1, MENTOR-8."""
+    network = make_newcomer_with_plain_insights()
+    late = network.peers["late"]
+    assert get_relations(network, "late") == {"core": ("mentor", "active")}
+    assert "valves rust" in build_planning_prompt(late, "")
+    assert list_starter_quotes(late) == ["valves rust"]
+    network.run_rounds(16, hours=12)
+    assert list_starter_quotes(late) == []
+
+
+def test_starter_digest_omits_an_insight_that_the_newcomer_does_not_trust() -> None:
+    """MENTOR-8."""
+    network = make_newcomer_with_plain_insights()
+    late = network.peers["late"]
+    for claim in get_status(late)["digest"]["claims"]:
+        network.send("late", "all", Dispute(because="false"), re=claim)
+    assert list_starter_quotes(late) == []
 
 
 # Crash recovery

@@ -113,7 +113,9 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
 def test_encrypted_question_from_a_linked_cluster_gets_no_cluster_only_insight() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
-    lab.send("core", ALL, Insight(text="the door is green", topics=("doors",), confidence=900))
+    lab.send(
+        "core", ALL, Insight(text="the door code is on the card", topics=("doors",), confidence=900)
+    )
     run_all_rounds([lab, region], 1)
     region.send("ada", "core@lab", QUESTION, encrypt=True)
     run_all_rounds([lab, region], 8)
@@ -126,7 +128,9 @@ def test_answer_to_a_linked_cluster_cites_public_but_not_cluster_only_insights()
     lab, region = make_linked_clusters("lab", "eu")
     for number in range(4):
         lab.send("core", ALL, Insight(text=f"door code {number}", topics=("doors", "local")))
-    [public_id] = lab.send("core", ALL, Insight(text="the door is green", topics=("doors",))).ids
+    [public_id] = lab.send(
+        "core", ALL, Insight(text="the door code is on the card", topics=("doors",))
+    ).ids
     region.send("ada", "core@lab", QUESTION)
     run_all_rounds([lab, region], 6)
 

@@ -7,13 +7,15 @@ from typing import Any
 import pytest
 
 from peer.core import settings
+from peer.core.context import Context
 from peer.formatting.messages import format_message
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.health import liveness
 from peer.knowledge.beliefs import MIN_EXPERT_SCORE, Beliefs
-from peer.knowledge.experts import select_first_responders
 from peer.knowledge.mentoring.search import find_best_mentor
+from peer.knowledge.questions.history import QuestionLog
+from peer.knowledge.questions.routing import resolve_responders, select_first_responders
 from peer.mail.mailbox import Mailbox
 from peer.mail.replies import resolve_opinion_target, send_reply
 from peer.reputation.scores import REASON_FORMER_HOLDER, REASON_KEY_COMPROMISED, ReputationScorer
@@ -319,6 +321,11 @@ def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
 # Choosing experts
 
 
+def choose_first(peer: Context, text: str, topics: list[str]) -> tuple[str, ...]:
+    question = Question(text=text, topics=tuple(topics))
+    return select_first_responders(peer, question, QuestionLog(peer))
+
+
 def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> None:
     """ASKED-2."""
     network = make_network(*FIVE_PEERS)
@@ -333,29 +340,27 @@ def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> Non
                 send_opinion(network, witness, claim)
     network.run_rounds(2)
     core = network.peers["core"]
-    best = select_first_responders(core, "what conducts?", ["metal"], None)
+    best = choose_first(core, "what conducts?", ["metal"])
     assert len(best) == 3
     assert best[0] == to_address("warden"), "the most endorsed expert comes first"
     network.send("core", "all", Question(text="?", topics=("metal",), first=best[:1]))
-    next_choice = select_first_responders(core, "what conducts?", ["metal"], None)
+    next_choice = choose_first(core, "what conducts?", ["metal"])
     assert next_choice[0] == best[1], "an expert that was not asked yet comes first"
     for _ in range(9):
-        choice = select_first_responders(core, "what conducts?", ["metal"], None)
+        choice = choose_first(core, "what conducts?", ["metal"])
         network.send("core", "all", Question(text="?", topics=("metal",), first=choice[:1]))
     counts = {row.name: row.asked for row in list_experts(core, ["metal"])}
     assert sum(counts.values()) == 10
     assert all(counts.values()), "every expert is asked"
     assert counts["warden"] == max(counts.values())
-    assert select_first_responders(core, "who are you?", ["love"], None) == ()
+    assert choose_first(core, "who are you?", ["love"]) == ()
     network.run_rounds(16, hours=12, only=["core"])
     assert set(network.neighbour_states("core").values()) == {"dead"}
-    assert select_first_responders(core, "what conducts?", ["metal"], None) == (), (
-        "all experts are dead"
-    )
+    assert choose_first(core, "what conducts?", ["metal"]) == (), "all experts are dead"
     network.run_rounds(2)
-    assert select_first_responders(core, "what conducts?", ["metal"], None)[0] == to_address(
-        "warden"
-    ), "the earlier questions are no longer recent"
+    assert choose_first(core, "what conducts?", ["metal"])[0] == to_address("warden"), (
+        "the earlier questions are no longer recent"
+    )
 
 
 def test_responders_are_inferred_from_question_text_unless_named_explicitly() -> None:
@@ -363,21 +368,19 @@ def test_responders_are_inferred_from_question_text_unless_named_explicitly() ->
     network = make_network(*FIVE_PEERS)
     make_expert(network, "smith")
     core = network.peers["core"]
-    assert select_first_responders(core, "what conducts best, copper?", [], None) == (
-        to_address("smith"),
-    )
-    assert select_first_responders(core, "nothing of the kind", [], None) == ()
-    assert select_first_responders(core, "x", ["metal"], ["warden", "scout"]) == (
+    assert choose_first(core, "what conducts best, copper?", []) == (to_address("smith"),)
+    assert choose_first(core, "nothing of the kind", []) == ()
+    assert resolve_responders(core, ["warden", "scout"]) == (
         to_address("warden"),
         to_address("scout"),
     )
-    assert select_first_responders(core, "x", ["metal"], []) == ()
+    assert resolve_responders(core, []) == ()
     with pytest.raises(NotFoundError):
-        select_first_responders(core, "x", [], ["nobody"])
+        resolve_responders(core, ["nobody"])
     with pytest.raises(UsageError):
-        select_first_responders(core, "x", [], ["core"])
+        resolve_responders(core, ["core"])
     with pytest.raises(UsageError):
-        select_first_responders(core, "x", [], ["scout", "smith", "warden", "librarian"])
+        resolve_responders(core, ["scout", "smith", "warden", "librarian"])
 
 
 def test_mentor_is_asked_first_if_no_expert_is_known() -> None:
@@ -385,7 +388,7 @@ def test_mentor_is_asked_first_if_no_expert_is_known() -> None:
     network = make_network(*FIVE_PEERS)
     core = network.peers["core"]
     homes.add_mentor(core, to_address("smith"), core.age_ms)
-    assert select_first_responders(core, "who are you?", ["love"], None) == (to_address("smith"),)
+    assert choose_first(core, "who are you?", ["love"]) == (to_address("smith"),)
 
 
 # Referrals
@@ -536,7 +539,7 @@ def test_questions_are_not_referred_to_removed_or_compromised_member(method: str
     assert to_address("core") in list_live_members(librarian)
     if method == "removed":
         assert network.neighbour_states("librarian")["smith"] == "unknown"
-    assert select_first_responders(librarian, "why?", ["metal"], None) == ()
+    assert choose_first(librarian, "why?", ["metal"]) == ()
     beliefs = Beliefs(librarian.home, to_address("librarian"), network.clock.wall_ms())
     assert find_best_mentor(librarian, beliefs) != to_address("smith")
     item = load_stored_item(network.forge_item("core", Question(text="why?")), understood=True)

@@ -51,6 +51,7 @@ from soma_protocol.messages import (
     Question,
     Relay,
     Request,
+    Research,
     Retraction,
     TaskCommits,
     TaskRequest,
@@ -134,6 +135,7 @@ TASK_RECORD = TaskRecord(
 BODIES: tuple[Body, ...] = (
     Note(text="hello"),
     Question(text="who knows?", topics=("nfs",)),
+    Research(step="assign", peer="scout@lab"),
     Answer(text="I do", claims=(EPOCH,)),
     Insight(text="NFS lies", topics=("nfs",), confidence=900, evidence=("seen twice",)),
     Announcement(text="on it", topics=("nfs",)),

@@ -189,15 +189,17 @@ def test_erased_question_is_removed_from_the_task_created_to_answer_it() -> None
     assert agent.questions == ["Who has tin?"]
 
 
-def test_question_answered_from_knowledge_starts_no_agent() -> None:
+def test_question_answered_from_knowledge_also_goes_to_the_agent() -> None:
+    """ASKED-6."""
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds(1)
     network.send("core", "scout", Question(text="what conducts?", topics=("metal",)))
     run_workers_later(network, agent, "scout")
-    assert (agent.questions, list_task_states(network, "scout")) == ([], [])
-    assert "copper conducts" in list_answers(network, "core")[0]["text"]
+    quotation, answer = list_answers(network, "core")
+    assert "copper conducts" in quotation["text"]
+    assert answer["text"] == "Two tons."
 
 
 def test_no_agent_answers_encrypted_forwarded_or_untargeted_broadcast_questions() -> None:

@@ -9,6 +9,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import validate_topics
 from peer.formatting import output
+from peer.formatting.messages import format_quoted_text
 
 
 @click.command(epilog=output.format_examples('peer ask "what conducts?" --topic metal'))
@@ -18,7 +19,7 @@ from peer.formatting import output
     "--first",
     multiple=True,
     metavar="NAME",
-    help="Peer to ask first; repeatable  [default: the likely experts]",
+    help="Peer to ask first; repeatable  [default: the likeliest to know]",
 )
 @allow_secret_option
 @common_options
@@ -30,15 +31,19 @@ def command(
 ) -> None:
     """Ask all peers a question; answers arrive in your inbox.
 
-    Peers with knowledge of the topics answer automatically. `peer knowledge experts TOPIC` shows
-    which peers would be asked first.
+    An insight that answers it is shown at once, or sent when a peer shares it. The agent of the
+    peer most likely to know also researches it, unless you endorse such an answer first.
     """
     question = require_text(text)
     valid_topics = validate_topics(topics)
     names = [parse_peer(name) for name in first] or None
     sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names)
-    output.print_sent(invocation, sent, first=list(sent.first))
+    output.print_sent(invocation, sent, first=list(sent.first), answer=sent.answer)
     if not invocation.json:
+        if sent.answer is not None:
+            output.print_note("this peer already has a possible answer:")
+            for line in format_quoted_text(sent.answer):
+                output.print_note(line)
         asked = (
             f"asked first: {', '.join(map(output.sanitize_line, sent.first))}; "
             if sent.first

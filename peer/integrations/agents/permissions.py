@@ -44,6 +44,7 @@ PRE_APPROVED_TOOLS = (
     "read_result",
     "reply",
     "send_message",
+    "ask",
     "share_insight",
     "rate_insight",
     "recall",
@@ -53,7 +54,6 @@ PRE_APPROVED_TOOLS = (
 # other peers' agents, and a ballot is final.
 PROMPTED_TOOLS = ("add_task", "take_task", "finish_task", "propose", "vote")
 
-_RETIRED_TOOLS = ("ask",)  # Earlier versions pre-approved these.
 _CLAUDE_SERVER = "mcp__peer"
 _CLAUDE_PLUGIN_SERVER = "mcp__plugin_peer_peer"
 _LEGACY_COMMANDS = (
@@ -95,9 +95,7 @@ class ClaudeApprovals:
         """
 
         def remove_rules(permissions: Json) -> None:
-            remove_elements(
-                permissions, "allow", self._list_rules((*PRE_APPROVED_TOOLS, *_RETIRED_TOOLS))
-            )
+            remove_elements(permissions, "allow", self._list_rules(PRE_APPROVED_TOOLS))
 
         return edit_object(text, self.file, ("permissions",), remove_rules)
 

@@ -153,11 +153,21 @@ def send_message(
     if kind == "auto":
         kind = "question" if topics or _QUESTION_MARK.search(text) else "note"
     if names == [ALL] and kind == "question" and not urgent:
-        sent = peer.ask(text, topics=topics.split())
-    else:
-        priority = 1 if urgent else 2
-        sent = peer.send(names, text, kind=kind, topics=topics.split(), priority=priority)
+        yield from ask(peer, text, topics)
+        return
+    priority = 1 if urgent else 2
+    sent = peer.send(names, text, kind=kind, topics=topics.split(), priority=priority)
     yield from format_sent(sent)
+
+
+def ask(peer: Peer, text: str, topics: str = "") -> Iterator[str]:
+    """Ask the team. Shows a known answer at once; `read_result` waits for a peer's agent."""
+    sent = peer.ask(text, topics=topics.split())
+    yield from format_sent(sent)
+    if sent.answer is not None:
+        answers = [message for message in peer.inbox(offline=True) if message.re == sent.ids[0]]
+        yield from format_previews(answers)
+        peer.mark_read(answer for answer in answers if len(answer.text) <= PREVIEW_CHARS)
 
 
 def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:

@@ -27,6 +27,7 @@ from peer.governance.trusted_peers import is_trusted_name
 from peer.integrations.mcp.insight_tools import check_may_withdraw, rate_insight
 from peer.integrations.mcp.mail_tools import (
     InboxReader,
+    ask,
     format_previews,
     format_sent,
     is_readable,
@@ -81,6 +82,7 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
     submitter = TaskSubmitter()
     handlers: list[ToolHandler] = [
         send_message,
+        ask,
         read_message,
         reply,
         share_insight,

@@ -40,10 +40,8 @@ def _answer_request(item: Item, request: Mentoring, view: HandlerView) -> list[E
     if not view.may_auto_reply_to(author):
         return []
     refused = mentee is not None and mentee.state == "refused"
-    digest = None
-    if not refused and count_free_mentee_slots(relations, view.mentees_max, exclude=author):
-        digest = view.build_onboarding_digest(request.topics, author)
-    if digest is None:
+    if refused or not count_free_mentee_slots(relations, view.mentees_max, exclude=author):
         return [Send(to=author, body=Mentoring(step="decline", text=NO_CAPACITY_TEXT))]
+    digest = view.build_onboarding_digest(request.topics, author)
     offer = Mentoring(step="offer", text=digest.text, topics=digest.topics, claims=digest.claims)
     return [Send(to=author, body=offer)]

@@ -5,18 +5,24 @@ This module only reads the home. `peer.knowledge.mentoring.search` decides when 
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from peer.core.context import Context
 from peer.core.text import one_line
+from peer.governance.authorization import list_live_members
+from peer.governance.squads import list_squads_of
 from peer.knowledge import models
-from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, Beliefs, SearchHit
+from peer.knowledge.beliefs import Beliefs, SearchHit
+from peer.knowledge.relevance import RelevantInsight, Scope, list_best_supported_insights
+from peer.knowledge.trust import filter_trustworthy
+from peer.knowledge.visibility import build_reader_beliefs
 from peer.storage.neighbours import Neighbour
 from soma_protocol import limits
 from soma_protocol.expertise import select_experts
 from soma_protocol.governance.documents import Goal
-from soma_protocol.mentoring import MentorCandidate, OnboardingDigest
+from soma_protocol.mentoring import MAX_COUNTED_INSIGHTS, MentorCandidate, OnboardingDigest
 from soma_protocol.messages import Announcement, Insight, Question
+from soma_protocol.relay import LOCAL_TOPIC
 
 MAX_TOPICS = 8
 MAX_CLAIMS_PER_TOPIC = 3
@@ -35,95 +41,102 @@ def list_interests(beliefs: Beliefs) -> tuple[str, ...]:
 
 def score_mentor_candidates(
     beliefs: Beliefs, neighbours: Iterable[Neighbour]
-) -> tuple[list[MentorCandidate], int]:
+) -> list[MentorCandidate]:
     """Score neighbours as mentors by their expertise in the peer's interests and popular topics.
 
-    Returns:
-        The candidates, and the number of insights that the local peer has published on those
-        topics.
+    Peers that are discredited, or have published no insight, are left out.
     """
-    topics = _select_topics(beliefs, list_interests(beliefs))
-    scores = beliefs.score_expertise(topics)
+    scores = beliefs.score_expertise(_select_topics(beliefs, list_interests(beliefs)))
     cluster = beliefs.address.partition("@")[2]
-    insights = beliefs.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else []
-    insight_counts = Counter(node.author for node in insights if node.is_public)
-    candidates = [
-        MentorCandidate(
-            address,
-            scores.get(address, 0.0),
-            insight_counts[address],
-            neighbour.next_ms,
-            neighbour.tick,
+    candidates = []
+    for neighbour in neighbours:
+        address = f"{neighbour.name}@{cluster}"
+        insights = beliefs.home.knowledge.list_by_author(
+            address, (Insight.kind,), MAX_COUNTED_INSIGHTS
         )
-        for neighbour in neighbours
-        for address in (f"{neighbour.name}@{cluster}",)
-    ]
-    return candidates, insight_counts[beliefs.address]
+        if insights and not beliefs.evidence.is_discredited(address):
+            score = scores.get(address, 0.0)
+            candidates.append(
+                MentorCandidate(address, score, len(insights), neighbour.next_ms, neighbour.tick)
+            )
+    return candidates
 
 
 def build_onboarding_digest(
-    beliefs: Beliefs,
+    peer: Context,
     goals: Sequence[Goal],
     requested_topics: Sequence[str],
     recipient: str,
-    live_members: Collection[str],
-) -> OnboardingDigest | None:
+    readers: Collection[str],
+) -> OnboardingDigest:
     """Summarize the best claims, the experts and the goals for a new mentee.
 
     Args:
-        beliefs: The mentor's knowledge, restricted to the items that the recipient may see.
+        peer: The mentor.
         goals: The goals that apply to the recipient.
         requested_topics: The recipient's interests, which come before the most popular topics.
         recipient: The mentee's full address.
-        live_members: The full addresses of the peers that may be named as experts.
-
-    Returns:
-        The digest, or None if there is no current, credible claim to include.
+        readers: The full addresses of all peers that may see the digest, including the mentee.
     """
-    topics = _select_topics(beliefs, requested_topics)
-    hits_by_topic: dict[str, list[SearchHit]] = {}
-    chosen_ids: set[str] = set()
-    for topic in topics:
-        hits = [
-            hit
-            for hit in beliefs.list_topic_insights([topic], MAX_CLAIMS_PER_TOPIC * 4)
-            if hit.belief.state == "current"
-            and hit.belief.opinion.certainty >= 0.5
-            and hit.node.author != recipient
-            and hit.node.id not in chosen_ids
-        ][: min(MAX_CLAIMS_PER_TOPIC, MAX_CLAIMS - len(chosen_ids))]
-        if hits:
-            hits_by_topic[topic] = hits
-            chosen_ids |= {hit.node.id for hit in hits}
-    if not hits_by_topic:
-        return None
-    claims = tuple(hit.node.id for hits in hits_by_topic.values() for hit in hits)
+    beliefs = build_reader_beliefs(peer, readers)
+    claims_by_topic: dict[str, list[SearchHit | RelevantInsight]] = {}
+    claim_ids: list[str] = []
+
+    def add_claims(topic: str, claims: Iterable[SearchHit | RelevantInsight], limit: int) -> None:
+        chosen = [
+            claim
+            for claim in claims
+            if claim.belief.state == "current"
+            and claim.belief.opinion.certainty >= 0.5
+            and claim.node.author != recipient
+            and claim.node.id not in claim_ids
+        ][: min(limit, MAX_CLAIMS - len(claim_ids))]
+        if chosen:
+            claims_by_topic[topic] = chosen
+            claim_ids.extend(claim.node.id for claim in chosen)
+
+    for topic in _select_topics(beliefs, requested_topics):
+        hits = beliefs.list_topic_insights([topic], MAX_CLAIMS_PER_TOPIC * 4)
+        trustworthy = filter_trustworthy(peer, [hit.node for hit in hits])
+        add_claims(topic, [hit for hit in hits if hit.node in trustworthy], MAX_CLAIMS_PER_TOPIC)
+    topics = tuple(claims_by_topic)
+    scope = Scope(squads=list_squads_of(peer, recipient), any_repository=True)
+    best = list_best_supported_insights(peer, scope, 2 * MAX_CLAIMS, readers=readers)
+    others = [insight.correction or insight for insight in best]
+    add_claims(
+        "Other insights" if topics else "Insights",
+        [insight for insight in others if set(topics).isdisjoint(insight.topics)],
+        MAX_CLAIMS,
+    )
+    experts = {*list_live_members(peer), peer.address} - {recipient}
     lines = [
-        *(line for entry in hits_by_topic.items() for line in _format_claims(beliefs, *entry)),
-        *_format_experts(
-            beliefs, list(hits_by_topic), {*live_members, beliefs.address} - {recipient}
-        ),
+        *(line for entry in claims_by_topic.items() for line in _format_claims(beliefs, *entry)),
+        *_format_experts(beliefs, topics, experts),
         *_format_goals(goals),
         (
             "Ask me with `peer send NAME --kind question TEXT`, or all with `peer ask TEXT "
             "--topic T`."
         ),
     ]
-    return OnboardingDigest("\n".join(lines), tuple(hits_by_topic), claims)
+    return OnboardingDigest("\n".join(lines), topics, tuple(claim_ids))
 
 
 def _select_topics(beliefs: Beliefs, preferred: Sequence[str]) -> list[str]:
     """Return the preferred topics, followed by those with the most insights."""
     popular = (topic for topic, _ in beliefs.home.knowledge.count_by_topic())
-    return list(dict.fromkeys([*preferred, *popular]))[:MAX_TOPICS]
+    topics = dict.fromkeys([*preferred, *popular])
+    return [topic for topic in topics if topic != LOCAL_TOPIC][:MAX_TOPICS]
 
 
-def _format_claims(beliefs: Beliefs, topic: str, hits: Sequence[SearchHit]) -> Iterator[str]:
+def _format_claims(
+    beliefs: Beliefs, topic: str, claims: Sequence[SearchHit | RelevantInsight]
+) -> Iterator[str]:
     yield f"{topic}:"
-    for hit in hits:
-        author = models.shorten_address(beliefs, hit.node.author)
-        certainty = models.format_certainty(hit.belief)
-        yield f"- {models.summarize_item(hit.node)} ({author}, {certainty}, {hit.node.id[:8]})"
+    for claim in claims:
+        node = claim.node
+        author = models.shorten_address(beliefs, node.author)
+        certainty = models.format_certainty(claim.belief)
+        yield f"- {models.summarize_item(node)} ({author}, {certainty}, {node.id[:8]})"
 
 
 def _format_experts(

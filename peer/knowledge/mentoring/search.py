@@ -16,6 +16,7 @@ from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import Authorization, list_live_members
+from peer.governance.trusted_peers import is_trusted_name
 from peer.storage import mentoring
 from soma_protocol import DAY_MS
 from soma_protocol.mentoring import (
@@ -93,8 +94,12 @@ def find_best_mentor(peer: Context, beliefs: Beliefs, local_ticks: int | None = 
         return None
     from peer.knowledge.mentoring import onboarding
 
-    candidates, own_insight_count = onboarding.score_mentor_candidates(beliefs, neighbours)
-    return select_mentor(candidates, own_insight_count)
+    candidates = onboarding.score_mentor_candidates(beliefs, neighbours)
+    # The peer's agents are shown only the insights of trusted peers.
+    trusted = [
+        entry for entry in candidates if is_trusted_name(peer, peer.short_name(entry.address))
+    ]
+    return select_mentor(trusted or candidates)
 
 
 def _list_candidates(peer: Context, local_ticks: int | None) -> list[Neighbour]:
@@ -113,7 +118,8 @@ def _should_request_mentor(peer: Context, authorization: Authorization) -> bool:
     """Return whether an automatic request is allowed. Cheap for peers that are not new."""
     if peer.age_ms >= NEWCOMER_DAYS * DAY_MS or peer.settings.mentor.wanted != "auto":
         return False
-    if peer.home.state.earlier_epochs:
+    # An invited peer ends its first epoch at once, by replacing the invitation's key.
+    if len(peer.home.state.earlier_epochs) > peer.home.state.get_int("invited"):
         return False  # The peer may already have asked in an earlier epoch.
     if (
         authorization.member is None

@@ -167,12 +167,12 @@ BUGS = (
     ),
     Bug(
         "answer-dropped",
-        "Searches only the asker's own insights for an answer.",
+        "Treats its own insights as the asker's, which are never quoted.",
         (
             Edit(
-                "peer.tick.process:HomeView.search_claims",
-                "author=author, exclude_author=exclude_author",
-                "author=exclude_author",
+                "peer.tick.process:HomeView.find_answer",
+                "question, self._readers)",
+                "question, {self.address})",
             ),
         ),
     ),

@@ -1,0 +1,13 @@
+"""Decide whether a peer lets an agent answer other peers' questions. Every tick asks this."""
+
+from __future__ import annotations
+
+from peer.core.autonomy import is_autonomous
+from peer.core.context import Context
+from peer.governance.authorization import get_authorization
+
+
+def has_answering_agent(peer: Context) -> bool:
+    """Return whether `answer.with` is set or autonomy is on, unless the peer is a mailbox."""
+    is_enabled = bool(peer.settings.answer.with_) or is_autonomous(peer)
+    return is_enabled and not get_authorization(peer).is_mailbox

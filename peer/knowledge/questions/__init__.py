@@ -1,0 +1,9 @@
+"""Questions: answering them from stored insights, and routing them to one agent at a time.
+
+- `asking` publishes a question, after looking for its answer in the asker's own home.
+- `lookup` finds the one insight that answers a question.
+- `history` derives a question's state from the stored items, and compares questions.
+- `routing` chooses the peer whose agent should research a question.
+
+`peer.tasks.auto_answer` runs the agent, and `peer.tick.questions` follows up in every tick.
+"""

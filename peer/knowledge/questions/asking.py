@@ -1,0 +1,154 @@
+"""Publish a question, and answer it from the asker's own home where that is possible.
+
+An answer from the asker's own home is a message within that home. It therefore reaches the inbox
+and the asking session like any other answer, and it cites the item that it repeats.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from peer.core.context import Context
+from peer.core.text import one_line
+from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.governance.trusted_peers import is_trusted_name
+from peer.knowledge.handlers import quote_insight
+from peer.knowledge.questions.history import (
+    QuestionHistory,
+    QuestionLog,
+    is_discredited,
+    is_disputed,
+    list_researchers,
+)
+from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.questions.routing import resolve_responders, select_first_responders
+from peer.knowledge.trust import filter_trustworthy
+from peer.mail.send import ItemOptions, Sent, build_message_body, compose_item, send_items
+from soma_protocol import limits
+from soma_protocol.messages import Answer, Item, Question
+from soma_protocol.page import ALL
+from soma_protocol.records import replace
+
+_MAX_SUMMARY_CHARS = 600
+
+
+def ask_question(
+    peer: Context,
+    text: str,
+    *,
+    topics: Iterable[str] = (),
+    first: Iterable[str] | None = None,
+    repository: str | None = None,
+) -> Sent:
+    """Publish a question to all peers, and put any answer that this home has into the inbox.
+
+    Must be called outside a transaction.
+
+    Args:
+        peer: The asker.
+        text: The question.
+        topics: Its topics.
+        first: The names of the peers to ask first, in order. By default they are chosen.
+        repository: The identifier of the repository that the question is about, if any.
+
+    Returns:
+        The result of publishing, with the fields `first` and `answer`.
+
+    Raises:
+        UsageError: An argument is invalid.
+        NotFoundError: A named peer is not a member.
+    """
+    question = build_message_body("question", text, topics)
+    assert isinstance(question, Question)
+    question = replace(question, repository=repository)
+    log = QuestionLog(peer)
+    answer = repeat_researched_answer(peer, log.list_equivalent(question))
+    if first is not None:
+        question = replace(question, first=resolve_responders(peer, first))
+    elif answer is None:
+        question = replace(question, first=select_first_responders(peer, question, log))
+    if answer is None and (claim := find_answering_insight(peer, question)):
+        answer = quote_insight(claim)
+
+    sent = send_items(peer, [ALL], [replace(question, known=answer.claims[0] if answer else None)])
+    if answer is not None:
+        with peer.home.transaction():
+            store_own_answer(peer, sent.ids[0], answer)
+    return replace(
+        sent,
+        first=tuple(map(peer.short_name, question.first)),
+        answer=answer.text if answer else None,
+    )
+
+
+def repeat_researched_answer(peer: Context, equivalent: Sequence[QuestionHistory]) -> Answer | None:
+    """Return a copy of a trusted agent's undisputed answer to any of these questions, or None."""
+    for question in reversed(equivalent):
+        researchers = list_researchers([question], "answered")
+        for answer in question.answers:
+            assert isinstance(answer.body, Answer)
+            author = answer.head.author
+            is_researched = author in researchers and answer.head.auto and not answer.body.claims
+            if is_researched and _is_reliable(peer, author) and not is_disputed(peer, [answer.id]):
+                source = f"\n({peer.short_name(author)}'s agent, in reply to {question.id[:8]})"
+                text = answer.body.text[: limits.text_chars_max // 4]
+                return Answer(text=text + source, claims=(answer.id,))
+    return None
+
+
+def _is_reliable(peer: Context, address: str) -> bool:
+    return is_trusted_name(peer, peer.short_name(address)) and not is_discredited(peer, address)
+
+
+def store_own_answer(peer: Context, question_id: str, answer: Answer) -> None:
+    """Put an answer that this home has found for its own question into its inbox.
+
+    Must be called inside a transaction.
+    """
+    item = compose_item(peer, answer, ItemOptions(re=question_id, thread=question_id, depth=1)).item
+    peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms(), is_internal=True)
+
+
+def describe_own_questions(peer: Context, limit: int = 5) -> str:
+    """Return a prompt section with the peer's latest published questions and their answers.
+
+    Only trusted peers, and those that were asked, are quoted. Returns "" if there is none.
+    """
+    questions = [
+        question
+        for question in QuestionLog(peer).questions
+        if question.asker == peer.address and question.node.is_public and question.is_recent
+    ]
+    lines = []
+    for question in questions[-limit:]:
+        lines.append(f"Question {question.id[:8]}:")
+        lines.append(quote_untrusted(one_line(question.body.text, _MAX_SUMMARY_CHARS)))
+        lines += _describe_answer(peer, question)
+    return "\n".join([f"Your recent questions. {UNTRUSTED_NOTICE}", *lines]) if lines else ""
+
+
+def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:
+    closing = question.find_closing_answer()
+    candidates = [closing] if closing else question.answers[::-1]
+    answer = next((answer for answer in candidates if _may_show(peer, question, answer)), None)
+    if answer is None:
+        return ["It has no reliable answer yet."]
+    assert isinstance(answer.body, Answer)
+    label = "Answer" if closing else "Possible answer"
+    return [
+        f"{label} {answer.id[:8]} from {peer.short_name(answer.head.author)}:",
+        quote_untrusted(one_line(answer.body.text, _MAX_SUMMARY_CHARS)),
+    ]
+
+
+def _may_show(peer: Context, question: QuestionHistory, answer: Item) -> bool:
+    """Return whether an answer is reliable or was requested, and cites only trustworthy items."""
+    assert isinstance(answer.body, Answer)
+    author = answer.head.author
+    was_asked = any(assignment.researcher == author for assignment in question.assignments)
+    cited = list(peer.home.knowledge.get_many(answer.body.claims).values())
+    return (
+        (_is_reliable(peer, author) or (was_asked and not is_discredited(peer, author)))
+        and not is_disputed(peer, [answer.id])
+        and len(filter_trustworthy(peer, cited)) == len(answer.body.claims)
+    )

@@ -1,0 +1,348 @@
+"""Derive the state of questions from the items in a home.
+
+A question has two kinds of answers. A *quotation* is an automatic answer that cites an insight. It
+may miss the point, so it closes the question only once the asker endorses it. Any other answer was
+written for the question, by a person or an agent, and closes it unless the asker disputes it.
+
+The research on a published question is public (ASKED-7). The asker assigns it to one peer at a
+time, first through `Question.first` and then through `Research` items, and that peer reports the
+outcome. Every peer can therefore tell who is researching what, and equivalent questions share one
+piece of research without any peer coordinating them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from functools import cached_property, lru_cache
+
+from peer.core.context import Context
+from peer.knowledge.relevance import extract_content_words
+from peer.reputation.scores import ReputationScorer
+from peer.storage.knowledge import KnowledgeNode
+from peer.storage.messages import StoredMessage
+from soma_protocol import HOUR_MS, limits
+from soma_protocol.messages import Answer, Insight, Item, Note, Question, Research, load_stored_item
+from soma_protocol.page import ALL
+from soma_protocol.records import record
+
+REUSE_DAYS = 30  # An agent's answer serves equivalent questions for this long.
+# Enough for three hourly ticks, `answer.after` and the agent's run.
+SILENCE_MS = 4 * HOUR_MS
+MAX_QUESTIONS = 500  # The newest of each author are considered.
+_MAX_COMPARED_CHARS = 4_000
+_INTERROGATIVE = re.compile(r"\b(who|when|where|why|how|what|which)\b")
+_NEGATION = re.compile(r"\b(?:not|never|cannot|without)\b|n['\u2019]t\b")
+
+
+@record
+class Assignment:
+    """The asker's request that one peer's agent research a question.
+
+    Attributes:
+        id: The id of the item that made the request.
+        researcher: That peer's full address.
+        timestamp_ms: The time of the request by the asker's clock. It only breaks ties.
+        stored_ms: The local wall-clock time at which the request was stored.
+        outcome: The researcher's last report (see `Research.step`), or "".
+    """
+
+    id: str
+    researcher: str
+    timestamp_ms: int
+    stored_ms: int
+    outcome: str
+
+
+class QuestionHistory:
+    """A stored question with its answers and research. Each part is loaded once, on first use."""
+
+    def __init__(self, peer: Context, node: KnowledgeNode) -> None:
+        body = node.item.body
+        assert isinstance(body, Question)
+        self._peer = peer
+        self.node = node
+        self.id = node.id
+        self.asker = node.author
+        self.body = body
+
+    def reload(self) -> None:
+        """Discard the loaded parts, after an item was added to the question's thread."""
+        for name in ("_thread", "_steps", "answers", "assignments"):
+            vars(self).pop(name, None)
+
+    @property
+    def is_recent(self) -> bool:
+        """Whether the question is still followed up."""
+        return self.node.received_day >= self._peer.home.state.age_days - limits.question_open_days
+
+    @cached_property
+    def _thread(self) -> list[tuple[StoredMessage, Item]]:
+        return [
+            (message, load_stored_item(message.data, understood=True))
+            for message in self._peer.home.messages.list_thread(self.id)
+            if message.has_content and message.understood
+        ]
+
+    @property
+    def has_own_note(self) -> bool:
+        """Whether the local peer has replied to the question with a note."""
+        return any(
+            message.is_local and message.kind == Note.kind and item.head.re == self.id
+            for message, item in self._thread
+        )
+
+    @cached_property
+    def answers(self) -> list[Item]:
+        """The answers that the local peer has received or written, oldest first."""
+        return [
+            item
+            for _, item in self._thread
+            if isinstance(item.body, Answer) and item.head.re == self.id
+        ]
+
+    @cached_property
+    def _steps(self) -> list[tuple[StoredMessage, Item, Research]]:
+        return [
+            (message, item, item.body)
+            for message, item in self._thread
+            if isinstance(item.body, Research) and message.audience == ALL
+        ]
+
+    @cached_property
+    def assignments(self) -> list[Assignment]:
+        """The asker's assignments, oldest first. A direct question has none."""
+        requests = [
+            (message, item, self.body.first[0])
+            for message, item in self._thread
+            if item.id == self.id and self.node.is_public and self.body.first
+        ]
+        requests += [
+            (message, item, step.peer)
+            for message, item, step in self._steps
+            if step.step == "assign" and step.peer and self._is_by_asker(item)
+        ]
+        outcomes = {
+            (item.head.re, item.head.author): step.step
+            for _, item, step in self._steps
+            if step.step in ("busy", "unknown", "answered", "withdrawn")
+        }
+        return [
+            Assignment(
+                item.id,
+                researcher,
+                item.head.at,
+                message.stored_at,
+                outcomes.get((item.id, researcher), ""),
+            )
+            for message, item, researcher in requests
+        ]
+
+    def _is_by_asker(self, item: Item) -> bool:
+        return item.head.author == self.asker and item.head.re == self.id
+
+    @property
+    def is_declared_closed(self) -> bool:
+        """Whether the asker has retracted the question, or last published that it is closed."""
+        steps = [step.step for _, item, step in self._steps if self._is_by_asker(item)]
+        return steps[-1:] == ["closed"] or self.is_retracted
+
+    @cached_property
+    def is_retracted(self) -> bool:
+        """Whether the asker has retracted the question."""
+        edges = self._peer.home.knowledge.get_incoming_links([self.id], ("retracts",))
+        return any(edge.author == self.asker for edge in edges.get(self.id, ()))
+
+    @property
+    def pending_assignment(self) -> Assignment | None:
+        """The latest assignment, if the question still needs its outcome."""
+        if not self.assignments or self.assignments[-1].outcome or self.is_declared_closed:
+            return None
+        return self.assignments[-1]
+
+    def find_closing_answer(self) -> Item | None:
+        """Return the newest answer that closes the question, as far as the local peer can tell."""
+        return next(filter(self._is_closing, reversed(self.answers)), None)
+
+    def _is_closing(self, answer: Item) -> bool:
+        assert isinstance(answer.body, Answer)
+        knowledge = self._peer.home.knowledge
+        edges_by_id = knowledge.get_incoming_links(
+            [answer.id, *answer.body.claims], ("supports", "refutes")
+        )
+        opinions = [
+            edge for edges in edges_by_id.values() for edge in edges if edge.author == self.asker
+        ]
+        if any(edge.link == "refutes" for edge in opinions):
+            return False
+        # An endorsement from before the question says nothing about whether it is answered.
+        endorsements = knowledge.get_many([edge.id for edge in opinions]).values()
+        if any(node.row_id > self.node.row_id for node in endorsements):
+            return True
+        return not self.is_quotation(answer) and not is_discredited(self._peer, answer.head.author)
+
+    def is_quotation(self, answer: Item) -> bool:
+        """Return whether an answer was looked up among insights, not written for this question."""
+        assert isinstance(answer.body, Answer)
+        if not answer.head.auto or not answer.body.claims:
+            return False
+        source = self._peer.home.knowledge.get(answer.body.claims[0])
+        is_own_copy = answer.head.author == self._peer.address == self.asker
+        return source is None or source.kind == Insight.kind or not is_own_copy
+
+    def list_cited_ids(self) -> set[str]:
+        """Return the ids of the items that the answers so far cite."""
+        return {
+            item_id
+            for answer in self.answers
+            if isinstance(answer.body, Answer)
+            for item_id in answer.body.claims
+        }
+
+
+class QuestionLog:
+    """The questions of the last `REUSE_DAYS` in a home. Build a new log after a change."""
+
+    def __init__(self, peer: Context) -> None:
+        self._peer = peer
+        first_day = peer.home.state.age_days - REUSE_DAYS
+        nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
+        self.questions = [
+            QuestionHistory(peer, node)
+            for node in reversed(nodes)
+            if node.received_day >= first_day
+        ]
+
+    def find(self, question_id: str) -> QuestionHistory | None:
+        """Return the question with a full id, even an older one, or None if it is not stored."""
+        if question := next((entry for entry in self.questions if entry.id == question_id), None):
+            return question
+        node = self._peer.home.knowledge.get(question_id)
+        return QuestionHistory(self._peer, node) if node and node.kind == Question.kind else None
+
+    def list_equivalent(self, question: Question) -> list[QuestionHistory]:
+        """Return the questions that ask the same as a question, including itself, oldest first."""
+        candidates = self._questions_by_words.get(_analyze_question(question.text)[0], ())
+        return [other for other in candidates if is_equivalent(question, other.body)]
+
+    def list_related(self, question: Question) -> list[QuestionHistory]:
+        """Return the questions that share a topic, or two content words, with a question."""
+        words, _ = _analyze_question(question.text)
+        return [
+            other
+            for other in self.questions
+            if set(question.topics).intersection(other.body.topics)
+            or len(words & _analyze_question(other.body.text)[0]) > 1
+        ]
+
+    @cached_property
+    def _questions_by_words(self) -> dict[frozenset[str], list[QuestionHistory]]:
+        groups: dict[frozenset[str], list[QuestionHistory]] = {}
+        for question in self.questions:
+            groups.setdefault(_analyze_question(question.body.text)[0], []).append(question)
+        return groups
+
+
+def find_closed_ids(peer: Context, nodes: Iterable[KnowledgeNode]) -> set[str]:
+    """Return the ids of the questions that are retracted or have a closing answer in this home."""
+    questions = (QuestionHistory(peer, node) for node in nodes)
+    return {
+        question.id
+        for question in questions
+        if question.is_declared_closed or question.find_closing_answer()
+    }
+
+
+def is_equivalent(first: Question, second: Question) -> bool:
+    """Return whether two questions about one repository have the same content words.
+
+    They still differ if only one is negated, or if one asks "who", for example, and the other
+    "when".
+    """
+    first_words, first_interrogative = _analyze_question(first.text)
+    second_words, second_interrogative = _analyze_question(second.text)
+    interrogatives = {first_interrogative, second_interrogative} - {"", "what", "which"}
+    is_truncated = max(len(first.text), len(second.text)) > _MAX_COMPARED_CHARS
+    return (
+        first.repository == second.repository
+        and first_words == second_words
+        and len(interrogatives) <= 1
+        and (first.text == second.text or not is_truncated)
+    )
+
+
+@lru_cache(maxsize=2 * MAX_QUESTIONS)
+def _analyze_question(text: str) -> tuple[frozenset[str], str]:
+    """Return the words that identify a question, and its first question word or ""."""
+    lowered = text[:_MAX_COMPARED_CHARS].lower()
+    words = extract_content_words(text[:_MAX_COMPARED_CHARS]) or frozenset(
+        [" ".join(lowered.split())]
+    )
+    # Numbers distinguish questions even where they are too short to be searched for.
+    words |= set(re.findall(r"\d+", lowered))
+    if _NEGATION.search(lowered):
+        words |= {"not"}
+    interrogative = _INTERROGATIVE.search(lowered)
+    return words, interrogative[1] if interrogative else ""
+
+
+def list_live_assignments(peer: Context, questions: Iterable[QuestionHistory]) -> list[Assignment]:
+    """Return the pending assignments whose researchers are not considered silent, oldest first."""
+    pending = filter(None, (question.pending_assignment for question in questions))
+    live = [assignment for assignment in pending if not is_silent(peer, assignment)]
+    return sorted(live, key=lambda assignment: (assignment.timestamp_ms, assignment.id))
+
+
+def is_silent(peer: Context, assignment: Assignment) -> bool:
+    """Return whether a researcher has had its time to report, or appears to be down."""
+    # The absolute value ends the wait after the clock was set back, too.
+    is_overdue = abs(peer.clock.wall_ms() - assignment.stored_ms) >= SILENCE_MS
+    return is_overdue or _is_down(peer, assignment.researcher)
+
+
+def _is_down(peer: Context, address: str) -> bool:
+    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
+    return neighbour is not None and neighbour.state in ("dead", "halted")
+
+
+def list_researchers(questions: Iterable[QuestionHistory], outcome: str) -> set[str]:
+    """Return the full addresses of the peers that reported an outcome for any of the questions."""
+    return {
+        assignment.researcher
+        for question in questions
+        for assignment in question.assignments
+        if assignment.outcome == outcome
+    }
+
+
+def list_answer_holders(
+    peer: Context, question: QuestionHistory | None, equivalent: Iterable[QuestionHistory]
+) -> set[str]:
+    """Return the other peers that can repeat their agent's answer to an equivalent question.
+
+    A peer that the asker has assigned and then passed over does not count, so a false report only
+    delays the research.
+
+    Args:
+        peer: The local peer.
+        question: The question that needs an answer, or None if it has not been published yet.
+        equivalent: The questions that are equivalent to it.
+    """
+    passed_over = question.assignments[:-1] if question else []
+    holders = list_researchers(equivalent, "answered") - {peer.address}
+    holders -= {assignment.researcher for assignment in passed_over}
+    return {
+        address
+        for address in holders
+        if not (_is_down(peer, address) or is_discredited(peer, address))
+    }
+
+
+def is_discredited(peer: Context, address: str) -> bool:
+    """Return whether a peer has been wrong so often that its answers count for nothing."""
+    return ReputationScorer(peer.home, peer.address).is_discredited(address)
+
+
+def is_disputed(peer: Context, answer_ids: Iterable[str]) -> bool:
+    """Return whether any of these answers was disputed, as far as the local peer knows."""
+    return bool(peer.home.knowledge.get_incoming_links(list(answer_ids), ("refutes",)))

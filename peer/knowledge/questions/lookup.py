@@ -1,0 +1,44 @@
+"""Find the one stored insight that answers a question."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from peer.core.context import Context
+from peer.governance.squads import list_squads_of
+from peer.knowledge.relevance import Scope, find_relevant_insights
+from soma_protocol.handler import FoundClaim
+from soma_protocol.messages import Question
+
+# An answer that is probably wrong is worse than no answer.
+MIN_ANSWER_CERTAINTY = 0.5
+
+
+def find_answering_insight(
+    peer: Context, question: Question, readers: Collection[str] = ()
+) -> FoundClaim | None:
+    """Return the insight that passes the relevance gate for a question, or its correction.
+
+    A question that names no repository may be answered by an insight of any repository.
+
+    Args:
+        peer: The peer whose knowledge and trust are used.
+        question: The question.
+        readers: The full addresses of the other peers that will see the answer; none if the local
+            peer asks. They are not sent their own insights, or those that they already know.
+    """
+    squads = [set(list_squads_of(peer, address)) for address in readers or [peer.address]]
+    scope = Scope(
+        question.repository, set.intersection(*squads), any_repository=question.repository is None
+    )
+    insights = find_relevant_insights(
+        peer, question.text, scope, readers=readers, topics=question.topics, as_answer=True
+    )
+    if not insights:
+        return None
+    insight = insights[0].correction or insights[0]
+    if insight.belief.opinion.certainty < MIN_ANSWER_CERTAINTY:
+        return None
+    if set(readers).intersection(insight.authors) or question.known in insight.ids:
+        return None
+    return FoundClaim(insight.node.item, insight.belief, insight.authors)

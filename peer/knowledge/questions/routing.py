@@ -1,0 +1,198 @@
+"""Choose the peer that is most likely to be able to answer a question.
+
+A peer that has researched an equivalent question comes first, because it only has to repeat its
+answer. The others are ranked by their record on the question's topics and on related questions, and
+by whether they have published insights that resemble the question. This module reads only the home.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+
+from peer.core.context import Context
+from peer.governance.authorization import get_authorization, list_live_members
+from peer.knowledge.beliefs import RECENT_DAYS, Beliefs
+from peer.knowledge.questions.history import (
+    QuestionHistory,
+    QuestionLog,
+    is_discredited,
+    is_silent,
+    list_answer_holders,
+    list_researchers,
+)
+from peer.knowledge.relevance import extract_content_words
+from peer.knowledge.track_record import TrackRecord, rank_by_record
+from peer.knowledge.visibility import build_reader_beliefs
+from peer.storage import mentoring
+from peer.storage.knowledge_index import NodeFilter
+from soma_protocol import canonical, limits
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.expertise import select_experts
+from soma_protocol.mentoring import find_active_mentor
+from soma_protocol.messages import Insight, Question
+from soma_protocol.records import replace
+from soma_protocol.relay import LOCAL_TOPIC
+
+MAX_ASSIGNMENTS = 8  # Per question.
+MAX_ASSIGNMENTS_PER_PEER = 2  # A peer that was busy or silent is asked once more.
+MAX_SIMILAR_INSIGHTS = 5
+# The author of the most similar insight gains this much on a record's score, which is 0 to 1.
+KNOWLEDGE_BONUS = 0.15
+# A report on a related question weighs this much. A peer can claim to have answered, so the total
+# weight of such reports is limited.
+OUTCOME_WEIGHT = 0.5
+MAX_ANSWERED_WEIGHT = 1.0
+
+
+def select_first_responders(peer: Context, question: Question, log: QuestionLog) -> tuple[str, ...]:
+    """Choose the peers that a new question lists in `first` (ASKED-2).
+
+    That is the best peer with an answering agent. If there is none, it is the experts on the
+    question's topics, or else the mentor.
+
+    Args:
+        peer: The asker.
+        question: The new question.
+        log: The earlier questions.
+
+    Returns:
+        Full addresses; empty if there is no candidate.
+    """
+    if researcher := select_researcher(peer, question, None, log):
+        return (researcher,)
+    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    live_members = list_live_members(peer)
+    topics, _ = _describe_similar_insights(peer, question)
+    experts = select_experts(beliefs.find_experts(topics, live_members), limits.first_max)
+    mentor = _find_mentor(peer)
+    return tuple(experts or ([mentor] if mentor and mentor in live_members else []))
+
+
+def select_researcher(
+    peer: Context,
+    question: Question,
+    history: QuestionHistory | None,
+    log: QuestionLog,
+) -> str | None:
+    """Return the full address of the next peer whose agent should get a question, or None.
+
+    Args:
+        peer: The asker.
+        question: The question.
+        history: Its history, or None if it has not been published yet.
+        log: The questions in the asker's home.
+    """
+    equivalent = log.list_equivalent(question)
+    assignments = history.assignments if history else []
+    if len(assignments) >= MAX_ASSIGNMENTS:
+        return None
+    counts = Counter(assignment.researcher for assignment in assignments)
+    excluded = list_researchers([other for other in equivalent if other.is_recent], "unknown")
+    excluded |= {
+        assignment.researcher
+        for assignment in assignments
+        if assignment.outcome in ("answered", "withdrawn")
+    }
+    excluded |= {address for address in counts if counts[address] >= MAX_ASSIGNMENTS_PER_PEER}
+    excluded |= {
+        assignment.researcher
+        for assignment in assignments
+        if assignment.outcome == "busy" and not is_silent(peer, assignment)
+    }
+    if history and history.pending_assignment:
+        excluded.add(history.pending_assignment.researcher)
+
+    holders = list_answer_holders(peer, history, equivalent)
+    candidates = [
+        address
+        for address, neighbour in list_live_members(peer).items()
+        if address in holders or canonical.decode((neighbour.work or "{}").encode()).get("answers")
+        if address not in excluded and not is_discredited(peer, address)
+    ]
+    if not candidates:
+        return None
+    # `min` keeps the order of the ranking among otherwise equal candidates.
+    return min(
+        _rank_candidates(peer, question, candidates, log),
+        key=lambda address: (
+            counts[address],
+            address not in holders,
+            address not in question.first,
+        ),
+    )
+
+
+def _rank_candidates(
+    peer: Context, question: Question, candidates: Collection[str], log: QuestionLog
+) -> list[str]:
+    """Rank peers by how likely they are to know. Ties go to the mentor, then to the least asked."""
+    knowledge = peer.home.knowledge
+    load = knowledge.count_recent_questions(peer.address, peer.home.state.age_days - RECENT_DAYS)
+    mentor = _find_mentor(peer)
+    addresses = sorted(
+        candidates, key=lambda address: (address != mentor, load.get(address, 0), address)
+    )
+    if peer.settings.work.routing == "load":
+        return addresses
+    topics, authors = _describe_similar_insights(peer, question)
+    records = rank_by_record(peer, addresses, topics, question.text, seed=question.text)
+    related = log.list_related(question)
+
+    def score(record: TrackRecord) -> tuple[bool, float]:
+        outcomes = Counter(
+            assignment.outcome
+            for other in related
+            for assignment in other.assignments
+            if assignment.researcher == record.address
+        )
+        good = record.good + min(OUTCOME_WEIGHT * outcomes["answered"], MAX_ANSWERED_WEIGHT)
+        bad = record.bad + OUTCOME_WEIGHT * (outcomes["unknown"] + outcomes["withdrawn"])
+        estimate = replace(record, good=good, bad=bad).score
+        if record.address in authors:
+            estimate += KNOWLEDGE_BONUS / (1 + authors.index(record.address))
+        return record.is_exploration, estimate
+
+    return [record.address for record in sorted(records, key=score, reverse=True)]
+
+
+def _describe_similar_insights(peer: Context, question: Question) -> tuple[list[str], list[str]]:
+    """Return a question's topics, and the authors of the insights that resemble it, best first.
+
+    A question without topics gets those of the insights.
+    """
+    search_filter = NodeFilter(kinds=(Insight.kind,), public=True)
+    beliefs = build_reader_beliefs(peer, ())
+    # A search without words would return the newest insights.
+    has_words = bool(extract_content_words(question.text))
+    hits = beliefs.search(question.text, search_filter, MAX_SIMILAR_INSIGHTS) if has_words else []
+    topics = dict.fromkeys(question.topics or (topic for hit in hits for topic in hit.topics))
+    topics.pop(LOCAL_TOPIC, None)
+    return list(topics)[: limits.topics_max], [hit.node.author for hit in hits]
+
+
+def _find_mentor(peer: Context) -> str | None:
+    return find_active_mentor(mentoring.list_current_relations(peer.home, peer.age_ms))
+
+
+def resolve_responders(peer: Context, names: Iterable[str]) -> tuple[str, ...]:
+    """Return the full addresses of the peers that the user wants to ask first.
+
+    Raises:
+        UsageError: There are too many names, or one is the local peer.
+        NotFoundError: A named peer is not a member.
+    """
+    addresses = dict.fromkeys(map(peer.full_address, [names] if isinstance(names, str) else names))
+    for name in map(peer.short_name, addresses):
+        if name == peer.name:
+            raise UsageError("a peer cannot ask itself; specify another peer")
+        if name not in get_authorization(peer).other_members:
+            raise NotFoundError(
+                f"no peer named {name} in {peer.identity.cluster}; list the members with `peer "
+                "peers`"
+            )
+    if len(addresses) > limits.first_max:
+        raise UsageError(
+            f"too many peers to ask first ({len(addresses)}); specify at most {limits.first_max}"
+        )
+    return tuple(addresses)

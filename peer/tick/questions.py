@@ -1,0 +1,258 @@
+"""Follow up on open questions in every tick, as their asker and as a possible answerer.
+
+The asker looks for an answer whenever an insight has arrived, assigns a published question to the
+next peer when the last one has declined or stayed silent, and publishes when it is closed. An
+answerer repeats its agent's earlier answers, starts the research that is assigned to it and reports
+the outcome.
+
+Every step is derived from stored items. A step that is interrupted, or that a rate limit, a budget
+or the charter prevents, is therefore tried again by the next tick.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from peer.core.context import Context
+from peer.core.safe_call import call_safely
+from peer.governance import policy
+from peer.governance.answering import has_answering_agent
+from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_own_squads, list_squads_of
+from peer.knowledge.handlers import quote_insight
+from peer.knowledge.questions import history, routing
+from peer.knowledge.questions.asking import repeat_researched_answer, store_own_answer
+from peer.knowledge.questions.history import QuestionHistory, QuestionLog
+from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.visibility import is_external, list_reply_readers
+from peer.mail.send import ItemOptions, compose_item
+from peer.storage import ingest
+from peer.tasks import auto_answer
+from peer.tick.effects import MAX_AUTO_DEPTH
+from soma_protocol.handler import FoundClaim, Received, is_direct_question
+from soma_protocol.messages import Answer, Body, Insight, Note, Research
+from soma_protocol.page import ALL
+
+MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.
+MAX_FOREIGN_LOOKUPS = 30  # Per tick.
+_SEARCHED_KEY = "questions_searched"  # The newest knowledge that open questions were checked with.
+_UNKNOWN_TEXT = "My agent does not know the answer. `peer ask` tries the other peers."
+
+
+def follow_up_questions(peer: Context) -> list[str]:
+    """Take the next step for each recent question, and return the problems to report."""
+    knowledge = peer.home.knowledge
+    searched_row_id = peer.home.state.get_int(_SEARCHED_KEY)
+    newest_row_id = knowledge.get_newest_row_id()
+    has_news = knowledge.count(searched_row_id, newest_row_id, Insight.kind) > 0
+    follow_up = _FollowUp(peer, has_news=has_news)
+    problems = []
+    for question in reversed(follow_up.log.questions):
+        if not peer.should_continue():
+            return problems
+        outcome = call_safely(follow_up.advance, question)
+        if isinstance(outcome, Exception):
+            problems.append(f"cannot follow up on question {question.id[:8]}: {outcome!r}")
+    if has_news:
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(_SEARCHED_KEY, newest_row_id)
+    return problems
+
+
+class _FollowUp:
+    """One pass over the questions in a home."""
+
+    def __init__(self, peer: Context, *, has_news: bool) -> None:
+        self._peer = peer
+        self._has_news = has_news
+        self._has_agent = has_answering_agent(peer)
+        self._remaining_lookups = MAX_FOREIGN_LOOKUPS
+        self.log = QuestionLog(peer)
+
+    def advance(self, question: QuestionHistory) -> None:
+        """Take the next step for one question."""
+        peer = self._peer
+        if question.asker == peer.address:
+            if question.is_recent and question.body.asker is None:
+                self._advance_own_question(question)
+                self._dismiss_repeated_quotations(question)
+        elif self._may_answer(question):
+            if self._has_agent:
+                self._report_answer(question)
+            if question.is_recent and self._has_news:
+                self._offer_new_insight(question)
+            if question.is_recent and self._has_agent:
+                self._advance_research(question)
+
+    def _advance_own_question(self, question: QuestionHistory) -> None:
+        peer = self._peer
+        if question.is_retracted or peer.home.messages.find_withheld({question.id}):
+            return
+        if closing := question.find_closing_answer():
+            assignment = question.pending_assignment
+            # The researcher reports its agent's answer, which others can then ask it to repeat.
+            is_researched = closing.head.auto and not question.is_quotation(closing)
+            if assignment and not (is_researched and closing.head.author == assignment.researcher):
+                self._send(question, ALL, Research(step="closed"))
+            return
+        equivalent = self.log.list_equivalent(question.body)
+        answer = repeat_researched_answer(peer, equivalent) if question.node.is_public else None
+        if answer is not None and question.list_cited_ids().isdisjoint(answer.claims):
+            self._store_own_answer(question, answer)
+            return
+        if self._has_news and len(question.list_cited_ids()) < MAX_QUOTATIONS:
+            claim = self._find_new_insight(question, ())
+            if claim is not None and claim.item.id not in question.list_cited_ids():
+                self._store_own_answer(question, quote_insight(claim))
+        if question.node.is_public and not self._is_awaiting_research(question, equivalent):
+            researcher = routing.select_researcher(peer, question.body, question, self.log)
+            if researcher is not None:
+                self._send(question, ALL, Research(step="assign", peer=researcher))
+
+    def _is_awaiting_research(
+        self, question: QuestionHistory, equivalent: list[QuestionHistory]
+    ) -> bool:
+        """Return whether an answer may still come from this or an equivalent question's agent."""
+        peer = self._peer
+        if history.list_live_assignments(peer, equivalent):
+            return True
+        if not question.assignments or question.assignments[-1].outcome != "answered":
+            return False
+        # The report can overtake the answer.
+        latest = question.assignments[-1]
+        has_arrived = any(
+            answer.head.author == latest.researcher and not question.is_quotation(answer)
+            for answer in question.answers
+        )
+        return not has_arrived and not history.is_silent(peer, latest)
+
+    def _find_new_insight(
+        self, question: QuestionHistory, readers: Collection[str]
+    ) -> FoundClaim | None:
+        """Return the insight that answers a question, if it arrived after the question did."""
+        claim = find_answering_insight(self._peer, question.body, readers)
+        node = self._peer.home.knowledge.get(claim.item.id) if claim else None
+        return claim if node and node.row_id > question.node.row_id else None
+
+    def _dismiss_repeated_quotations(self, question: QuestionHistory) -> None:
+        """Mark answers as read if they only quote an insight that an earlier answer quoted."""
+        home = self._peer.home
+        quotations = [answer for answer in question.answers if question.is_quotation(answer)]
+        seen = set()
+        for quotation in quotations:
+            assert isinstance(quotation.body, Answer)
+            if quotation.body.claims in seen:
+                message = home.messages.get(quotation.id)
+                if message.read_at is None:
+                    with home.transaction(durable=False):
+                        home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
+            seen.add(quotation.body.claims)
+
+    def _store_own_answer(self, question: QuestionHistory, answer: Answer) -> None:
+        with self._peer.home.transaction():
+            store_own_answer(self._peer, question.id, answer)
+        question.reload()
+
+    def _may_answer(self, question: QuestionHistory) -> bool:
+        """Return whether the loop rules allow an automatic reply (AUTO-2, AUTO-4, BOX-2)."""
+        peer = self._peer
+        item = question.node.item
+        authorization = get_authorization(peer)
+        return (
+            (not item.head.auto or is_direct_question(Received(item, question.node.audience)))
+            and item.head.depth < MAX_AUTO_DEPTH
+            and not authorization.is_mailbox
+            and (is_external(peer, question.asker) or authorization.admits(question.asker))
+        )
+
+    def _offer_new_insight(self, question: QuestionHistory) -> None:
+        """Send one of this peer's insights to an asker that would not find it in its own home.
+
+        An asker in another cluster may never receive the insight, and an asker in other squads does
+        not trust it.
+        """
+        peer = self._peer
+        is_remote = is_external(peer, question.asker)
+        squads = set(list_squads_of(peer, question.asker))
+        if not is_remote and (not squads or squads.intersection(list_own_squads(peer))):
+            return
+        if not self._remaining_lookups or question.is_declared_closed or question.answers:
+            return
+        self._remaining_lookups -= 1
+        claim = self._find_new_insight(question, list_reply_readers(question.node.item))
+        if claim is not None and peer.address in claim.authors:
+            # A bridge forwards a published answer back to the asker's cluster.
+            audience = ALL if is_remote and question.node.is_public else question.asker
+            self._send(question, audience, quote_insight(claim))
+
+    def _advance_research(self, question: QuestionHistory) -> None:
+        """Repeat an earlier answer of this peer's agent, or start the research assigned to it."""
+        peer = self._peer
+        if question.node.is_public and is_external(peer, question.asker):
+            return
+        if auto_answer.list_agent_answers(peer, question) or question.is_declared_closed:
+            return
+        equivalent = self.log.list_equivalent(question.body)
+        assignment = question.pending_assignment
+        is_assigned = assignment is not None and assignment.researcher == peer.address
+        if answer := auto_answer.find_reusable_answer(peer, question, equivalent):
+            # An asker that knows a copy of this answer has already put it into its own inbox.
+            known = peer.home.knowledge.get(question.body.known or "")
+            is_known = known is not None and known.kind == Answer.kind and not is_assigned
+            if not is_known and self._send(question, question.asker, answer):
+                self._report(question, "answered")
+        elif auto_answer.is_unknown_to_agent(peer, equivalent):
+            if is_assigned:
+                self._report(question, "unknown")
+            elif not question.node.is_public and not question.has_own_note:
+                self._send(question, question.asker, Note(text=_UNKNOWN_TEXT))
+        elif is_assigned and not auto_answer.is_researched_elsewhere(peer, question, equivalent):
+            is_accepted = auto_answer.accept_assignment(peer, question)
+            if not is_accepted:
+                self._report(question, "busy")
+
+    def _report_answer(self, question: QuestionHistory) -> None:
+        """Publish that this peer's agent has answered a question, or that it was disputed."""
+        answers = auto_answer.list_agent_answers(self._peer, question)
+        if answers and question.node.is_public:
+            equivalent = self.log.list_equivalent(question.body)
+            is_void = auto_answer.is_answer_disputed(self._peer, answers[-1], equivalent)
+            self._report(question, "withdrawn" if is_void else "answered")
+
+    def _report(self, question: QuestionHistory, outcome: str) -> None:
+        """Publish the outcome of this peer's latest assignment, if it has one and it changed."""
+        address = self._peer.address
+        own = [entry for entry in question.assignments if entry.researcher == address]
+        if own and own[-1].outcome != outcome:
+            self._send(question, ALL, Research(step=outcome), re=own[-1].id)
+
+    def _send(
+        self, question: QuestionHistory, audience: str, body: Body, re: str | None = None
+    ) -> bool:
+        """Queue an automatic item in a question's thread, unless a limit or the charter forbids it.
+
+        Returns:
+            Whether it was queued. A steward is never asked to approve it.
+        """
+        peer = self._peer
+        decision = policy.evaluate_policy(peer, [body.kind], audience)
+        if (
+            decision.verdict not in ("free", "notice")
+            or not policy.is_within_auto_send_limit(peer, audience)
+            or policy.find_exceeded_budget(peer, decision.effect, 1)
+        ):
+            return False
+        head = question.node.item.head
+        parent_depth = head.depth if re in (None, question.id) else head.depth + 1
+        options = ItemOptions(
+            re=re or question.id, thread=head.thread or question.id, depth=parent_depth + 1
+        )
+        item = compose_item(peer, body, options).item
+        due_ms = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
+        with peer.home.transaction():
+            if decision.verdict == "notice":
+                peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+            peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms)
+            ingest.ingest_knowledge(peer, item, audience)
+        question.reload()
+        return True
