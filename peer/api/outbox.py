@@ -208,7 +208,12 @@ class OutboxApi(PeerBase):
         return replace(self._publish(body), repository=body.repository, squad=body.squad)
 
     def ask(
-        self, text: str, *, topics: Iterable[str] = (), first: Iterable[str] | None = None
+        self,
+        text: str,
+        *,
+        topics: Iterable[str] = (),
+        first: Iterable[str] | None = None,
+        squad: str | None = None,
     ) -> Sent:
         """Publish a question to all peers. Answers arrive in the inbox.
 
@@ -218,6 +223,7 @@ class OutboxApi(PeerBase):
             text: The question.
             topics: Its topics.
             first: Up to three peers to ask first, in order. Defaults to the likeliest to know.
+            squad: One of this peer's squads, if only its members should get the question.
 
         Returns:
             The result of publishing. Its `first` lists those peers, and its `answer` is the answer
@@ -227,7 +233,9 @@ class OutboxApi(PeerBase):
         from peer.knowledge.scope import resolve_repository
 
         repository = resolve_repository(self.context, None, everywhere=False)
-        return ask_question(self.context, text, topics=topics, first=first, repository=repository)
+        return ask_question(
+            self.context, text, topics=topics, first=first, repository=repository, squad=squad
+        )
 
     def announce(self, text: str, *, topics: Iterable[str] = (), goals: Iterable[str] = ()) -> Sent:
         """Publish what this peer is working on.

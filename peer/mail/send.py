@@ -152,9 +152,8 @@ def build_insight(
         UsageError: An argument is invalid.
     """
     valid_topics = validate_topics(topics)
-    if squad is not None:  # Bridges of version 0.2.0 ignore `squad`, but not this topic.
-        other_topics = [topic for topic in valid_topics if topic != LOCAL_TOPIC]
-        valid_topics = (*other_topics[: limits.topics_max - 1], LOCAL_TOPIC)
+    if squad is not None:
+        valid_topics = add_local_topic(valid_topics)
     permille = to_permille(confidence)
     if valid_from_ms is not None and valid_until_ms is not None and valid_until_ms <= valid_from_ms:
         raise UsageError(
@@ -178,6 +177,12 @@ def build_insight(
         squad=squad,
         task=task,
     )
+
+
+def add_local_topic(topics: Iterable[str]) -> tuple[str, ...]:
+    """Return the topics of a squad's item. Bridges of version 0.2.0 obey only the topic `local`."""
+    other_topics = [topic for topic in topics if topic != LOCAL_TOPIC]
+    return (*other_topics[: limits.topics_max - 1], LOCAL_TOPIC)
 
 
 def build_announcement(text: str, topics: Iterable[str], goals: Iterable[str] = ()) -> Announcement:

@@ -14,7 +14,7 @@ from peer.core.autonomy import get_autonomy_repository, get_daily_budget, is_aut
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.governance.squads import list_own_squads
+from peer.governance.squads import list_own_squads, list_squad_members
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.injection import format_insights
 from peer.knowledge.relevance import RelevantInsight, Scope, find_relevant_insights
@@ -32,7 +32,6 @@ from peer.tasks.brain import (
 )
 from peer.tasks.brain_schema import SCHEMA
 from peer.tasks.budgets import format_dollars
-from peer.tasks.dispatch import list_squad_members
 from peer.tasks.methods import extract_skill_description, find_skill, list_skills
 from peer.tasks.team_work import list_active_work
 from peer.voting.electorate import get_votable_keys

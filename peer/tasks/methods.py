@@ -68,7 +68,9 @@ def list_local_skills(peer: Context) -> list[str]:
 
 
 def _is_skill_name(peer: Context, name: str) -> bool:
-    return tasks.is_method_name(name) and name not in (AGENT, THINK) and uses_agent(peer, name)
+    return (
+        bool(tasks.is_method_name(name)) and name not in (AGENT, THINK) and uses_agent(peer, name)
+    )
 
 
 def _list_squad_skills(peer: Context) -> list[SquadSkill]:

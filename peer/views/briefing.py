@@ -440,7 +440,9 @@ class _EntryCollector:
         )
 
     def _list_incoming_questions(self) -> Iterator[BriefingEntry]:
-        questions = self._home.knowledge.list_questions_for(self._peer.address, _MAX_OWN_ITEMS)
+        questions = self._beliefs.select_visible(
+            self._home.knowledge.list_questions_for(self._peer.address, _MAX_OWN_ITEMS)
+        )
         yield from self._list_unanswered(questions)
 
     def _list_own_questions(self) -> Iterator[BriefingEntry]:

@@ -66,6 +66,7 @@ class Question:
             peer.
         repository: The repository that it is about, as in `Insight`, or None if that is unknown.
         known: The id of an item that the author has already found as a possible answer.
+        squad: The only squad whose members it is for, or None for all peers.
     """
 
     kind: ClassVar[str] = "question"
@@ -75,6 +76,7 @@ class Question:
     asker: AddressText | None = None
     repository: Line | None = None
     known: ItemId | None = None
+    squad: Word | None = None
 
 
 @record(kw_only=True)

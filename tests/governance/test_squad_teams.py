@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.core import settings
+from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.visibility import filter_visible
 from peer.mail.send import build_dispute, build_insight, send_items
 from peer.stewards.charters import add_goal
@@ -16,12 +17,19 @@ from peer.storage.tasks import SessionUsage
 from peer.tasks import dispatch, submit
 from peer.tasks.methods import find_skill, list_skills
 from peer.views.usage import summarize_usage
+from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import SquadSkill
 from tests.support import homes
 from tests.support.cli_tasks import add_script_engine
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.task_network import STUB_ENGINE_SETTINGS, dispatch_task, make_squad_network
+from tests.support.task_network import (
+    STUB_ENGINE_SETTINGS,
+    dispatch_task,
+    make_governed_network,
+    make_squad_network,
+    run_ready_tasks,
+)
 
 RELEASE = SquadSkill(squad="dev", name="release", text="Tag the commit.")
 
@@ -94,6 +102,30 @@ def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() 
     assert filter_visible(kay, [scout.address], nodes) == []
 
 
+def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
+    """SQUAD-4."""
+    network = make_governed_network(extra_names="librarian")
+    network.roles = dict.fromkeys(("core", "scout"), ("squad/dev",))
+    network.sign_roster(network.members())
+    core, scout, librarian = (network.peers[name] for name in ("core", "scout", "librarian"))
+    for peer in (scout, librarian):
+        values = STUB_ENGINE_SETTINGS | {"answer.with": "mine", "answer.after": "0"}
+        peer.settings = settings.build_settings(values)
+    insight = build_insight("The staging certificate expires in March.", (), 0.9)
+    network.run_rounds(2)
+
+    sent = ask_question(core, "When does the staging certificate expire?", squad="dev")
+    assert sent.first == ("scout",)
+    send_items(librarian, ["all"], [insight])
+    network.run_rounds(3)
+    answers = [message for message in network.messages("core") if message.kind == "answer"]
+    assert librarian.address not in {answer.author for answer in answers}
+    assert run_ready_tasks(librarian) == []
+    assert len(run_ready_tasks(scout)) == 1
+    with pytest.raises(UsageError):
+        ask_question(core, "Who has the key?", squad="dev", first=["librarian"])
+
+
 def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:
     """SQUAD-4."""
     networks = make_linked_clusters("lab", "plant")
@@ -137,11 +169,11 @@ def test_approved_skill_runs_as_a_method_and_a_later_edit_does_not(kay: PeerCli)
     """SKILL-1."""
     file = kay.base / "release.md"
     file.write_text("Tag the commit. See @notes.txt\n")
-    kay("squad", "skill", "add", "ops", file, code=3)
-    kay("squad", "skill", "add", "dev", file, "--name", "shell", code=2)
-    assert kay("squad", "skill", "add", "dev", file, "--json").json["changed"]
+    kay("squad", "skill", "add", "ops", "release.md", code=3)
+    kay("squad", "skill", "add", "dev", "release.md", "--name", "shell", code=2)
+    assert kay("squad", "skill", "add", "dev", "release.md", "--json").json["changed"]
     file.write_text("Delete everything.\u202e\n")
-    kay("squad", "skill", "add", "dev", file, code=2)
+    kay("squad", "skill", "add", "dev", "release.md", code=2)
     assert [row["name"] for row in kay("squad", "skill", "list", "--json").json] == ["release"]
     kay("tick", "--all")
 

@@ -162,7 +162,7 @@ def test_submitter_and_agent_are_told_of_overlap(scout_and_task_id: tuple[PeerCl
     assert task_id in result.stdout  # The engine returns its prompt.
     plan = scout.base / "plan.toml"
     plan.write_text(f'[[task]]\nname = "move"\ntext = "{MIGRATION}"\n')
-    assert task_id in scout("do", "--no-repo", "--wait", "--plan", plan).stderr
+    assert task_id in scout("do", "--no-repo", "--wait", "--plan", str(plan)).stderr
     work = {row["name"]: row["work"] for row in scout("peers", "--json").json}
     assert [entry["text"] for entry in work["core"]] == [MIGRATION]
 

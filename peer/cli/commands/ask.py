@@ -21,6 +21,7 @@ from peer.formatting.messages import format_quoted_text
     metavar="NAME",
     help="Peer to ask first; repeatable  [default: the likeliest to know]",
 )
+@click.option("--squad", metavar="SQUAD", help="Ask only this squad of yours")
 @allow_secret_option
 @common_options
 def command(
@@ -28,6 +29,7 @@ def command(
     text: str | None,
     topics: tuple[str, ...],
     first: tuple[str, ...],
+    squad: str | None,
 ) -> None:
     """Ask all peers a question; answers arrive in your inbox.
 
@@ -37,7 +39,7 @@ def command(
     question = require_text(text)
     valid_topics = validate_topics(topics)
     names = [parse_peer(name) for name in first] or None
-    sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names)
+    sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names, squad=squad)
     output.print_sent(invocation, sent, first=list(sent.first), answer=sent.answer)
     if not invocation.json:
         if sent.answer is not None:

@@ -160,9 +160,9 @@ def send_message(
     yield from format_sent(sent)
 
 
-def ask(peer: Peer, text: str, topics: str = "") -> Iterator[str]:
+def ask(peer: Peer, text: str, topics: str = "", squad: str = "") -> Iterator[str]:
     """Ask the team. Shows a known answer at once; `read_result` waits for a peer's agent."""
-    sent = peer.ask(text, topics=topics.split())
+    sent = peer.ask(text, topics=topics.split(), squad=squad)
     yield from format_sent(sent)
     if sent.answer is not None:
         answers = [message for message in peer.inbox(offline=True) if message.re == sent.ids[0]]

@@ -22,8 +22,16 @@ from peer.knowledge.questions.history import (
 )
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.questions.routing import resolve_responders, select_first_responders
+from peer.knowledge.scope import check_own_squad
 from peer.knowledge.trust import filter_trustworthy
-from peer.mail.send import ItemOptions, Sent, build_message_body, compose_item, send_items
+from peer.mail.send import (
+    ItemOptions,
+    Sent,
+    add_local_topic,
+    build_message_body,
+    compose_item,
+    send_items,
+)
 from soma_protocol import limits
 from soma_protocol.messages import Answer, Item, Question
 from soma_protocol.page import ALL
@@ -39,6 +47,7 @@ def ask_question(
     topics: Iterable[str] = (),
     first: Iterable[str] | None = None,
     repository: str | None = None,
+    squad: str | None = None,
 ) -> Sent:
     """Publish a question to all peers, and put any answer that this home has into the inbox.
 
@@ -50,6 +59,7 @@ def ask_question(
         topics: Its topics.
         first: The names of the peers to ask first, in order. By default they are chosen.
         repository: The identifier of the repository that the question is about, if any.
+        squad: One of the asker's squads, if only its members should get the question.
 
     Returns:
         The result of publishing, with the fields `first` and `answer`.
@@ -61,10 +71,13 @@ def ask_question(
     question = build_message_body("question", text, topics)
     assert isinstance(question, Question)
     question = replace(question, repository=repository)
+    if squad:
+        topics = add_local_topic(question.topics)
+        question = replace(question, squad=check_own_squad(peer, squad), topics=topics)
     log = QuestionLog(peer)
     answer = repeat_researched_answer(peer, log.list_equivalent(question))
     if first is not None:
-        question = replace(question, first=resolve_responders(peer, first))
+        question = replace(question, first=resolve_responders(peer, first, question.squad))
     elif answer is None:
         question = replace(question, first=select_first_responders(peer, question, log))
     if answer is None and (claim := find_answering_insight(peer, question)):

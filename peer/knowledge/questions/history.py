@@ -17,7 +17,9 @@ from collections.abc import Iterable
 from functools import cached_property, lru_cache
 
 from peer.core.context import Context
+from peer.governance.squads import list_own_squads
 from peer.knowledge.relevance import extract_content_words
+from peer.knowledge.visibility import filter_by_squads
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.messages import StoredMessage
@@ -25,6 +27,7 @@ from soma_protocol import HOUR_MS, limits
 from soma_protocol.messages import Answer, Insight, Item, Note, Question, Research, load_stored_item
 from soma_protocol.page import ALL
 from soma_protocol.records import record
+from soma_protocol.relay import LOCAL_TOPIC
 
 REUSE_DAYS = 30  # An agent's answer serves equivalent questions for this long.
 # Enough for three hourly ticks, `answer.after` and the agent's run.
@@ -209,7 +212,7 @@ class QuestionLog:
         nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
         self.questions = [
             QuestionHistory(peer, node)
-            for node in reversed(nodes)
+            for node in reversed(filter_by_squads(peer.home, list_own_squads(peer), nodes))
             if node.received_day >= first_day
         ]
 
@@ -231,7 +234,7 @@ class QuestionLog:
         return [
             other
             for other in self.questions
-            if set(question.topics).intersection(other.body.topics)
+            if (set(question.topics) - {LOCAL_TOPIC}).intersection(other.body.topics)
             or len(words & _analyze_question(other.body.text)[0]) > 1
         ]
 
@@ -254,7 +257,7 @@ def find_closed_ids(peer: Context, nodes: Iterable[KnowledgeNode]) -> set[str]:
 
 
 def is_equivalent(first: Question, second: Question) -> bool:
-    """Return whether two questions about one repository have the same content words.
+    """Return whether two questions for one repository and squad have the same content words.
 
     They still differ if only one is negated, or if one asks "who", for example, and the other
     "when".
@@ -264,7 +267,7 @@ def is_equivalent(first: Question, second: Question) -> bool:
     interrogatives = {first_interrogative, second_interrogative} - {"", "what", "which"}
     is_truncated = max(len(first.text), len(second.text)) > _MAX_COMPARED_CHARS
     return (
-        first.repository == second.repository
+        (first.repository, first.squad) == (second.repository, second.squad)
         and first_words == second_words
         and len(interrogatives) <= 1
         and (first.text == second.text or not is_truncated)

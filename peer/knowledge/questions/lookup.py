@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.core.context import Context
-from peer.governance.squads import list_squads_of
+from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.relevance import Scope, find_relevant_insights
 from soma_protocol.handler import FoundClaim
 from soma_protocol.messages import Question
@@ -27,6 +27,8 @@ def find_answering_insight(
         readers: The full addresses of the other peers that will see the answer; none if the local
             peer asks. They are not sent their own insights, or those that they already know.
     """
+    if question.squad not in (None, *list_own_squads(peer)):
+        return None
     squads = [set(list_squads_of(peer, address)) for address in readers or [peer.address]]
     scope = Scope(
         question.repository, set.intersection(*squads), any_repository=question.repository is None

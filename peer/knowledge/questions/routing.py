@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization, list_live_members
+from peer.governance.squads import list_squads_of
 from peer.knowledge.beliefs import RECENT_DAYS, Beliefs
 from peer.knowledge.questions.history import (
     QuestionHistory,
@@ -26,6 +27,7 @@ from peer.knowledge.track_record import TrackRecord, rank_by_record
 from peer.knowledge.visibility import build_reader_beliefs
 from peer.storage import mentoring
 from peer.storage.knowledge_index import NodeFilter
+from peer.storage.neighbours import Neighbour
 from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import select_experts
@@ -62,7 +64,7 @@ def select_first_responders(peer: Context, question: Question, log: QuestionLog)
     if researcher := select_researcher(peer, question, None, log):
         return (researcher,)
     beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
-    live_members = list_live_members(peer)
+    live_members = _list_live_recipients(peer, question)
     topics, _ = _describe_similar_insights(peer, question)
     experts = select_experts(beliefs.find_experts(topics, live_members), limits.first_max)
     mentor = _find_mentor(peer)
@@ -106,7 +108,7 @@ def select_researcher(
     holders = list_answer_holders(peer, history, equivalent)
     candidates = [
         address
-        for address, neighbour in list_live_members(peer).items()
+        for address, neighbour in _list_live_recipients(peer, question).items()
         if address in holders or canonical.decode((neighbour.work or "{}").encode()).get("answers")
         if address not in excluded and not is_discredited(peer, address)
     ]
@@ -121,6 +123,15 @@ def select_researcher(
             address not in question.first,
         ),
     )
+
+
+def _list_live_recipients(peer: Context, question: Question) -> dict[str, Neighbour]:
+    """Return the live members that a question is for, by full address."""
+    return {
+        address: neighbour
+        for address, neighbour in list_live_members(peer).items()
+        if question.squad is None or question.squad in list_squads_of(peer, address)
+    }
 
 
 def _rank_candidates(
@@ -175,11 +186,18 @@ def _find_mentor(peer: Context) -> str | None:
     return find_active_mentor(mentoring.list_current_relations(peer.home, peer.age_ms))
 
 
-def resolve_responders(peer: Context, names: Iterable[str]) -> tuple[str, ...]:
+def resolve_responders(
+    peer: Context, names: Iterable[str], squad: str | None = None
+) -> tuple[str, ...]:
     """Return the full addresses of the peers that the user wants to ask first.
 
+    Args:
+        peer: The asker.
+        names: The peers' names.
+        squad: The squad that is asked, if any.
+
     Raises:
-        UsageError: There are too many names, or one is the local peer.
+        UsageError: There are too many names, or one is the local peer or outside the squad.
         NotFoundError: A named peer is not a member.
     """
     addresses = dict.fromkeys(map(peer.full_address, [names] if isinstance(names, str) else names))
@@ -190,6 +208,10 @@ def resolve_responders(peer: Context, names: Iterable[str]) -> tuple[str, ...]:
             raise NotFoundError(
                 f"no peer named {name} in {peer.identity.cluster}; list the members with `peer "
                 "peers`"
+            )
+        if squad and squad not in list_squads_of(peer, peer.full_address(name)):
+            raise UsageError(
+                f"{name} is not in the squad {squad}; name a member, or remove --squad"
             )
     if len(addresses) > limits.first_max:
         raise UsageError(
