@@ -44,7 +44,9 @@ class GossipChecker(Checker):
             " JOIN carried ON carried.relay = item.id"
             " JOIN carried AS known ON known.id = carried.id"
             " JOIN item AS first ON first.id = known.relay"
-            " WHERE item.mine = 1 AND item.n > ? AND first.n < item.n AND first.state <> 'new'",
+            " WHERE item.mine = 1 AND item.n > ? AND first.n < item.n AND first.state <> 'new'"
+            # A relay that was taken back from a lost epoch is not a new forward (KEEP-3).
+            " AND item.id NOT IN (SELECT id FROM recovered_item)",
             newest,
         )
         if duplicate is not None:
