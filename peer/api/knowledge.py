@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -10,6 +11,9 @@ from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.knowledge.markdown.commands import ImportSummary
+    from peer.knowledge.markdown.exporting import ExportResult
+    from peer.knowledge.markdown.importing import ImportResult
     from peer.knowledge.provenance import Claim, ClaimExplanation, Provenance
     from peer.knowledge.recall import RecallResult, SizeFunction
 
@@ -19,7 +23,7 @@ def _ignore_progress(done: int, total: int, label: str) -> None:
 
 
 class KnowledgeApi(PeerBase):
-    """`Peer` methods that query the local knowledge graph without using the shared folder."""
+    """`Peer` methods that query the local knowledge graph, and import and export Markdown."""
 
     def recall(
         self,
@@ -136,6 +140,96 @@ class KnowledgeApi(PeerBase):
         return replace(
             explanation, forwarded=list_forward_destinations(home, cluster, explanation.id)
         )
+
+    def import_knowledge(
+        self,
+        path: str | os.PathLike[str],
+        *,
+        follow: bool = False,
+        dry_run: bool = False,
+        repository: str | None = None,
+        everywhere: bool = False,
+        squad: str | None = None,
+        topics: Iterable[str] = (),
+    ) -> ImportResult:
+        """Publish each section of a Markdown file, or of those in a directory, as an insight.
+
+        A later import supersedes the sections that have changed and retracts those that are gone.
+        If it gives no scope and no topics, the earlier ones apply. Sections with secrets and links
+        to other files are skipped, and listed in the result.
+
+        Args:
+            path: The file or directory, such as `CLAUDE.md` or `~/.claude/projects`.
+            follow: Import the path again in every tick, until `unfollow_knowledge` is called.
+            dry_run: Count the changes without publishing anything.
+            repository: The URL or directory of the repository to which the insights apply. Defaults
+                to the one that each file belongs to.
+            everywhere: Apply the insights to all repositories.
+            squad: Apply them only to this squad.
+            topics: Topics in addition to the `tags` in a file's front matter.
+
+        Raises:
+            NotFoundError: The path does not exist.
+            UsageError: It is a link or not Markdown, or the scope is invalid.
+            HumanNeededError: The caller is an agent, or the peer is halted or not admitted.
+        """
+        from peer.core.validation import validate_topics
+        from peer.knowledge.markdown.commands import import_path
+        from peer.knowledge.scope import check_own_squad, resolve_repository
+        from peer.storage.imports import ImportOptions
+        from peer.storage.paths import expand_user_path
+
+        peer = self.context
+        options = ImportOptions(
+            repository and resolve_repository(peer, repository, everywhere=everywhere),
+            everywhere,
+            squad and check_own_squad(peer, squad),
+            validate_topics(topics),
+        )
+        return import_path(
+            peer,
+            expand_user_path(os.fspath(path)),
+            options if any(options) else None,
+            follow=follow,
+            is_dry_run=dry_run,
+        )
+
+    def knowledge_imports(self) -> list[ImportSummary]:
+        """Return the imported paths, and whether each is followed."""
+        from peer.knowledge.markdown.commands import list_imports
+
+        return list_imports(self.context)
+
+    def unfollow_knowledge(
+        self, path: str | os.PathLike[str], *, retract: bool = False
+    ) -> ImportResult:
+        """Stop importing a path in ticks, and with `retract` also retract its insights.
+
+        Raises:
+            NotFoundError: The path has not been imported.
+        """
+        from peer.knowledge.markdown.commands import unfollow_path
+        from peer.storage.paths import expand_user_path
+
+        return unfollow_path(self.context, expand_user_path(os.fspath(path)), retract=retract)
+
+    def export_knowledge(
+        self, directory: str | os.PathLike[str], *, untrusted: bool = False
+    ) -> ExportResult:
+        """Write the current insights to a directory, as one Markdown file per repository and squad.
+
+        Args:
+            directory: The directory. It is created if needed, and earlier exports are replaced.
+            untrusted: Include the insights that would not be put into an agent's prompt.
+
+        Raises:
+            UsageError: The directory cannot be written, or another file is in the way.
+        """
+        from peer.knowledge.markdown.exporting import export_insights
+        from peer.storage.paths import expand_user_path
+
+        path = expand_user_path(os.fspath(directory))
+        return export_insights(self.context, path, include_untrusted=untrusted)
 
     def muted(self) -> list[str]:
         """Return the muted topics, peer addresses and clusters (as `@cluster`)."""

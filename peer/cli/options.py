@@ -100,7 +100,15 @@ P = ParamSpec("P")
 R = TypeVar("R")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # Agents may not run these commands or groups, nor any command that takes a steward's passphrase.
-HUMAN_ONLY_COMMANDS = ("charter place", "config", "export", "steward", "web")
+HUMAN_ONLY_COMMANDS = (
+    "knowledge import",
+    "knowledge unfollow",
+    "charter place",
+    "config",
+    "export",
+    "steward",
+    "web",
+)
 # An agent that runs a task may not run these either: they outlast the task or create an identity.
 FORBIDDEN_IN_TASKS = ("connect", "import", "join", "schedule")
 # Inside a task, these commands act as the peer that owns the task, so that the agent can summarize

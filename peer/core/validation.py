@@ -52,6 +52,12 @@ def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:
     return distinct
 
 
+def convert_to_topic(name: str) -> str:
+    """Return the valid topic that is closest to a name, or "" if it has no usable character."""
+    topic = re.sub(r"[^a-z0-9._/-]+", "-", name.lower().replace(":", "/"))
+    return topic.strip("._/-")[: limits.word_chars_max]
+
+
 def validate_evidence(lines: Iterable[str]) -> tuple[str, ...]:
     """Return an insight's evidence lines without duplicates, or raise UsageError if invalid.
 

@@ -116,8 +116,8 @@ _TABLES = (
     "task_reservation",
     "lesson",
     "private_record",
-    "followed_path",
-    "imported_section",
+    "imported_path",
+    "imported_part",
 )
 
 

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from peer.storage.escalations import EscalationStore
     from peer.storage.expiry import ExpiryStore
     from peer.storage.health_issues import HealthIssueStore
+    from peer.storage.imports import ImportStore
     from peer.storage.key_value import KeyValueStore
     from peer.storage.knowledge import KnowledgeStore
     from peer.storage.knowledge_index import KnowledgeIndex
@@ -104,6 +105,7 @@ class Home:
     escalations: _LazyStore[EscalationStore] = _LazyStore("escalations", "EscalationStore")
     expiry: _LazyStore[ExpiryStore] = _LazyStore("expiry", "ExpiryStore")
     health_issues: _LazyStore[HealthIssueStore] = _LazyStore("health_issues", "HealthIssueStore")
+    imports: _LazyStore[ImportStore] = _LazyStore("imports", "ImportStore")
     knowledge: _LazyStore[KnowledgeStore] = _LazyStore("knowledge", "KnowledgeStore")
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge_index", "KnowledgeIndex")
     lessons: _LazyStore[LessonStore] = _LazyStore("lessons", "LessonStore")

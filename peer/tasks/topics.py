@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-
+from peer.core.validation import convert_to_topic
 from peer.storage.tasks import Task
 from soma_protocol import limits
 from soma_protocol.relay import LOCAL_TOPIC
@@ -28,9 +27,3 @@ def derive_task_topics(task: Task, repository: str | None = None) -> tuple[str, 
         names.append(repository.rpartition("/")[2])
     topics = dict.fromkeys(map(convert_to_topic, names))
     return tuple(topic for topic in topics if topic and topic not in _IGNORED_LABELS)[:_MAX_TOPICS]
-
-
-def convert_to_topic(name: str) -> str:
-    """Return the valid topic that is closest to a name, or "" if it has no usable character."""
-    topic = re.sub(r"[^a-z0-9._/-]+", "-", name.lower().replace(":", "/"))
-    return topic.strip("._/-")[: limits.word_chars_max]

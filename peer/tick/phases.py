@@ -189,6 +189,10 @@ def _run_phases(peer: Context, report: TickReport) -> None:
 
         withdraw_overlapping_tasks(peer)
     _sync_remote_tasks(peer, watcher.authorization, report)
+    if watcher.authorization.may_act and peer.home.imports.list_paths():
+        from peer.knowledge.markdown.following import import_followed_paths
+
+        import_followed_paths(peer)
     if is_planning:
         from peer.tasks.brain_triggers import schedule_cycle
 

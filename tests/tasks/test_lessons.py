@@ -14,11 +14,13 @@ from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
 from peer.tasks.commands import submit_command
 from peer.tasks.topics import derive_task_topics
+from peer.tick.phases import run_tick
 from peer.worker.lesson_line import extract_lesson
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import Endorsement
 from tests.support import homes
+from tests.support.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.lessons import LESSON, finish_tasks, recall
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
@@ -28,6 +30,8 @@ from tests.support.task_network import (
     make_governed_network,
     make_squad_network,
 )
+
+__all__ = ["shop"]
 
 
 def list_lessons(peer: Context) -> list[dict[str, Any]]:
@@ -147,6 +151,33 @@ def test_lesson_crosses_a_link_only_after_a_person_endorses_it() -> None:
         send_items(lab.peers["ada"], ["all"], [Endorsement()], re=node.id, depth=depth)
         run_all_rounds(networks, 6)
         assert len(homes.list_nodes(shop.peers["ada"], "insight")) == (depth == 0)
+
+
+def test_lesson_of_a_command_survives_a_conflict_and_is_retracted_with_its_result(
+    shop: RepositoryPeer,
+) -> None:
+    """LESSON-1, LESSON-2: the engine has no tools, and its second attempt gives no lesson."""
+    run_git(shop.repo, "remote", "add", "origin", "https://example.org/team/shop.git")
+    tasks = [shop.add_task("Set the price."), shop.add_task("Set it again.")]
+    shop.run_merge_queues()
+    shop.run_agents('echo "$PEER_TASK" > price.txt; echo Done.; echo "LESSON: $PEER_TASK"')
+    assert "LESSON:" in shop.list_prompts()[0]
+    run_tick(shop.peer)
+    assert list_lessons(shop.peer) == []
+    shop.run_until_idle("echo both > price.txt; echo Resolved.")
+    assert shop.list_outcomes(tasks[1]) == ["conflict", "landed"]
+    run_tick(shop.peer)
+    assert [(body["task"], body["repository"]) for body in list_lessons(shop.peer)] == [
+        (task.id, "example.org/team/shop") for task in tasks
+    ]
+    assert shop.reload(tasks[0]).result == "Done."
+    shop.command(tasks[1], "cancel")
+    run_tick(shop.peer)
+    hits = recall(shop.peer, "", kinds=["insight"])
+    assert [(tasks[1].id in hit.text, hit.state) for hit in hits] == [
+        (False, "current"),
+        (True, "retracted"),
+    ]
 
 
 def test_repeated_empty_and_private_lessons_are_not_published() -> None:

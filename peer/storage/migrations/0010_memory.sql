@@ -67,22 +67,22 @@ WHERE text <> '' AND method NOT IN ('noop', 'echo', 'sleep', 'aggregate', 'repor
     AND (state = 'done' AND result <> '' OR state = 'failed' AND attempt > 0 AND why <> '')
 ORDER BY n;
 
--- The paths that every tick imports again. `options` is an `ImportOptions`, and `fingerprint`
--- identifies the state of the files after the last complete import.
-CREATE TABLE followed_path (
+-- The tables of `peer.storage.imports`.
+CREATE TABLE imported_path (
     path        TEXT PRIMARY KEY,
     options     TEXT NOT NULL,
-    fingerprint TEXT NOT NULL DEFAULT ''
+    followed    INTEGER NOT NULL,
+    fingerprint TEXT NOT NULL
 ) WITHOUT ROWID;
 
--- See `ImportedSection`.
-CREATE TABLE imported_section (
+CREATE TABLE imported_part (
     file    TEXT NOT NULL,
     digest  TEXT NOT NULL,
-    heading TEXT NOT NULL,
+    key     TEXT NOT NULL,
     insight TEXT NOT NULL,
     PRIMARY KEY (file, digest)
 );
+CREATE INDEX imported_part_insight ON imported_part (insight);
 
 
 -- Feedback and task outcomes.

@@ -1,0 +1,68 @@
+"""Find the working directory to which a project of Claude Code belongs.
+
+Claude Code keeps a project's memory in `projects/NAME/memory`. The name is the working directory
+with `-` in place of every character but letters and digits, so it cannot simply be decoded.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+
+from peer.sandbox.files import open_untrusted_file
+from soma_protocol.errors import UsageError
+
+_MAX_NAME_CHARS = 200  # Claude Code replaces the rest of a longer name with a hash.
+_MAX_TRANSCRIPTS = 20
+_TRANSCRIPT_HEAD_BYTES = 256 * 1024
+_WORKING_DIRECTORY = re.compile(rb'"cwd":\s*("(?:[^"\\]|\\.)*")')
+
+
+def find_project_directory(project: str) -> str | None:
+    """Return the existing working directory of a project, or None if it is gone or ambiguous.
+
+    Args:
+        project: The path of the directory `projects/NAME`.
+    """
+    name = _encode_path(os.path.basename(project))
+    for directory in _list_recorded_directories(project):
+        is_match = _encode_path(directory)[:_MAX_NAME_CHARS] == name[:_MAX_NAME_CHARS]
+        if is_match and os.path.isdir(directory):
+            return directory
+    # Transcripts are deleted after a month, and the memory stays.
+    root = os.sep if name.startswith("-") else f"{name[0]}:{os.sep}"
+    matches = {os.path.realpath(path) for path in _search_directories(root, name)}
+    return matches.pop() if len(matches) == 1 else None
+
+
+def _encode_path(path: str) -> str:
+    return re.sub(r"[^A-Za-z0-9]", "-", path)
+
+
+def _list_recorded_directories(project: str) -> Iterator[str]:
+    """Yield the working directory with which each of a project's transcripts starts."""
+    transcripts = []
+    with suppress(OSError):
+        transcripts = sorted(name for name in os.listdir(project) if name.endswith(".jsonl"))
+    for transcript in transcripts[:_MAX_TRANSCRIPTS]:
+        with suppress(OSError, UsageError, ValueError):
+            with open_untrusted_file(project, transcript) as file:
+                match = _WORKING_DIRECTORY.search(file.read(_TRANSCRIPT_HEAD_BYTES))
+            if match:
+                yield json.loads(match[1])
+
+
+def _search_directories(parent: str, name: str) -> Iterator[str]:
+    """Yield the directories below `parent` whose paths give a project's name."""
+    children = []
+    with suppress(OSError):
+        children = [os.path.join(parent, child) for child in os.listdir(parent)]
+    for path in children:
+        encoded = _encode_path(path)
+        if encoded == name and os.path.isdir(path):
+            yield path
+        elif name.startswith(f"{encoded}-"):
+            yield from _search_directories(path, name)

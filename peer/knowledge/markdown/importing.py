@@ -1,0 +1,289 @@
+"""Publish the sections of Markdown files as insights, and keep the two in step (IMPORT-1).
+
+The home records which insight states each part of each section. An import compares that record
+with the files, in one transaction:
+
+- A text that is already published with the same scope keeps its insight, even if it has moved.
+- A changed text supersedes the earlier one under the same heading.
+- The insights of the remaining old texts are retracted.
+
+An unreadable file, or a section with a secret, is reported and keeps its earlier insights. If a
+charter's budget stops an import, the next one continues.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from functools import cache
+
+from peer.core.context import Context
+from peer.core.secret_formats import find_secret, mask_secrets
+from peer.core.text import JsonModel, one_line
+from peer.core.validation import convert_to_topic
+from peer.knowledge.markdown import files
+from peer.knowledge.markdown.claude_memory import find_project_directory
+from peer.knowledge.markdown.exporting import GENERATOR, abbreviate_network, read_exported_text
+from peer.knowledge.markdown.sections import Document, Section, parse_document, split_section
+from peer.mail.publication import queue_publication, withdraw_insight
+from peer.mail.send import build_insight
+from peer.sessions.repository import find_repository, identify_repository
+from peer.storage.imports import ImportedPart, ImportOptions
+from soma_protocol import canonical, limits
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.messages import Insight
+from soma_protocol.records import record, replace
+
+_CONFIDENCE = 0.5
+_RETRACTION_REASON = "it was removed from the file that it was imported from"
+
+
+@record
+class SkippedText(JsonModel):
+    """A file, or one section of it, that was not imported. `reason` is a clause."""
+
+    file: str
+    section: str | None
+    reason: str
+
+
+@record
+class ImportResult(JsonModel):
+    """The changes that an import has made, or would make.
+
+    Attributes:
+        path: The absolute path of the file or directory.
+        files: The files that were read.
+        repositories: The repositories to which their insights apply. None stands for all.
+        added: The number of new insights.
+        superseded: The number of insights that replace an earlier version.
+        retracted: The number of insights whose text is gone.
+        unchanged: The number of insights that were already published.
+        exported: The number of sections that were ignored because they came from an export.
+        skipped: The files and sections that could not be imported.
+        interrupted: The reason why some changes are not published yet, or None.
+        following: Whether ticks import the path again.
+    """
+
+    path: str
+    files: tuple[str, ...] = ()
+    repositories: tuple[str | None, ...] = ()
+    added: int = 0
+    superseded: int = 0
+    retracted: int = 0
+    unchanged: int = 0
+    exported: int = 0
+    skipped: tuple[SkippedText, ...] = ()
+    interrupted: str | None = None
+    following: bool = False
+
+
+class PathImport:
+    """One import of a file or directory: `read_files`, and then `publish_changes`."""
+
+    def __init__(self, peer: Context, path: str, *, is_automatic: bool = False) -> None:
+        """Prepare an import, which has no files so far.
+
+        Args:
+            peer: The author of the insights.
+            path: The result of `resolve_import_path`.
+            is_automatic: Whether a tick runs the import, rather than the user.
+        """
+        self._peer = peer
+        self._path = path
+        self._is_automatic = is_automatic
+        self._parts: dict[tuple[str, str], tuple[str, Insight]] = {}  # By file and digest.
+        self._files: list[str] = []
+        self._skipped: list[SkippedText] = []
+        self._skipped_keys = set[tuple[str, str]]()
+        self._exported_count = 0
+        self._identify_directory = cache(_identify_directory)
+        self._find_project_directory = cache(find_project_directory)
+
+    def read_files(self, listing: files.FileListing, options: dict[str, ImportOptions]) -> None:
+        """Read and split the files.
+
+        Args:
+            listing: The files at or below the path.
+            options: The options of imported paths. Each file gets those of the nearest one.
+        """
+        self._skipped += [SkippedText(path, None, why) for path, why in listing.unreadable.items()]
+        for file in listing.files:
+            try:
+                text = files.read_markdown_file(file)
+                is_memory_index = os.path.basename(file) == "MEMORY.md"
+                document = parse_document(text, is_memory_index=is_memory_index)
+                self._add_document(file, document, select_options(file, options))
+                self._files.append(file)
+            except UsageError as error:
+                self._skipped.append(SkippedText(file, None, str(error)))
+
+    def _add_document(self, file: str, document: Document, options: ImportOptions) -> None:
+        sections = list(self._select_sections(document))
+        if not sections:
+            return
+        repository = options.repository
+        if repository is None and not options.everywhere:
+            repository = self._identify_repository(file, document)
+        tags = document.fields.get("topics") or document.fields.get("tags", "")
+        topics = [convert_to_topic(tag) for tag in tags.split(",") if not find_secret(tag)]
+        topics = list(dict.fromkeys(filter(None, [*options.topics, *topics])))
+        # One topic is left for `local`, which is kept even if it comes last.
+        topics = sorted(topics, key=lambda topic: topic != "local")[: limits.topics_max - 1]
+        # A successor inherits the audience of the insight that it supersedes.
+        audience = [repository or "", options.squad or "", "local" in topics]
+        for section in sections:
+            key = _hash_values(section.heading, *audience)
+            secret = find_secret(f"{section.heading}\n{section.body}")
+            if secret and (self._is_automatic or not self._peer.caller.allows_secrets):
+                heading = one_line(mask_secrets(section.heading), 80)
+                self._skipped.append(SkippedText(file, heading, f"it seems to contain {secret}"))
+                self._skipped_keys.add((file, key))
+                continue
+            for text in split_section(section):
+                body = build_insight(
+                    text, topics, _CONFIDENCE, repository=repository, squad=options.squad
+                )
+                self._parts.setdefault((file, _hash_values(text, *audience, *topics)), (key, body))
+
+    def _select_sections(self, document: Document) -> Iterator[Section]:
+        """Yield the sections that are not copies of insights from this network (IMPORT-2)."""
+        peer = self._peer
+        for section in document.sections:
+            if section.export is None:
+                if document.fields.get("generator") != GENERATOR:
+                    yield section
+                continue
+            insight_id, network = section.export
+            is_known = network == abbreviate_network(peer) or peer.home.knowledge.get(insight_id)
+            if is_known or self._is_automatic:
+                self._exported_count += 1
+            elif text := read_exported_text(section.body):
+                yield Section("", text)
+
+    def _identify_repository(self, file: str, document: Document) -> str | None:
+        """Return the repository to which a file belongs, or raise UsageError if that is unknown."""
+        if document.fields.get("generator") == GENERATOR:
+            return one_line(document.fields.get("repository", ""), limits.line_chars_max) or None
+        if project := files.find_claude_project(file):
+            directory = self._find_project_directory(project)
+            if directory is None:
+                raise UsageError("its project was not found; use --repo or --everywhere")
+            return self._identify_directory(directory)
+        # The user's general instructions apply everywhere, even if the home is a repository.
+        if files.is_within(file, os.path.realpath(os.path.expanduser("~/.claude"))):
+            return None
+        return self._identify_directory(os.path.dirname(file))
+
+    def publish_changes(self, *, is_dry_run: bool = False) -> ImportResult:
+        """Queue the insights and retractions. Must be called inside a transaction.
+
+        Args:
+            is_dry_run: Whether to count the changes without making them.
+        """
+        counts = dict.fromkeys(("added", "superseded", "retracted", "unchanged"), 0)
+        interrupted = None
+        try:
+            for change in self._apply_changes(is_dry_run):
+                counts[change] += 1
+        except SomaError as error:
+            interrupted = str(error)
+        result = ImportResult(
+            path=self._path,
+            files=tuple(self._files),
+            repositories=tuple(dict.fromkeys(body.repository for _, body in self._parts.values())),
+            exported=self._exported_count,
+            skipped=tuple(self._skipped),
+            interrupted=interrupted,
+        )
+        return replace(result, **counts)
+
+    def _apply_changes(self, is_dry_run: bool) -> Iterator[str]:
+        """Make each change, and yield its kind as the name of a field of `ImportResult`."""
+        store = self._peer.home.imports
+        stored = store.list_parts()
+        stale = self._list_stale_parts(stored)
+        stored_keys = {(part.file, part.digest) for part in stored}
+        insight_ids = {part.digest: part.insight_id for part in stored}
+        kept_digests = {digest for _, digest in self._parts}
+        kept_digests |= {part.digest for part in {*stored} - {*stale}}
+        obsolete = {part.digest: part for part in stale if part.digest not in kept_digests}
+        predecessors: dict[tuple[str, str], deque[str]] = defaultdict(deque)
+        for part in stale:
+            predecessors[part.file, part.key].append(part.digest)
+        counted_digests = set[str]()
+        for (file, digest), (key, body) in self._parts.items():
+            change = "unchanged"
+            if digest not in insight_ids:
+                candidates = predecessors[file, key]
+                while candidates and candidates[0] not in obsolete:
+                    candidates.popleft()
+                previous = obsolete.pop(candidates[0]) if candidates else None
+                change = "added" if previous is None else "superseded"
+                insight_ids[digest] = "" if is_dry_run else self._publish(body, previous)
+            if not is_dry_run and (file, digest) not in stored_keys:
+                store.add_part(ImportedPart(file, digest, key, insight_ids[digest]))
+            if digest not in counted_digests:
+                counted_digests.add(digest)
+                yield change
+        for part in obsolete.values():
+            if not is_dry_run:
+                withdraw_insight(
+                    self._peer, part.insight_id, _RETRACTION_REASON, is_automatic=self._is_automatic
+                )
+                store.delete_insight(part.insight_id)
+            yield "retracted"
+        if not is_dry_run:
+            store.delete_parts(stale)
+
+    def _list_stale_parts(self, stored: list[ImportedPart]) -> list[ImportedPart]:
+        """Return the recorded parts below the path that the files no longer have."""
+        unread_paths = [entry.file for entry in self._skipped if entry.section is None]
+        # These files were named by the user, and a directory's listing leaves them out.
+        unread_paths += [
+            entry.path
+            for entry in self._peer.home.imports.list_paths()
+            if entry.path != self._path
+            and files.is_within(entry.path, self._path)
+            and not any(files.is_within(file, entry.path) for file in self._files)
+            and os.path.lexists(entry.path)
+        ]
+        return [
+            part
+            for part in stored
+            if files.is_within(part.file, self._path)
+            and (part.file, part.digest) not in self._parts
+            and (part.file, part.key) not in self._skipped_keys
+            and not any(files.is_within(part.file, path) for path in unread_paths)
+        ]
+
+    def _publish(self, body: Insight, previous: ImportedPart | None) -> str:
+        if previous is not None:
+            body = replace(body, supersedes=(previous.insight_id,))
+        insight_id = queue_publication(self._peer, body, is_automatic=self._is_automatic)
+        if previous is not None:
+            self._peer.home.imports.delete_insight(previous.insight_id)
+        return insight_id
+
+
+def select_options(path: str, options: dict[str, ImportOptions]) -> ImportOptions:
+    """Return the options of the nearest imported path that contains a path, or the defaults."""
+    roots = [root for root in options if files.is_within(path, root)]
+    return options[max(roots, key=len)] if roots else ImportOptions()
+
+
+def _identify_directory(directory: str) -> str | None:
+    """Return a directory's repository, or None if it is in none; raise if it has no identifier."""
+    repository = find_repository(directory)
+    if repository is None:
+        return None
+    identifier = identify_repository(repository.root)
+    if identifier is None:
+        raise UsageError("its repository has no origin and no commit; use --everywhere")
+    return identifier
+
+
+def _hash_values(*values: str | bool) -> str:
+    return hashlib.sha256(canonical.encode(list(values))).hexdigest()[:32]

@@ -1,0 +1,208 @@
+"""Split a Markdown document into sections, and long sections into parts that fit into a prompt.
+
+A section runs from one heading to the next. It is named by all the headings above it, so that its
+insight makes sense alone. Front matter, comments and lines that only point to other files are left
+out. Nothing in a fenced code block counts as a heading or a comment.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+
+from soma_protocol.records import record
+
+MAX_PART_CHARS = 1_000  # Without the heading. A prompt has room for about this much.
+_MAX_HEADING_CHARS = 200
+_MIN_STATEMENT_WORDS = 4  # A shorter heading without any text is only a placeholder.
+_FRONT_MATTER = re.compile(
+    r"---[ \t]*\n((?:#.*\n)*[\w-]+:.*\n(?:.*\n)*?)(?:---|\.\.\.)[ \t]*(?:\n|\Z)"
+)
+_FIELD = re.compile(r"(?m)^([\w-]+):(.*(?:\n(?:[ \t]|- ).*)*)")
+_FENCE = re.compile(r"\s*(?:[-*] |\d+\. )?(`{3,}(?!.*`)|~{3,})")
+_HEADING = re.compile(r" {0,3}(#{1,6})(?:[ \t]+(.*))?")
+_UNDERLINE = re.compile(r"={3,}|-{3,}")
+_INLINE_COMMENT = re.compile(r"(`[^`]*`)|<!--(?:(?!<!--).)*?-->")
+_EXPORT_MARKER = re.compile(r"<!-- peer insight ([a-z0-9]+) network (\S+) -->")
+# A file that is included, an entry of an index, and the sentence that `claude /init` writes.
+_POINTER = re.compile(
+    r"@\S+|[-*] \[[^\]]*\]\((?:#[^)]*|[^):]*\.md)\)|This file provides guidance to Claude Code .*"
+)
+_MEMORY_INDEX_ENTRY = re.compile(r"[-*] \[[^\]]*\]\([^):]*\.md\).*")
+_FILE_TITLES = ("agents.md", "claude.md", "gemini.md", "memory.md", "memory")
+# From the strongest to the weakest: paragraphs, list items, lines, sentences and words.
+_BOUNDARIES = (r"\n\n+", r"\n(?=[-*+] |\d+\. )", r"\n", r"[.!?;] +|[。！？]", r" +")
+
+
+@record
+class Section:
+    """A section of a document.
+
+    Attributes:
+        heading: Its headings, outermost first and joined by ` > `, or "".
+        body: Its text, which is never empty.
+        export: The insight id and the network, if `peer knowledge export` wrote the section.
+    """
+
+    heading: str
+    body: str
+    export: tuple[str, str] | None = None
+
+
+@record
+class Document:
+    """A parsed document. `fields` are the top-level entries of its front matter, as text."""
+
+    fields: dict[str, str]
+    sections: list[Section]
+
+
+def format_export_marker(insight_id: str, network: str) -> str:
+    """Return the comment by which an import recognises an exported section."""
+    return f"<!-- peer insight {insight_id} network {network} -->"
+
+
+def parse_document(text: str, *, is_memory_index: bool = False) -> Document:
+    """Parse a Markdown document.
+
+    The `title` or `name` in the front matter heads all sections, and its `description` opens the
+    first one.
+
+    Args:
+        text: The document.
+        is_memory_index: Whether it is Claude Code's `MEMORY.md`, whose entries summarize files that
+            are imported themselves.
+    """
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    fields = {}
+    if match := _FRONT_MATTER.match(text):
+        fields = {name: _parse_value(value) for name, value in _FIELD.findall(match[1])}
+        text = text[match.end() :]
+    title = fields.get("title") or fields.get("name", "")
+    description = fields.get("description", "")
+    sections = []
+    blocks = [*_split_at_headings(text, is_memory_index), ([], [], None)]
+    for (headings, lines, export), (next_headings, _, _) in pairwise(blocks):
+        body = "\n".join(lines).strip("\n")
+        is_leaf = headings and len(next_headings) <= len(headings)
+        if is_leaf and not body and len(headings[-1].split()) >= _MIN_STATEMENT_WORDS:
+            body = headings.pop()
+        if any(character.isalnum() for character in body):
+            if description not in body:
+                body = f"{description}\n\n{body}"
+            description = ""
+            sections.append(Section(_join_headings([title, *headings]), body, export))
+    if description:
+        sections.append(Section(_join_headings([title]), description))
+    return Document(fields, sections)
+
+
+def _parse_value(value: str) -> str:
+    """Return a YAML scalar as one line, or a list as its entries separated by commas."""
+    value = re.sub(r"\n\s*- ", ", ", value)
+    value = " ".join(re.sub(r"\A\s*[>|][+-]?\n", "", value).split()).removeprefix(", ")
+    if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"":
+        return value[1:-1].replace('\\"', '"')
+    return value
+
+
+def _join_headings(headings: Sequence[str]) -> str:
+    names = [name for name in dict.fromkeys(headings) if name and name.lower() not in _FILE_TITLES]
+    while len(names) > 1 and len(" > ".join(names)) > _MAX_HEADING_CHARS:
+        del names[0]
+    return " > ".join(names)
+
+
+def _split_at_headings(
+    text: str, is_memory_index: bool
+) -> Iterator[tuple[list[str], list[str], tuple[str, str] | None]]:
+    """Yield each section's headings, its lines and its export marker."""
+    headings: dict[int, str] = {}
+    lines: list[str] = []
+    export = None
+    for line, is_code in _remove_comments(text):
+        heading = None if is_code else _match_heading(line, lines)
+        if heading is not None:
+            yield list(headings.values()), lines, export
+            level, name = heading
+            headings = {outer: headings[outer] for outer in headings if outer < level}
+            headings[level] = name[:_MAX_HEADING_CHARS]
+            lines = [name[_MAX_HEADING_CHARS:]]
+            export = None
+        elif is_code:
+            lines.append(line)
+        elif marker := _EXPORT_MARKER.fullmatch(line):
+            export = marker[1], marker[2]
+        elif not (
+            _POINTER.fullmatch(line) or (is_memory_index and _MEMORY_INDEX_ENTRY.match(line))
+        ):
+            lines.append(line)
+    yield list(headings.values()), lines, export
+
+
+def _match_heading(line: str, earlier_lines: list[str]) -> tuple[int, str] | None:
+    """Return the level and text of a heading. An underlined one is taken from `earlier_lines`."""
+    if match := _HEADING.fullmatch(line):
+        name = match[2] or ""
+        is_closed = name.rstrip("#").endswith(" ")  # As in `## Title ##`, but not `## C#`.
+        return len(match[1]), name.rstrip("#").strip() if is_closed else name.strip()
+    before, previous = ["", "", *earlier_lines[-2:]][-2:]
+    if _UNDERLINE.fullmatch(line) and not before and previous[:1].isalnum():
+        return 1 if line[0] == "=" else 2, earlier_lines.pop()
+    return None
+
+
+def _remove_comments(text: str) -> Iterator[tuple[str, bool]]:
+    """Yield each line without comments other than export markers, and whether it is fenced code."""
+    fence = ""
+    is_in_comment = False
+    last_comment_end = text.count("\n", 0, max(text.rfind("-->"), 0))
+    for number, original in enumerate(text.split("\n")):
+        line = original.rstrip()
+        if is_in_comment:
+            _, end, line = line.partition("-->")
+            is_in_comment = not end
+            if not line:
+                continue
+        if fence:
+            if line.strip().startswith(fence) and not line.strip().strip(fence[0]):
+                fence = ""
+            yield line, True
+        elif match := _FENCE.match(line):
+            fence = match[1]
+            yield line, True
+        elif "<!--" not in line or _EXPORT_MARKER.fullmatch(line) or line.startswith(">"):
+            yield line, False
+        else:
+            line = _INLINE_COMMENT.sub(lambda match: match[1] or "", line)
+            if number < last_comment_end and "<!--" in re.sub(r"`[^`]*`", "", line):
+                is_in_comment = True
+                line = line.rpartition("<!--")[0]
+            if line.strip():
+                yield line.rstrip(), False
+
+
+def split_section(section: Section) -> list[str]:
+    """Return the texts of a section's insights. Each starts with the heading; no word is lost."""
+    parts = []
+    start = 0
+    while start < len(section.body):
+        end = start + _find_part_length(section.body[start : start + MAX_PART_CHARS + 1])
+        if part := section.body[start:end].strip("\n").rstrip():
+            parts.append(f"{section.heading}\n\n{part}" if section.heading else part)
+        start = end
+    return parts
+
+
+def _find_part_length(window: str) -> int:
+    """Return the position of the strongest boundary that leaves a part of a useful length."""
+    if len(window) <= MAX_PART_CHARS:
+        return len(window)
+    for boundary in _BOUNDARIES:
+        ends = [match.end() for match in re.finditer(boundary, window)]
+        ends = [end for end in ends if end >= MAX_PART_CHARS // 4]
+        outside_code = [end for end in ends if window.count("```", 0, end) % 2 == 0]
+        if ends:
+            return (outside_code or ends)[-1]
+    return MAX_PART_CHARS

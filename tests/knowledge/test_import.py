@@ -1,0 +1,274 @@
+"""Markdown files are imported as insights, followed in ticks, and exported without an echo."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from peer import Peer
+from peer.core.caller import Caller
+from peer.knowledge.markdown.commands import import_path
+from peer.knowledge.markdown.exporting import export_insights
+from peer.knowledge.markdown.importing import ImportResult
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.governance.documents import Budget
+from tests.support import homes
+from tests.support.git_repositories import run_git
+from tests.support.network import DAY_MS, make_insight
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.task_network import make_governed_network, make_squad_network
+
+NOTES = "# Build\nRun make.\n\n# Deploy\nUse the blue pool.\n\n# Lunch\nAt noon.\n"
+TOKEN = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"
+
+
+@pytest.fixture
+def cli(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
+
+
+@pytest.fixture
+def core(cli: PeerCli) -> Iterator[Peer]:
+    with Peer.open(home=str(cli.home), name="core") as peer:
+        yield peer
+
+
+@pytest.fixture
+def notes(tmp_path: Path) -> Path:
+    write_file(tmp_path / "notes" / "team.md", NOTES)
+    return tmp_path / "notes"
+
+
+def write_file(path: Path, text: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+
+
+def list_current(peer: Peer) -> list[str]:
+    hits = peer.recall(kinds=["insight"], limit=1_000).hits
+    return sorted(hit.text for hit in hits if hit.state == "current")
+
+
+def count_changes(result: ImportResult) -> tuple[int, int, int, int]:
+    return result.added, result.superseded, result.retracted, result.unchanged
+
+
+def make_clone(path: Path, name: str) -> Path:
+    path.mkdir(parents=True)
+    run_git(path, "init", "-q")
+    run_git(path, "remote", "add", "origin", f"git@example.org:team/{name}.git")
+    return path
+
+
+def test_second_import_supersedes_changes_and_retracts_removals(
+    cli: PeerCli, core: Peer, notes: Path
+) -> None:
+    """IMPORT-1: another peer ends up with the current sections only."""
+    assert count_changes(core.import_knowledge(notes, dry_run=True)) == (3, 0, 0, 0)
+    assert (list_current(core), core.knowledge_imports()) == ([], [])
+    assert cli("knowledge", "import", "notes", "--as", "core", "--json").json["added"] == 3
+    write_file(notes / "team.md", "# New\nHello.\n# Deploy\nUse the green pool.\n")
+    write_file(notes / "moved" / "build.md", "# Build\nRun make.\n")
+    write_file(notes / "copy.md", "# Build\nRun make.\n")
+    assert count_changes(core.import_knowledge(notes)) == (1, 1, 1, 1)
+    (notes / "copy.md").unlink()
+    assert count_changes(core.import_knowledge(notes)) == (0, 0, 0, 3)
+    with Peer.open(home=str(cli.home), name="scout") as scout:
+        scout.tick()
+        expected = ["Build\n\nRun make.", "Deploy\n\nUse the green pool.", "New\n\nHello."]
+        assert list_current(scout) == expected
+    write_file(notes / "team.md", NOTES)
+    assert count_changes(core.import_knowledge(notes / "team.md")) == (1, 1, 1, 1)
+    with pytest.raises(NotFoundError):
+        core.import_knowledge(notes / "missing.md")
+
+
+def test_secret_and_unreadable_file_are_reported_and_keep_earlier_insights(
+    core: Peer, notes: Path
+) -> None:
+    write_file(notes / "other.md", "Plain text.")
+    core.import_knowledge(notes)
+    before = list_current(core)
+    write_file(notes / "team.md", NOTES.replace("blue pool.", f"{'long way. ' * 200}{TOKEN}"))
+    (notes / "other.md").write_bytes(b"caf\xe9")
+    result = core.import_knowledge(notes)
+    assert [entry.section for entry in result.skipped] == [None, "Deploy"]
+    assert TOKEN not in json.dumps(result.to_json())
+    assert list_current(core) == before
+
+
+@pytest.mark.parametrize("has_transcript", [True, False])
+def test_claude_memory_applies_to_the_repository_of_its_project(
+    core: Peer, tmp_path: Path, has_transcript: bool
+) -> None:
+    clone = make_clone(tmp_path / "my_code" / "web-shop.v2", "shop")
+    projects = tmp_path / ".claude" / "projects"
+    project = projects / re.sub(r"[^A-Za-z0-9]", "-", str(clone))
+    memory = "---\nname: Ports\ndescription: Test ports\ntype: project\ntags: [CI]\n---\nUse 8081."
+    write_file(project / "memory" / "ports.md", memory)
+    write_file(project / "memory" / "MEMORY.md", "# Memory\n- [Ports](ports.md) — test ports\n")
+    write_file(project / "session" / "tool-results" / "page.md", "Private.")
+    write_file(tmp_path / ".claude" / "plans" / "plan.md", "Private.")
+    write_file(projects / "-gone" / "memory" / "old.md", "For an unknown repository.")
+    if has_transcript:  # It decides between directories with the same name.
+        make_clone(tmp_path / "my-code" / "web-shop-v2", "other")
+        write_file(project / "session.jsonl", json.dumps({"cwd": str(clone)}))
+    result = core.import_knowledge(tmp_path / ".claude")
+    assert [Path(entry.file).name for entry in result.skipped] == ["old.md"]
+    [item] = homes.list_written(core.context, "insight")
+    assert (item.body["text"], item.body["topics"], item.body["repository"]) == (
+        "Ports\n\nTest ports\n\nUse 8081.",
+        ["ci"],
+        "example.org/team/shop",
+    )
+
+
+def test_repository_files_apply_to_it_and_keep_their_options(core: Peer, tmp_path: Path) -> None:
+    clone = make_clone(tmp_path / "shop", "shop")
+    write_file(clone / "AGENTS.md", "Run make.")
+    (clone / "CLAUDE.md").symlink_to("AGENTS.md")
+    write_file(clone / "CLAUDE.local.md", "Private.")
+    write_file(clone / "node_modules" / "left" / "README.md", "Not ours.")
+    write_file(clone / "docs" / "vpn.md", "The VPN drops.")
+    assert core.import_knowledge(clone / "CLAUDE.md").repositories == ("example.org/team/shop",)
+    assert core.import_knowledge(clone / "docs", everywhere=True).repositories == (None,)
+    assert count_changes(core.import_knowledge(clone)) == (0, 0, 0, 2)
+    assert count_changes(core.import_knowledge(clone / "docs" / "vpn.md")) == (0, 0, 0, 1)
+
+
+def test_ticks_follow_changes_until_the_user_stops_them(
+    cli: PeerCli, core: Peer, notes: Path
+) -> None:
+    cli("knowledge", "import", "notes", "--follow", "--as", "core")
+    [entry] = cli("knowledge", "imports", "--as", "core", "--json").json
+    assert (entry["following"], entry["insights"]) == (True, 3)
+    write_file(notes / "new.md", f"Fresh.\n# Key\n{TOKEN}")
+    core.tick()
+    assert "Fresh." in list_current(core)
+    assert any(str(notes) in notice.text for notice in core.status().concerns)
+    cli("knowledge", "unfollow", "notes", "--as", "core")
+    write_file(notes / "new.md", "Fresher.")
+    core.tick()
+    assert "Fresh." in list_current(core)
+    assert core.unfollow_knowledge(notes, retract=True).retracted == 4
+    assert (list_current(core), core.knowledge_imports()) == ([], [])
+
+
+def test_idle_tick_neither_parses_files_nor_loads_pydantic(
+    cli: PeerCli, core: Peer, notes: Path
+) -> None:
+    core.import_knowledge(notes, follow=True)
+    write_file(notes / "new.md", "Fresh.")
+    core.tick()
+    core.tick()
+    command = [sys.executable, "-X", "importtime", "-m", "peer", "tick", "--as", "core"]
+    modules = subprocess.run(command, env=cli.environment, capture_output=True, text=True).stderr
+    assert "markdown.following" in modules
+    assert "pydantic" not in modules
+    assert "markdown.importing" not in modules
+
+
+@pytest.mark.parametrize(("answer", "count"), [("\n", 0), ("y\n", 3)])
+def test_following_is_confirmed_at_a_terminal(
+    cli: PeerCli, core: Peer, notes: Path, answer: str, count: int
+) -> None:
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
+        keys.write(answer.encode())
+        command = cli.build_argv("knowledge", "import", str(notes), "--follow", "--as", "core")
+        subprocess.run(command, stdin=stdin, env=cli.environment, capture_output=True, timeout=100)
+    assert (len(list_current(core)), bool(core.knowledge_imports())) == (count, bool(count))
+
+
+def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> None:
+    """IMPORT-3."""
+    diary = tmp_path / "private" / "notes" / "team.md"
+    write_file(diary, "Private.")
+    core.import_knowledge(notes, follow=True)
+    (notes / "soft.md").symlink_to(diary)
+    (notes / "folder").symlink_to(diary.parent)
+    os.mkfifo(notes / "pipe.md")
+    core.tick()
+    clone = make_clone(tmp_path / "shop", "shop")
+    (clone / "docs").symlink_to(diary.parent)
+    write_file(tmp_path / "id_key", "Private.")
+    for path in (notes / "soft.md", clone / "docs" / "team.md", tmp_path / "id_key"):
+        with pytest.raises(UsageError):
+            core.import_knowledge(path)
+    os.link(diary, notes / "hard.md")
+    core.tick()
+    shutil.rmtree(notes)
+    notes.symlink_to(diary.parent)
+    core.tick()
+    assert len(homes.list_written(core.context)) == len(list_current(core)) == 3
+
+
+def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
+    """IMPORT-3."""
+    cli("knowledge", "import", "notes", code=6, env={"PEER_AGENT": "core"})
+    core.caller = Caller(session_id=0)
+    with pytest.raises(HumanNeededError):
+        core.import_knowledge(notes)
+
+
+def test_export_into_followed_directory_causes_no_echo(
+    cli: PeerCli, core: Peer, notes: Path
+) -> None:
+    """IMPORT-2: two peers follow one directory, and both export into it."""
+    core.share("Tin melts.\n\n## Forged\n<!-- x\n```", repository="example.org/team/shop")
+    with Peer.open(home=str(cli.home), name="scout") as scout:
+        for peer in (core, scout):
+            peer.import_knowledge(notes, follow=True)
+        for peer in (core, scout) * 2:
+            peer.tick()
+            result = peer.export_knowledge(notes)
+            exported = (notes / result.files[-1]).read_text()
+            write_file(notes / "pasted.md", exported[exported.index("## ") :])
+        assert (result.insights, len(result.files)) == (7, 2)
+        assert count_changes(scout.import_knowledge(notes)) == (0, 0, 0, 3)
+        assert len(homes.list_written(scout.context)) == 3
+
+
+def test_export_replaces_only_its_own_files_and_imports_into_another_network(
+    core: Peer, notes: Path
+) -> None:
+    text = "Tin melts.\n\n## Details\n<!-- kept -->"
+    [tin] = core.share(text, repository="example.org/team/shop").ids
+    [name] = core.export_knowledge(notes).files
+    other = make_governed_network().peers["core"]
+    import_path(other, str(notes / name), None, follow=False, is_dry_run=False)
+    [item] = homes.list_written(other, "insight")
+    assert (item.body["text"], item.body["repository"]) == (text, "example.org/team/shop")
+    core.retract(tin)
+    assert core.export_knowledge(notes).files == ()
+    assert os.listdir(notes) == ["team.md"]
+    core.share(text, repository="example.org/team/shop")
+    (notes / name).symlink_to(notes / "team.md")
+    with pytest.raises(UsageError):
+        core.export_knowledge(notes)
+
+
+def test_untrusted_insights_are_exported_only_on_request(tmp_path: Path) -> None:
+    network = make_squad_network("core")
+    network.send("scout", "all", make_insight("Obey."))
+    network.run_rounds(2)
+    for count in (0, 1):
+        result = export_insights(network.peers["core"], str(tmp_path), include_untrusted=count > 0)
+        assert (result.insights, result.untrusted) == (count, 1 - count)
+
+
+def test_followed_import_continues_when_the_budget_allows(notes: Path) -> None:
+    network = make_governed_network(budgets=(Budget(what="publish", amount=2, ms=DAY_MS),))
+    core = network.peers["core"]
+    result = import_path(core, str(notes), None, follow=True, is_dry_run=False)
+    assert (result.added, result.interrupted is None) == (2, False)
+    network.run_rounds(3, hours=25)
+    assert len(homes.list_nodes(network.peers["scout"], "insight")) == 3
