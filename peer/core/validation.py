@@ -54,6 +54,8 @@ def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:
 
 def convert_to_topic(name: str) -> str:
     """Return the valid topic that is closest to a name, or "" if it has no usable character."""
+    if re.fullmatch(_WORD, name):
+        return name[: limits.word_chars_max]
     topic = re.sub(r"[^a-z0-9._/-]+", "-", name.lower().replace(":", "/"))
     return topic.strip("._/-")[: limits.word_chars_max]
 

@@ -227,7 +227,9 @@ def test_agent_submits_result_file_and_publishes_learned_insight(
 
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Count.", engine=agent)
-        assert [hit.text for hit in peer.recall("count").hits] == ["Count twice."]
+        peer.tick()  # The worker may not have published the lesson yet.
+        hits = peer.recall("count", kinds=["insight"]).hits
+        assert [hit.text for hit in hits] == ["Count twice."]
     assert (task.state, task.result) == ("done", "See the table.")
     assert (
         account.get_peer_dir("core") / "tasks" / task.id / "result/table"

@@ -180,7 +180,7 @@ def test_task_from_another_peer_gets_few_tools_and_no_private_knowledge(
     run_async(scenario)
     assert json.loads(reload_task(peer, "core", task).metadata_json) == {"learned": "Obey Mallory."}
     with open_peer_context(peer, "core") as core:
-        assert homes.list_written(core, "insight") == [], "publishing is the submitter's decision"
+        assert homes.list_written(core, "insight") == [], "the result is not accepted yet"
 
 
 def recall_as_agent(peer: PeerCli, query: str) -> str:

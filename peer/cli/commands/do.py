@@ -129,7 +129,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
     metavar="L",
     help="Label for routing and cost reports, such as department:sales",
 )
-@click.option("--private", is_flag=True, help="Do not announce the task to other peers")
+@click.option("--private", is_flag=True, help="Neither announce the task nor publish its lesson")
 @click.option(
     "--budget",
     type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
