@@ -19,8 +19,8 @@ class ReputationApi(PeerBase):
     def reputation(self, name: str | None = None) -> list[ReputationSummary]:
         """Return the reputation of all other peers, or of one peer with its evidence.
 
-        Only this peer's own opinions of signed items and proofs of misbehaviour affect a score.
-        Other peers' opinions are listed but have no weight.
+        A score follows from this peer's opinions, its agents' feedback, the results of its tasks,
+        proofs of misbehaviour, and the capped opinions of trusted peers.
 
         Raises:
             NotFoundError: The name is unknown.

@@ -326,7 +326,10 @@ class _Forwarder:
             )
         outcome = decide_forwarding(
             expectation,
-            self.remote_beliefs.get_reputation(node.author).expectation,
+            min(
+                self.remote_beliefs.get_reputation(node.author).expectation,
+                self.remote_beliefs.evidence.get_reputation(node.author).expectation,
+            ),
             self._get_weight(node.author),
             [self._get_weight(edge.author) for edge in edges if edge.link == "supports"],
             [

@@ -309,6 +309,12 @@ class Beliefs:
                     self.get_trust(opinion.witness),
                 )
             )
+        for number, result in enumerate(self.evidence.list_results()):
+            if result.worker and topic in result.labels:
+                age_days = self.day - result.day
+                ratings_by_author[result.worker].append(
+                    Rating(self.address, f"result {number}", result.is_accepted, age_days, 1.0)
+                )
         return {
             author: compute_expertise(ratings).lower_bound
             for author, ratings in ratings_by_author.items()

@@ -79,7 +79,7 @@ def rank_by_record(
     keywords = extract_task_keywords(text)
     knowledge_topics = frozenset(topics or peer.home.knowledge.filter_topics(keywords))
     sources = (
-        _weigh_results(peer, frozenset(topics), keywords),
+        _weigh_results(peer, scorer.list_results(), frozenset(topics), keywords),
         _weigh_opinions(peer, scorer, knowledge_topics),
         _weigh_lessons(peer, scorer, knowledge_topics),
     )
@@ -101,10 +101,9 @@ def _should_explore(seed: str) -> bool:
 
 
 def _weigh_results(
-    peer: Context, topics: frozenset[str], keywords: frozenset[str]
+    peer: Context, results: list[TaskResult], topics: frozenset[str], keywords: frozenset[str]
 ) -> dict[str, list[Evidence]]:
     """Return each worker's results, weighted by how similar their tasks were."""
-    results = peer.home.task_results.list_all()
     if topics:
         # A result without labels is on a topic if its text names the topic.
         similarities = _measure_similarity(topics, map(_get_topics, results))

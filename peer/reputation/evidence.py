@@ -16,6 +16,8 @@ from soma_protocol.reputation import (
     compute_reputation,
 )
 
+DISPUTE_SHARE = 3.0
+
 
 @record
 class Evidence:
@@ -70,6 +72,24 @@ def cap_evidence(entries: list[Evidence], max_weight: float) -> list[Evidence]:
     return [replace(entry, weight=entry.weight * max_weight / total) for entry in entries]
 
 
+def cap_opinions(entries: list[Evidence], max_weight: float) -> list[Evidence]:
+    """Scale one peer's opinions on one author down to at most a total remaining weight.
+
+    A dispute gets `DISPUTE_SHARE` times the share of an endorsement, so that an author cannot hide
+    false claims among a few true ones.
+    """
+    totals = sum_evidence(entries)
+    demand = totals.good + DISPUTE_SHARE * totals.bad
+    if demand <= max_weight:
+        return entries
+    good_scale = max_weight / demand
+    bad_scale = min(DISPUTE_SHARE * good_scale, 1.0)
+    return [
+        replace(entry, weight=entry.weight * (good_scale if entry.good else bad_scale))
+        for entry in entries
+    ]
+
+
 def weigh_reports(
     reports: Mapping[str, list[Evidence]], first_hand: Mapping[str, list[Evidence]]
 ) -> dict[str, list[Evidence]]:
@@ -104,7 +124,7 @@ def weigh_reports(
         divisor = max(lone_criticisms[witness], 1)
         weighted[author] += [
             entry if entry.good else replace(entry, weight=entry.weight / divisor)
-            for entry in cap_evidence(entries, MAX_REPORT_WEIGHT)
+            for entry in cap_opinions(entries, MAX_REPORT_WEIGHT)
         ]
     return weighted
 

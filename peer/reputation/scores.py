@@ -10,7 +10,8 @@ First-hand evidence is what the local peer observed:
 
 *Reports* are the opinions of trusted peers, limited as `peer.reputation.evidence` describes. They
 count for a peer's reputation, but never for the weight of that peer's own statements, so friends
-cannot promote each other. The opinions of all other peers are listed but do not count.
+cannot promote each other. The opinions of all other peers are listed but do not count, nor do
+reports on a claim that the local user has rated.
 
 Of one peer's opinions on one item, only the newest counts. Evidence belongs to the holder of a
 name: after `admit --reuse`, items signed by the former holder no longer count.
@@ -27,10 +28,17 @@ from functools import cached_property
 from peer.governance import authorization
 from peer.governance.muting import list_muted
 from peer.governance.trusted_peers import TrustCircle
-from peer.reputation.evidence import Evidence, cap_evidence, sum_evidence, weigh_reports
+from peer.reputation.evidence import (
+    Evidence,
+    cap_evidence,
+    cap_opinions,
+    sum_evidence,
+    weigh_reports,
+)
 from peer.storage import Home
 from peer.storage.knowledge import OpinionRecord
 from peer.storage.misbehaviour import MisbehaviourProof
+from peer.storage.task_results import TaskResult
 from soma_protocol.governance.documents import ROOT, Member, Roster
 from soma_protocol.messages import Answer
 from soma_protocol.records import replace
@@ -43,6 +51,7 @@ MAX_REPORTS_PER_WITNESS = 200  # Only a trusted peer's newest opinions count.
 MAX_LISTED_REMOTE_OPINIONS = 200  # The newest opinions of other peers listed per peer.
 
 REASON_UNTRUSTED = "not from a trusted peer"
+REASON_OVERRULED = "you rated this yourself"
 REASON_TOO_OLD = "not among its author's newest opinions"
 REASON_DISCREDITED_WITNESS = "from a discredited peer"
 REASON_DISCREDITED_WORKER = "does not make up for wrong insights"
@@ -125,6 +134,10 @@ class ReputationScorer:
         opinions = self.home.knowledge.list_opinions_about(author)
         return sum(opinion.witness != self.address for opinion in opinions)
 
+    def list_results(self) -> list[TaskResult]:
+        """Return the task results of the current holders of their names, oldest first."""
+        return self._get_ledger().task_results
+
     def convert_opinion(self, opinion: OpinionRecord) -> Evidence:
         """Return an opinion as evidence with the weight 1."""
         return self._get_ledger().convert_opinion(opinion, "")
@@ -190,7 +203,7 @@ class _Ledger:
         for opinion, entry in self._own_opinions:
             (feedback if opinion.is_feedback else by_author)[opinion.author].append(entry)
         for author, entries in feedback.items():
-            by_author[author] += cap_evidence(entries, MAX_FEEDBACK_WEIGHT)
+            by_author[author] += cap_opinions(entries, MAX_FEEDBACK_WEIGHT)
         for proof in self.home.misbehaviour.list_all():
             by_author[proof.offender].append(self._from_proof(proof))
         return by_author
@@ -205,10 +218,21 @@ class _Ledger:
         return self._include_bridges(self.judgements, self._user_evidence)
 
     @cached_property
+    def task_results(self) -> list[TaskResult]:
+        """The stored results, without those of earlier holders of a reused name."""
+        return [
+            result
+            for result in self.home.task_results.list_all()
+            if (member := self._find_member(result.worker)) is None
+            or not member.reused
+            or member.get_key_state(result.key or "") in ("active", "retired")
+        ]
+
+    @cached_property
     def results(self) -> EvidenceByPeer:
         """The accepted and rejected results of other peers."""
         by_worker: dict[str, list[Evidence]] = defaultdict(list)
-        for result in self.home.task_results.list_all():
+        for result in self.task_results:
             if result.worker:
                 kind = "accepted result" if result.is_accepted else "rejected result"
                 age_days = max(self._today - result.day, 0)
@@ -224,11 +248,15 @@ class _Ledger:
     def reports(self) -> EvidenceByPeer:
         """The opinions of trusted peers. Those of discredited peers are marked as ignored."""
         by_author: dict[str, list[Evidence]] = defaultdict(list)
+        overruled_ids = {entry.subject for entry in self._user_evidence if entry.counts}
         for witness in sorted(self.circle.others):
             recent = self.home.knowledge.list_recent_opinions_by(witness, MAX_REPORTS_PER_WITNESS)
             opinions = self.filter_trusted(recent)
             for opinion, entry in zip(opinions, self._weigh_opinions(opinions), strict=True):
-                by_author[opinion.author].append(entry)
+                is_overruled = opinion.target in overruled_ids
+                by_author[opinion.author].append(
+                    replace(entry, ignored_reason=REASON_OVERRULED) if is_overruled else entry
+                )
         reports = weigh_reports(by_author, self.judgements)
         if not (discredited := self._find_discredited(reports)):
             return reports

@@ -31,20 +31,22 @@ class TaskHistory:
         TaskResultStore(self._db).record(task, *attempt)
 
     def set_outcome(self, task: Task, outcome: Outcome) -> None:
-        """Decide a task's current attempt. Call it before `apply_event` to replace its default.
-
-        An attempt is decided once, except that the submitter can return a finished task.
-        """
+        """Decide a task's current attempt. Call it before `apply_event` to replace its default."""
         is_decided = self._db.write(
-            "UPDATE task_attempt SET outcome = ?1 WHERE task = ?2 AND attempt = ?3"
-            " AND (outcome IS NULL OR (?1 = 'returned' AND outcome IN ('done', 'landed')))",
+            "UPDATE task_attempt SET outcome = ? WHERE task = ? AND attempt = ?"
+            " AND outcome IS NULL",
             outcome,
             task.row_id,
             task.attempt,
         )
-        for attempt in self.list_attempts(task) if is_decided else ():
+        if is_decided or outcome == "returned":  # Even a task that is done can be returned.
+            self.record_verdict(task, outcome)
+
+    def record_verdict(self, task: Task, outcome: Outcome) -> None:
+        """Add an outcome to the record of the worker of a task's current attempt."""
+        for attempt in self.list_attempts(task):
             if attempt.attempt == task.attempt:
-                TaskResultStore(self._db).record(task, *attempt)
+                TaskResultStore(self._db).record(task, attempt.attempt, attempt.worker, outcome)
 
     def list_attempts(self, task: Task) -> list[TaskAttempt]:
         """Return the attempts at a task, oldest first."""

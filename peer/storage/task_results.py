@@ -15,6 +15,7 @@ from soma_protocol.knowledge import extract_keywords
 from soma_protocol.tasks import BUILTIN_METHODS, THINK, Outcome
 
 MAX_RESULTS_PER_WORKER = 200
+MAX_AGE_DAYS = 365
 MAX_DESCRIPTION_CHARS = 400  # Keywords come from the start of a task's text.
 ACCEPTED_OUTCOMES: Final = ("done", "landed")
 REJECTED_OUTCOMES: Final = ("check_failed", "returned", "gave_up")
@@ -26,6 +27,7 @@ class TaskResult(NamedTuple):
     Attributes:
         task_id: The task's id. The task itself may have been deleted.
         worker: The worker's full address, or "" for the local peer.
+        key: The newest key of the worker at the time, or None if none was known.
         outcome: One of `ACCEPTED_OUTCOMES` or `REJECTED_OUTCOMES`.
         labels: The task's labels.
         keywords: The keywords of its text.
@@ -34,6 +36,7 @@ class TaskResult(NamedTuple):
 
     task_id: str
     worker: str
+    key: str | None
     outcome: Outcome
     labels: frozenset[str]
     keywords: frozenset[str]
@@ -68,9 +71,12 @@ class TaskResultStore:
         is_judged = options.check or options.review_event or outcome != "done"
         if task.method in BUILTIN_METHODS and not is_judged:
             return
+        today = KeyValueStore(self._db).age_days
         self._db.write(
-            "INSERT INTO task_result (task, attempt, worker, outcome, labels, keywords, day)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (task, attempt, worker) DO UPDATE"
+            "INSERT INTO task_result (task, attempt, worker, outcome, labels, keywords, day, key)"
+            " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7,"
+            " (SELECT key FROM stream WHERE author = ?3 ORDER BY n DESC LIMIT 1))"
+            " ON CONFLICT (task, attempt, worker) DO UPDATE"
             f" SET outcome = excluded.outcome WHERE outcome IN {ACCEPTED_OUTCOMES}",
             task.id,
             attempt,
@@ -78,11 +84,12 @@ class TaskResultStore:
             outcome,
             "\n".join(options.labels),
             "\n".join(sorted(extract_task_keywords(task.text))),
-            KeyValueStore(self._db).age_days,
+            today,
         )
         self._db.write(
-            "DELETE FROM task_result WHERE n IN (SELECT n FROM task_result WHERE worker = ?"
-            " ORDER BY n DESC LIMIT -1 OFFSET ?)",
+            "DELETE FROM task_result WHERE day < ? OR n IN"
+            " (SELECT n FROM task_result WHERE worker = ? ORDER BY n DESC LIMIT -1 OFFSET ?)",
+            today - MAX_AGE_DAYS,
             worker,
             MAX_RESULTS_PER_WORKER,
         )
@@ -90,11 +97,11 @@ class TaskResultStore:
     def list_all(self) -> list[TaskResult]:
         """Return all results, oldest first."""
         rows = self._db.read_cached(
-            "SELECT task, worker, outcome, labels, keywords, day FROM task_result ORDER BY n"
+            "SELECT task, worker, key, outcome, labels, keywords, day FROM task_result ORDER BY n"
         )
         return [
-            TaskResult(task_id, worker, outcome, _split(labels), _split(keywords), day)
-            for task_id, worker, outcome, labels, keywords, day in rows
+            TaskResult(task_id, worker, key, outcome, _split(labels), _split(keywords), day)
+            for task_id, worker, key, outcome, labels, keywords, day in rows
         ]
 
 

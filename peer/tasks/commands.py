@@ -104,6 +104,8 @@ def stage_command(
         _apply_to_unaccepted_task(peer, task, action)
     else:
         _check_remote_command(peer, task, action)
+        if action == "return":  # The coordinator's record keeps the outcome of a finished attempt.
+            peer.home.tasks.record_verdict(task, "returned")
         if action == "merged":
             integration.mark_merged(peer, task, data or {})
         if "queue" in (data or {}):  # Later submissions and takeovers start from this commit.

@@ -91,8 +91,8 @@ class Expert(JsonModel):
         score: The 5 % lower bound of its expertise, from 0 to 1; 0.05 if it is unrated.
         contributions: The number of its insights on the topic.
         endorsed: The number of endorsements of its insights.
-        accepted: The number of acceptances of its answers.
-        disputed: The number of disputes of either.
+        accepted: The number of its accepted answers, and results of tasks with the topic as label.
+        disputed: The number of disputes of its insights and answers, and its rejected results.
         asked: How often the local peer asked it in the last week.
         state: Its liveness state, or `me` for the local peer.
     """
@@ -240,6 +240,10 @@ def _count_contributions(peer: Context, topics: Sequence[str]) -> dict[str, Coun
         by_author.setdefault(opinion.author, Counter())[
             positive_key if opinion.is_positive else "disputed"
         ] += 1
+    for result in ReputationScorer(peer.home, peer.address).list_results():
+        if result.worker and not result.labels.isdisjoint(topics):
+            counts = by_author.setdefault(result.worker, Counter())
+            counts["accepted" if result.is_accepted else "disputed"] += 1
     return by_author
 
 

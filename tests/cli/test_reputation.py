@@ -39,6 +39,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
         "good",
         "bad",
         "third_party_opinions",
+        "discredited",
         "forwards_from",
         "evidence",
     }

@@ -179,3 +179,14 @@ def test_one_member_cannot_discredit_a_chosen_author() -> None:
     network.run_rounds()
     assert describe_reputation(network.peers["ben"], "ann").bad == pytest.approx(2, abs=0.01)
     assert is_trustworthy(network.peers["ben"], facts[0])
+
+
+def test_true_insights_do_not_hide_as_many_false_ones() -> None:
+    """REP-8, REP-9."""
+    network = make_network(*NAMES)
+    claims = publish(network, "eve", 8)
+    network.run_rounds()
+    for name in NAMES[:3]:
+        record_feedback(network.peers[name], claims[:4], claims[4:])
+    network.run_rounds()
+    assert describe_reputation(network.peers["dee"], "eve").discredited

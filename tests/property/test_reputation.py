@@ -172,7 +172,7 @@ lies = st.lists(
 
 @settings(max_examples=scaled_examples(60))
 @given(lies, st.integers(0, 2**32))
-def test_third_party_endorsements_and_disputes_do_not_change_reputation_of_a_claims_author(
+def test_untrusted_peers_opinions_do_not_change_reputation_of_a_claims_author(
     stances: list[tuple[str, str, bool, int]], seed: int
 ) -> None:
     """REP-1."""

@@ -83,7 +83,7 @@ def make_expert(network: Network, name: str, topic: str = "metal") -> str:
 # Reputation
 
 
-def test_reputation_score_uses_own_ratings_while_other_peers_ratings_are_only_listed() -> None:
+def test_own_rating_of_a_claim_overrules_other_peers_ratings_which_are_only_listed() -> None:
     """REP-1, REP-6."""
     network = make_network("core", "scout", "smith")
     claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]

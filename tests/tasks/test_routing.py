@@ -13,7 +13,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import dispatch, queue, submit
 from peer.tasks.commands import submit_command
-from peer.views.reputation import describe_reputation
+from peer.views.reputation import describe_reputation, list_experts
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import canonical
@@ -79,8 +79,7 @@ def test_most_first_assignments_reach_the_specialist(has_labels: bool) -> None:
         for seed in range(8)
         for _, is_specialist in simulate_choices(seed, [*TEXTS] * 15, has_labels=has_labels)
     ]
-    print(sum(hits) / len(hits))
-    assert sum(hits) / len(hits) > 0.7
+    assert sum(hits) / len(hits) > (0.78 if has_labels else 0.72)
 
 
 def test_every_member_gets_a_chance_beside_a_flawless_leader() -> None:
@@ -99,6 +98,8 @@ def test_task_goes_to_the_member_that_did_not_give_up(routing: str, next_worker:
     assert list_attempts(core, first) == [("librarian", "gave_up"), ("scout", "done")]
     homes.delete_tasks(core, [homes.get_task(core, first.id)])
     assert (list_results(core, "librarian"), list_results(core, "scout")) == ([False], [True])
+    experts = [(row.name, row.accepted, row.disputed) for row in list_experts(core, ["sql"])]
+    assert experts == [("scout", 1, 0), ("librarian", 0, 1)]
     second = dispatch_task(network, "add a column", squad="dev", labels=("sql",))
     assert list_attempts(core, second) == [(next_worker, None)]
     worker = network.peers[next_worker]
@@ -129,6 +130,17 @@ def test_submitter_counts_the_verdicts_on_a_task_that_another_peer_coordinates()
         submit_command(core, homes.get_task(core, task.id), action, text)
         network.run_rounds(2, hours=0.5)
         assert sorted(list_results(core, "scout")) == results
+
+
+def test_results_of_an_earlier_holder_of_a_name_do_not_count() -> None:
+    """REP-4."""
+    network = make_squad_network("core", "librarian", "scout")
+    dispatch_task(network, "tune the index", on="scout")
+    run_workers(network, lambda name: GAVE_UP)
+    assert list_results(network.peers["core"], "scout") == [False]
+    network.reuse_name("scout")
+    network.run_rounds(2)
+    assert list_results(network.peers["core"], "scout") == []
 
 
 def test_local_task_fails_at_once_when_its_agent_gives_up() -> None:

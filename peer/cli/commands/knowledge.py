@@ -240,8 +240,9 @@ def print_digest(invocation: Invocation, topics: tuple[str, ...], since: str) ->
 def list_experts(invocation: Invocation, topics: tuple[str, ...]) -> None:
     """Rank peers by their expertise in the given topics.
 
-    The score counts recent endorsements and accepted answers, and decays over time. It is a lower
-    confidence bound, so a long record outweighs one lucky answer. An unrated peer scores 0.05.
+    The score counts recent endorsements, accepted answers and the results of your tasks with these
+    labels, and decays over time. It is a lower confidence bound, so a long record outweighs one
+    lucky answer. An unrated peer scores 0.05.
     """
     peer = invocation.open_peer()
     experts = peer.who_knows(validate_topics(topics))

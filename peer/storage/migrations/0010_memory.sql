@@ -88,12 +88,13 @@ CREATE INDEX imported_part_insight ON imported_part (insight);
 -- Feedback and task outcomes.
 
 -- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer.
--- `labels`, `keywords`: one per line. `day`: the home's age.
+-- `key`: its newest key, if known. `labels`, `keywords`: one per line. `day`: the home's age.
 CREATE TABLE task_result (
     n        INTEGER PRIMARY KEY,
     task     TEXT NOT NULL,
     attempt  INTEGER NOT NULL,
     worker   TEXT NOT NULL,
+    key      TEXT,
     outcome  TEXT NOT NULL,
     labels   TEXT NOT NULL,
     keywords TEXT NOT NULL,
