@@ -90,7 +90,8 @@ class ReputationScorer:
 
     def is_discredited(self, author: str) -> bool:
         """Return whether so many of a peer's claims were wrong that none is relied on (REP-9)."""
-        return author != self.address and author in self._get_ledger().discredited
+        ledger = self._get_ledger()
+        return author != self.address and author in ledger.suspects and author in ledger.discredited
 
     def is_credible(self, address: str) -> bool:
         """Return whether a peer is trusted and not discredited."""
@@ -268,6 +269,14 @@ class _Ledger:
                 for entry in entries
             ]
         return weigh_reports(by_author, self.judgements)
+
+    @cached_property
+    def suspects(self) -> set[str]:
+        """A superset of `discredited` that is much cheaper to compute, for the prompt hook."""
+        disputes = self.home.knowledge.count_disputes_by_author()
+        return {proof.offender for proof in self.home.misbehaviour.list_all()} | {
+            author for author, count in disputes.items() if is_discredited(Reputation(bad=count))
+        }
 
     @cached_property
     def discredited(self) -> set[str]:

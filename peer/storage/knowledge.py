@@ -441,6 +441,16 @@ class KnowledgeStore:
             )
         ]
 
+    def count_disputes_by_author(self) -> dict[str, int]:
+        """Count the disputes of each author's items, including repeated and retracted ones."""
+        rows = self._db.read(
+            "SELECT target.author, count(*) FROM node AS dispute"
+            " CROSS JOIN edge ON edge.source = dispute.n"
+            " CROSS JOIN node AS target ON target.id = edge.target"
+            " WHERE dispute.kind = 'dispute' AND dispute.kind <> 'insight' GROUP BY 1"
+        )
+        return {row[0]: row[1] for row in rows}
+
     def filter_topics(self, words: Collection[str]) -> list[str]:
         """Return the words that are the topic of at least one item, sorted."""
         sql = "SELECT 1 FROM about WHERE topic = ? LIMIT 1"

@@ -52,8 +52,8 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
     assert evidence["counts"]
     assert (evidence["kind"], evidence["by"], evidence["left"]) == ("endorsement", "core", 1.0)
     scout_output = peer("reputation", "librarian", "--as", "scout").stdout
-    assert "third-party opinion" in scout_output
-    assert "0.50" in scout_output
+    assert "+1.00" in scout_output
+    assert "0.67" in scout_output
     assert peer("reputation", "core", "--as", "scout", "--json").json["evidence"] == []
     peer("reputation", "nobody", "--as", "core", code=3)
     (row, _) = peer("peers", "--as", "core", "--json").json

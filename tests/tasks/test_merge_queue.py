@@ -89,6 +89,7 @@ def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
     assert "price.txt" in shop.reload(right).reason
     shop.run_until_idle(f"test -e cache.log || exit 1; {RESOLVE}")
     assert shop.list_outcomes(right) == ["conflict", "landed"]
+    assert homes.list_recorded_outcomes(shop.peer, right) == ["landed"]
     assert shop.read_branch_file(right, "price.txt") == "left\nright"
     assert "| price.txt" in shop.list_prompts()[-1]
 
@@ -145,6 +146,7 @@ def test_check_that_fails_only_after_the_merge_can_be_reproduced_by_the_agent(
     assert list_branch_tasks(shop) == [first.id]
     shop.run_until_idle("ls a b && mv b c && echo ok")
     assert shop.list_outcomes(second) == ["check_failed", "landed"]
+    assert homes.list_recorded_outcomes(shop.peer, second) == ["check_failed", "landed"]
     assert shop.get_metadata(second)["changed"] == ["c"]
 
 

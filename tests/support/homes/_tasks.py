@@ -240,3 +240,9 @@ def delete_tasks(owner: HomeOwner, tasks: Iterable[Task]) -> None:
 def get_choices(owner: HomeOwner, task: Task) -> dict[int, str]:
     """Return the reasons for the choice of a task's workers, by attempt."""
     return _get_home(owner).tasks.get_choices(task)
+
+
+def list_recorded_outcomes(owner: HomeOwner, task: Task) -> list[Outcome]:
+    """Return the outcomes of a task that count for or against its workers."""
+    results = _get_home(owner).task_results.list_all()
+    return [result.outcome for result in results if result.task_id == task.id]
