@@ -16,8 +16,8 @@ from peer.core.text import one_line
 from peer.core.validation import validate_text
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_own_squads
-from peer.knowledge.experts import select_first_responders
-from peer.mail.send import send_items, validate_proposal
+from peer.knowledge.questions.asking import ask_question
+from peer.mail.send import validate_proposal
 from peer.sessions.repository import identify_repository
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
@@ -33,8 +33,6 @@ from peer.tasks.topics import convert_to_topic
 from peer.voting.proposals import find_round_blocker, list_proposals, publish_proposal
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.messages import Question
-from soma_protocol.page import ALL
 from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
 
 REFUSED = "Refused"
@@ -122,9 +120,7 @@ def _list_topics(proposal: Proposal) -> list[str]:
 def _ask(peer: Context, proposal: Proposal) -> str:
     """Publish the proposed question and return a summary, or raise SomaError."""
     text = mask_secrets(validate_text(proposal["details"]))
-    topics = tuple(_list_topics(proposal))
-    first = select_first_responders(peer, text, topics, None)
-    send_items(peer, [ALL], [Question(text=text, topics=topics, first=first)])
+    ask_question(peer, text, topics=_list_topics(proposal))
     return f"Asked: {one_line(text, 150)}"
 
 
