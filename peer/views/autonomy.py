@@ -25,7 +25,7 @@ from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
 _MICRO_USD_PER_DOLLAR = 1_000_000
 
 
-@record(kw_only=True)
+@record
 class AutonomousRun(JsonModel):
     """A task that autonomy started.
 
@@ -48,7 +48,7 @@ class AutonomousRun(JsonModel):
     cost: float
 
 
-@record(kw_only=True)
+@record
 class MissingRequirement(JsonModel):
     """Something without which autonomy can do nothing, or only a part of its work.
 
@@ -64,7 +64,7 @@ class MissingRequirement(JsonModel):
     remedy: str
 
 
-@record(kw_only=True)
+@record
 class AutonomyStatus(JsonModel):
     """The state of a peer's autonomy. Amounts are in dollars.
 

@@ -25,7 +25,8 @@ from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import FILES
 from peer.tasks.process import TaskProcess
-from peer.tick.overlap import announce_start, describe_overlaps
+from peer.tick.overlap import announce_start, describe_overlaps, publish_announcements
+from peer.tick.presence import fetch_presence
 from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.outcome import AttemptOutcome
@@ -234,8 +235,10 @@ def run_brain_cycle(
     if subtasks := peer.home.tasks.list_subtasks(task):
         return AttemptOutcome(result=brain_actions.describe_added_task(subtasks[0]))
     outcome = run_engine()
-    return (
-        outcome
-        if outcome.error
-        else AttemptOutcome(result=brain_actions.apply_proposal(peer, task, outcome.result))
-    )
+    if outcome.error:
+        return outcome
+    # Another brain may have chosen the same task while this one was thinking.
+    fetch_presence(peer)
+    summary = brain_actions.apply_proposal(peer, task, outcome.result)
+    publish_announcements(peer)
+    return AttemptOutcome(result=summary)

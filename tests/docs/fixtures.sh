@@ -66,6 +66,31 @@ esac
 SCRIPT
 }
 
+# Put a `claude` on PATH that plays docs/guides/autonomy.md: it plans one task, runs it and waits.
+install_fake_claude_for_autonomy() {
+    local wait='"action":"wait","goal":"docs","method":"agent","because":["docs"],"on":""'
+    wait=$wait',"risk":"low","details":"","progress":"the README is accurate"'
+    _install_claude <<SCRIPT
+read -r prompt
+case \$prompt in
+    *"line 12"*) echo '$(_result_event 0.01 "\"structured_output\":{$wait}")' ;;
+    *"You plan"*) echo '$(_proposal_event README low "Find outdated statements in the README.")' ;;
+    *) echo '$(_result_event 0.12 '"result":"Fixed the old version number in line 12."')' ;;
+esac
+SCRIPT
+}
+
+# Usage: run_autonomous_tasks PEER
+# Tick until the brain of PEER has decided to wait. Fail after two minutes.
+run_autonomous_tasks() {
+    local deadline=$((SECONDS + 120))
+    until peer autonomy show --as "$1" | grep -q "Nothing to do"; do
+        ((SECONDS < deadline)) || return 1
+        peer tick --as "$1"
+        sleep 0.5
+    done
+}
+
 # Install the shell script on standard input as `claude`.
 _install_claude() {
     mkdir -p "$HOME/bin"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from peer.storage.tasks import Task
 from peer.tasks import budgets, queue, submit, takeover
 from peer.tasks.autonomy import disable_autonomy, enable_autonomy
 from peer.tasks.autonomy_budget import estimate_cost
+from peer.tasks.brain_actions import apply_proposal
 from peer.views.autonomy import describe_autonomy
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
@@ -25,6 +27,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.autonomy import NAMES, WAIT, AutonomousTeam, plan_task
+from tests.support.cli_tasks import claim_next_task
 from tests.support.samples import HALT
 from tests.support.votes import KEY, get_agreed_by_peer, propose_value
 
@@ -232,21 +235,28 @@ def test_task_that_overlaps_another_peers_work_is_refused_before_it_runs(
     assert [run.prompt for run in team.list_runs("work") if run.peer == "core"] == ["Resize"]
 
 
-def test_of_two_brains_that_choose_the_same_task_at_once_only_one_runs_it(
+@pytest.mark.parametrize("target", [{}, {"squad": "dev"}], ids=str)
+def test_of_two_brains_that_choose_the_same_task_between_ticks_only_one_runs_it(
+    team: AutonomousTeam, target: dict[str, str]
+) -> None:
+    """AUTONOMY-4."""
+    team.plan = lambda name: plan_task("Translate the imprint page into French", **target)
+    team.enable("core", "scout", goal=GOAL)
+    team.run_rounds(4)
+    assert len(team.list_runs("work")) == 1
+
+
+def test_of_two_equal_tasks_that_were_planned_at_once_one_is_stopped_before_it_starts(
     team: AutonomousTeam,
 ) -> None:
     """AUTONOMY-4."""
-    team.plan = lambda name: plan_task("Translate the imprint page into French")
+    reply = json.dumps(plan_task("Translate the imprint page into French"))
     team.enable("core", "scout", goal=GOAL)
     team.tick()
-    for name in ("core", "scout"):
-        with team.peers[name].home.transaction():
-            cycle = homes.claim_task(team.peers[name], 0, team.network.clock.wall_ms())
-        assert cycle is not None
-        queue.finish_attempt(
-            team.peers[name], cycle, team.run_agent(team.peers[name], cycle).result
-        )
-        assert homes.has_open_task(team.peers[name])
+    for peer in (team.peers["core"], team.peers["scout"]):
+        cycle = claim_next_task(peer)
+        queue.finish_attempt(peer, cycle, apply_proposal(peer, cycle, reply))
+        assert homes.has_open_task(peer)
     team.tick()
     team.run_rounds(2)
     assert len(team.list_runs("work")) == 1

@@ -16,11 +16,14 @@ from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.governance.authorization import get_authorization
 from peer.scheduling.install import find_installed_scheduler
+from peer.tasks.environment import is_called_by_agent
 from peer.tasks.user_environment import record_user_path
 from peer.worker import select_engine
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import HumanNeededError, UsageError
 
 MAX_COLUMNS = 80
+# With these, an agent could get the effects of autonomy without its budget.
+_UNATTENDED_SETTINGS = ("brain.every", "answer.with")
 _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "answer.with")
 
 
@@ -73,6 +76,10 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
             "it"
         )
 
+    if name in _UNATTENDED_SETTINGS and is_called_by_agent():
+        raise HumanNeededError(
+            f"{name} starts agents unattended, so only the user can change it; ask the user"
+        )
     folder, identity = invocation.identity()
     if value is None:
         path = settings_editor.unset_setting(folder, name)

@@ -37,7 +37,8 @@ Json = dict[str, Any]
 def command(invocation: Invocation, by: str, since: str) -> None:
     """Show the tokens and money that agents spent on tasks.
 
-    The cost is the engine's own per-token estimate, even if a subscription covers it.
+    The cost is the engine's own per-token estimate, even if a subscription covers it. If the engine
+    of an autonomous task reports none, it is estimated from the tokens and the duration.
     """
     since_ms = SystemClock().wall_ms() - parse_age_ms(since)
     value = summarize_usage(_load_usage(invocation, since_ms, all_peers=by == "peer"), by)
