@@ -333,7 +333,7 @@ class AnswerSettings:
 
     with_: str = define_setting(
         "",
-        "agent that answers questions sent to this peer, such as claude; empty disables it",
+        "agent that answers questions to this peer, such as claude; if empty, only autonomy does",
         check_engine_list,
     )
     after: int = define_setting(

@@ -17,9 +17,11 @@ from peer.simulation.scenario import USER_TRAFFIC_KINDS
 from peer.simulation.world import World
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question, TaskRequest
+from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT
 
 TOPICS = ("copper", "tin", "iron", "salt")
+_SUBJECT_LETTERS = tuple("bcdfghjkmnpqrtvwxz")  # No word of these has a shorter stem.
 
 
 def plan_messages(world: World, instance: Instance) -> list[tuple[int, list[str], Body]]:
@@ -42,7 +44,8 @@ def plan_messages(world: World, instance: Instance) -> list[tuple[int, list[str]
             text = f"{kind} {number} of {instance.name} in round {world.round}"
             to = _choose_recipients(world, instance, kind, rng)
             if to:
-                messages.append((offset_ms, to, _make_body(kind, text, rng)))
+                body = _add_subject(world, instance, to, _make_body(kind, text, rng))
+                messages.append((offset_ms, to, body))
     return messages
 
 
@@ -59,6 +62,23 @@ def _choose_recipients(world: World, instance: Instance, kind: str, rng: SeededR
     if len(others) > 2 and rng.roll_permille(150):
         return sorted(rng.sample(others, 2))
     return [rng.choice(others)]
+
+
+def _add_subject(world: World, instance: Instance, to: list[str], body: Body) -> Body:
+    """Give an insight a unique subject, and make a question ask about a recipient's latest one.
+
+    A question then has exactly one relevant insight, or none if that is not stored or not trusted.
+    """
+    if not isinstance(body, Insight | Question):
+        return body
+    rng = world.make_rng("subject", body.text)
+    subject = " ".join("".join(rng.choice(_SUBJECT_LETTERS) for _ in range(8)) for _ in range(2))
+    if isinstance(body, Insight):
+        world.latest_subjects[instance.name] = subject
+        return replace(body, text=f"{body.text} is about {subject}")
+    names = [name for name in sorted(world.latest_subjects) if ALL in to or name in to]
+    subject = world.latest_subjects[rng.choice(names)] if names else subject
+    return replace(body, text=f"what is {subject}")
 
 
 def _make_body(kind: str, text: str, rng: SeededRng) -> Body:

@@ -61,6 +61,7 @@ class World:
 
     Attributes:
         linked: The worlds of the run's other clusters, by cluster name.
+        latest_subjects: The subject of each peer's latest planned insight, by name.
         every_ms: The length of a round.
         now_ms: The true time since the start of the run.
         quiet: Whether the fault-free quiet phase has started.
@@ -86,6 +87,7 @@ class World:
         )
         self.every_ms = plan.scenario.every_ms
         self.now_ms = 0
+        self.latest_subjects: dict[str, str] = {}
         self.round = 0
         self.quiet = False
         self.ledger = Ledger()

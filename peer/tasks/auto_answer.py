@@ -26,7 +26,7 @@ from peer.knowledge.questions.history import QuestionHistory, QuestionLog
 from peer.knowledge.visibility import is_external
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import budgets, permissions, queue
+from peer.tasks import autonomy_budget, budgets, permissions, queue
 from peer.tasks.queue import ALREADY_READ, is_question_handled, is_unknown_result
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import HumanNeededError
@@ -97,7 +97,7 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
 
 def accept_assignment(peer: Context, question: QuestionHistory) -> bool:
     """Make sure that an assigned question has a task, and return whether an answer may follow."""
-    if _find_task(peer, question.id) is None:
+    if _find_task(peer, question.id) is None and _has_autonomy_budget(peer):
         with peer.home.transaction():
             schedule_auto_answer(peer, question.node.item)
     task = _find_task(peer, question.id)
@@ -106,6 +106,13 @@ def accept_assignment(peer: Context, question: QuestionHistory) -> bool:
     if task.is_finished:
         return is_question_handled(peer, task)  # Its reader may still reply.
     return task.state == "running" or budgets.find_exhausted_budget(peer, task) is None
+
+
+def _has_autonomy_budget(peer: Context) -> bool:
+    if not is_autonomous(peer):
+        return True
+    spending = autonomy_budget.compute_spending(peer)
+    return autonomy_budget.compute_available(peer, spending, is_for_goal=False) > 0
 
 
 def _find_task(peer: Context, question_id: str) -> Task | None:
@@ -209,8 +216,7 @@ def _explain_obsolete_task(
         return "the question has been answered or retracted"
     if _is_already_researched(peer, question, equivalent):
         return "an equivalent question has already been researched"
-    assignment = question.pending_assignment
-    if question.node.is_public and (assignment is None or assignment.researcher != peer.address):
+    if question.assignments and question.assignments[-1].researcher != peer.address:
         return "the question has been passed on to another peer"
     return None
 

@@ -17,6 +17,7 @@ from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads, list_squad_members
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.injection import format_insights
+from peer.knowledge.mentoring.starter import describe_starter_digest
 from peer.knowledge.questions.asking import describe_own_questions
 from peer.knowledge.relevance import RelevantInsight, Scope, find_relevant_insights
 from peer.mail.mailbox import Mailbox
@@ -81,8 +82,8 @@ def _build_sections(peer: Context, triggers: str) -> Iterator[str]:
     )
     if insights := format_insights(_select_insights(peer, triggers)):
         yield f"# Relevant insights\n{insights}"
-    if questions := describe_own_questions(peer):
-        yield f"# Questions\n{questions}"
+    yield describe_starter_digest(peer)
+    yield describe_own_questions(peer)
     yield _format_quoted_section("Current and recent work of others", _list_other_work(peer))
     yield format_section("Your squads", _describe_squads(peer))
     yield format_section("Votable keys", get_votable_keys(peer))

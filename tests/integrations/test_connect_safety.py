@@ -29,6 +29,7 @@ TEXT_TOOLS = {
     "read_message",
     "reply",
     "send_message",
+    "ask",
     "read_result",
     "share_insight",
     "rate_insight",

@@ -58,6 +58,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             tools = (await core.client.list_tools()).tools
             assert {tool.name for tool in tools} == {
                 "send_message",
+                "ask",
                 "read_inbox",
                 "read_message",
                 "reply",
@@ -89,6 +90,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             )
             asked = await core("send_message", to="all", text="What melts?", topics="metal")
             assert "published" in asked
+            assert "  | Copper conducts" in await core("ask", text="Does copper conduct?")
             hits = await core("recall", query="which metal conducts")
             assert "  | Copper conducts" in hits
             added = await core("add_task", text="echo hello", on="scout")

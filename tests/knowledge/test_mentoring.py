@@ -23,7 +23,7 @@ from peer.knowledge.mentoring.relations import (
 )
 from peer.simulation.faulty_share import Fault, Killed
 from peer.storage.mentoring import list_current_relations
-from peer.tasks.brain import build_planning_prompt
+from peer.tasks.brain_prompt import build_planning_prompt
 from peer.tick import routing
 from peer.views.briefing import build_briefing
 from soma_protocol.effect import Publish, Send

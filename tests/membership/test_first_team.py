@@ -160,6 +160,24 @@ def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
     assert "backup" not in {check["check"] for check in kay("doctor", "--json").json["checks"]}
 
 
+def test_invited_peer_gets_a_mentor_after_it_has_switched_keys(
+    kay: Machine, tmp_path: Path
+) -> None:
+    """MENTOR-1."""
+    laptop = Machine(tmp_path, "laptop")
+    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
+    kay("invite", "other")
+    laptop("tick")
+    third = Machine(tmp_path, "third")
+    third("join", str(kay.share), "--code", invite_peer(kay, "third"))
+    third("share", "The valves fail when it is damp.")
+    for _ in range(8):
+        third("tick")
+    for machine in (laptop, third, laptop):
+        machine("tick")
+    assert laptop("knowledge", "mentor", "--json").json["mentor"]["name"] == "third"
+
+
 def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
     kay: Machine, tmp_path: Path
 ) -> None:

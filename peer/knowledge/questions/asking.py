@@ -137,7 +137,7 @@ def describe_own_questions(peer: Context, limit: int = 5) -> str:
         lines.append(f"Question {question.id[:8]}:")
         lines.append(quote_untrusted(one_line(question.body.text, _MAX_SUMMARY_CHARS)))
         lines += _describe_answer(peer, question)
-    return "\n".join([f"Your recent questions. {UNTRUSTED_NOTICE}", *lines]) if lines else ""
+    return "\n".join(["# Your recent questions", UNTRUSTED_NOTICE, *lines]) if lines else ""
 
 
 def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:

@@ -37,7 +37,7 @@ from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
 
 MAX_ASSIGNMENTS = 8  # Per question.
-MAX_ASSIGNMENTS_PER_PEER = 2  # A peer that was busy or silent is asked once more.
+MAX_SILENCES_PER_PEER = 2  # A silent peer is asked once more, and a busy one repeatedly.
 MAX_SIMILAR_INSIGHTS = 5
 # The author of the most similar insight gains this much on a record's score, which is 0 to 1.
 KNOWLEDGE_BONUS = 0.15
@@ -96,7 +96,8 @@ def select_researcher(
         for assignment in assignments
         if assignment.outcome in ("answered", "withdrawn")
     }
-    excluded |= {address for address in counts if counts[address] >= MAX_ASSIGNMENTS_PER_PEER}
+    silences = Counter(entry.researcher for entry in assignments if not entry.outcome)
+    excluded |= {address for address in silences if silences[address] >= MAX_SILENCES_PER_PEER}
     excluded |= {
         assignment.researcher
         for assignment in assignments

@@ -5,15 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-import orjson
-
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster
 from soma_protocol import DAY_MS
 
-MIN_CONFIDENCE = 500
-MAX_RANKED_CLAIMS = 30
 MAX_DEPTH = 4
 HOURLY_REPLY_LIMIT = 20
 PLAN_ACTIVE_DAYS = 25  # An announcement expires after 30 days; this leaves a margin.
@@ -24,9 +20,9 @@ class EffectsChecker(Checker):
 
     - An insight or announcement is indexed under its topics, and an opinion is linked to its
       target. An alert opens a notice, or resolves one if it is the author's all-clear.
-    - A question gets exactly one answer from each peer that was asked directly and has a claim of
-      at least 50 % confidence among its 30 best. If all peers were asked, only the author of the
-      claim answers. A peer without such a claim sends nothing.
+    - A question gets at most one answer from a peer, and only if that peer has an insight on its
+      subject. If all peers were asked, only the insight's author answers. The author must answer,
+      unless the insight was withdrawn or disputed.
     - An announcement that overlaps a peer's own announced work gets exactly one reply.
 
     After 20 automatic messages to one recipient, or 20 questions from one author, a missing reply
@@ -99,35 +95,10 @@ class EffectsChecker(Checker):
             audience == own_address and not item["body"].get("asker")
         )
         may_answer = from_user and item.get("depth", 0) < MAX_DEPTH
-        known = (
-            self._list_local_insights(instance, item["body"].get("topics", ()))
-            if may_answer
-            else []
-        )
-        forwarded = (
-            self._list_forwarded_insights(instance, item["body"].get("topics", ()))
-            if may_answer
-            else []
-        )
-
-        def can_answer(claims: list[tuple[str, dict[str, Any]]]) -> bool:
-            eligible = [
-                entry
-                for entry in claims
-                if entry[0] != author and own_address in (audience, entry[0])
-            ]
-            best = sorted(
-                eligible,
-                key=lambda entry: _rank_insight(entry[1], is_own=entry[0] == own_address),
-                reverse=True,
-            )
-            return any(
-                claim["body"]["confidence"] >= MIN_CONFIDENCE
-                for _, claim in best[:MAX_RANKED_CLAIMS]
-            )
-
-        # A forwarded claim may have arrived just after the question.
-        has_answer = can_answer(known + forwarded)
+        subject = item["body"].get("text", "").removeprefix("what is ")
+        matches = self._list_insights(instance, subject) if may_answer and subject else {}
+        authors = set(matches.values()) - {author}
+        has_answer = own_address in authors or (audience == own_address and bool(authors))
         answers = self._count_automatic_items(instance, "re", item_id)
         if answers > has_answer:
             self.fail(
@@ -138,7 +109,10 @@ class EffectsChecker(Checker):
             self._count_automatic_items(instance, "audience", author),
             self._count_recent_questions(instance, author),
         )
-        if can_answer(known) and not (forwarded or answers) and rate_usage < HOURLY_REPLY_LIMIT:
+        must_answer = list(matches.values()) == [own_address] and self._is_unchallenged(
+            instance, next(iter(matches))
+        )
+        if must_answer and not answers and rate_usage < HOURLY_REPLY_LIMIT:
             self.fail(
                 instance.name,
                 f"has matching knowledge but failed to answer question {item_id[:8]} from "
@@ -174,36 +148,28 @@ class EffectsChecker(Checker):
                 f"{strip_cluster(author)}",
             )
 
-    def _list_local_insights(
-        self, instance: Instance, topics: list[str]
-    ) -> list[tuple[str, dict[str, Any]]]:
-        """Return (author, insight) for public insights that the peer published or processed.
+    def _list_insights(self, instance: Instance, subject: str) -> dict[str, str]:
+        """Return the author of each public insight on a subject in a home, by id.
 
         Insights that await approval or were denied do not count as published.
         """
         rows = instance.home.db.read(
-            "SELECT id, mine, author, data FROM item WHERE kind = 'insight'"
-            " AND audience = 'all' AND state NOT IN ('asked', 'dropped')"
+            "SELECT id, author FROM node WHERE kind = 'insight' AND audience = 'all'"
+            " AND instr(CAST(data AS TEXT), ?) AND NOT EXISTS (SELECT 1 FROM item"
+            " WHERE item.id = node.id AND item.state IN ('asked', 'dropped'))",
+            f"is about {subject}",
         )
-        insights = [
-            (author, orjson.loads(data))
-            for item_id, is_own, author, data in rows
-            if is_own or instance.processed[item_id]
-        ]
-        return [entry for entry in insights if {*topics} & {*entry[1]["body"].get("topics", ())}]
+        return {row[0]: row[1] for row in rows}
 
-    def _list_forwarded_insights(
-        self, instance: Instance, topics: list[str]
-    ) -> list[tuple[str, dict[str, Any]]]:
-        """Return (author, insight) for insights on these topics forwarded from other clusters."""
-        if not self.world.linked:
-            return []
-        rows = instance.home.db.read(
-            "SELECT author, data FROM node WHERE kind = 'insight'"
-            " AND id IN (SELECT id FROM carried)"
+    def _is_unchallenged(self, instance: Instance, item_id: str) -> bool:
+        """Return whether a home wrote an insight itself, and no item refutes or withdraws it."""
+        db = instance.home.db
+        is_own = db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id)
+        challenge = db.read_one(
+            "SELECT 1 FROM edge WHERE target = ? AND link IN ('refutes', 'retracts', 'supersedes')",
+            item_id,
         )
-        insights = [(author, orjson.loads(data)) for author, data in rows]
-        return [entry for entry in insights if {*topics} & {*entry[1]["body"].get("topics", ())}]
+        return is_own is not None and challenge is None
 
     def _require_row(
         self, instance: Instance, item_id: str, table: str, condition: str, *values: str
@@ -235,14 +201,6 @@ class EffectsChecker(Checker):
         return sum(
             instance.read_item(item_id, audience).get("re") == value for audience, item_id in rows
         )
-
-
-def _rank_insight(insight: dict[str, Any], *, is_own: bool) -> tuple[float, int]:
-    """Return the sort key of an insight without opinions: support weighted by certainty."""
-    stance = insight["body"]["confidence"] / 1000
-    weight = 1.0 if is_own else 0.4
-    support = weight * stance
-    return support * (support + 1) / (weight + 2), insight["at"]
 
 
 MAX_AUTO_QUESTIONS = 16  # Per home and thread.
