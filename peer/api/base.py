@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 class PeerBase:
     """Base class of `Peer`: one identity whose database and context are opened on first use."""
 
+    _defers_key = False  # See `open_peer`.
+
     def __init__(self, folder: str, identity: Identity, *, exit_on_hang: bool = False) -> None:
         """Wrap an identity. Most callers use `Peer.open` instead.
 
@@ -93,7 +95,11 @@ class PeerBase:
             from peer.core.context import open_peer
 
             self._context = open_peer(
-                self.folder, self.identity, watchdog=self._exit_on_hang, home=home
+                self.folder,
+                self.identity,
+                watchdog=self._exit_on_hang,
+                home=home,
+                defer_key=self._defers_key,
             )
             self._context.checks = dict(self._checks)
             self._context.caller = self._caller

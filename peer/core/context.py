@@ -222,6 +222,7 @@ def open_peer(
     entropy: Entropy | None = None,
     watchdog: bool = False,
     home: Home | None = None,
+    defer_key: bool = False,
 ) -> Context:
     """Open the peer that is stored in a directory.
 
@@ -232,6 +233,7 @@ def open_peer(
         entropy: The source of randomness. The default is the operating system.
         watchdog: Whether to end the process if the shared folder hangs.
         home: The directory's database, if it is already open.
+        defer_key: Whether to load the signing key, and report damage to it, only on first use.
     """
     clock = clock or SystemClock()
     entropy = entropy or SystemEntropy()
@@ -241,12 +243,16 @@ def open_peer(
     # During key rotation the key files can lag behind the database, which decides the signing key
     # (see `peer.delivery.key_state`).
     key = home.state.get_text("key")
+
+    def load_signer() -> Signer:
+        return keys.load_key(folder) if key is None else keys.find_key(folder, key)
+
     watchdog_share = start_watchdog(share, clock) if watchdog else None
     peer = Context(
         identity=identity if key is None else replace(identity, key=key),
         home=home,
         share=watchdog_share or share,
-        signer=keys.load_key(folder) if key is None else keys.find_key(folder, key),
+        signer=keys.DeferredSigner(load_signer) if defer_key else load_signer(),
         clock=clock,
         entropy=entropy,
         folder=folder,

@@ -18,7 +18,6 @@ from soma_protocol.errors import HomeError
 
 MARKER_FILE = "embedding-model"
 MAX_EMBEDDINGS_PER_TICK = 250  # About five seconds of work.
-_INDEXED_KEY = "indexed_node"  # Spares an idle tick from loading the index.
 
 
 def enable_indexing(folder: str, model_dir: str) -> None:
@@ -26,16 +25,23 @@ def enable_indexing(folder: str, model_dir: str) -> None:
     write_private(os.path.join(get_home_root(folder), MARKER_FILE), os.fsencode(model_dir))
 
 
-def index_new_items(peer: Context) -> None:
-    """Add new items to the full-text index, so that the hook for a prompt does not have to."""
-    home = peer.home
-    newest_row_id = statistics.get_newest_node(home.db)
-    if peer.folder is None or newest_row_id == home.state.get_int(_INDEXED_KEY):
+def prepare_for_hooks(peer: Context) -> None:
+    """Index new items and store the discredited authors, so that a prompt waits for neither."""
+    if peer.folder is None:
         return
-    with suppress(HomeError):  # The next search indexes them instead, or reports the error.
+    home = peer.home
+    summary = statistics.summarize_knowledge(home.db)
+    if not summary or summary == home.state.get_text(statistics.PREPARED_KEY):
+        return
+    from peer.reputation.scores import ReputationScorer
+
+    with suppress(HomeError):  # The next search does the work instead, or reports the error.
         home.knowledge_index.update(peer.progress)
+        discredited = " ".join(ReputationScorer(home, peer.address).list_discredited())
         with home.transaction(durable=False):
-            home.state.put(_INDEXED_KEY, newest_row_id)
+            home.state.put_all(
+                {statistics.PREPARED_KEY: summary, statistics.DISCREDITED_KEY: discredited}
+            )
 
 
 def embed_new_items(peer: Context, report: TickReport) -> None:

@@ -7,14 +7,17 @@ by an environment variable that it inherited. On Windows, only the child itself 
 from __future__ import annotations
 
 import os
+import re
 import signal
-import subprocess
 import sys
 from collections.abc import Collection
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from peer.platform.programs import find_program
+
+if TYPE_CHECKING:
+    import subprocess
 
 TERMINATE = signal.SIGTERM
 KILL = getattr(signal, "SIGKILL", signal.SIGTERM)
@@ -37,6 +40,8 @@ def get_detached_options(inherited_fd: int | None = None) -> dict[str, Any]:
 def get_process_group_options() -> dict[str, Any]:
     """Return the `Popen` options that keep the terminal's Ctrl-C from reaching a child."""
     if sys.platform == "win32":
+        import subprocess
+
         return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
     return {"process_group": 0}
 
@@ -89,6 +94,13 @@ def is_process_running(pid: int) -> bool:
 
 def find_host_pid() -> int:
     """Return the PID of the program that started this process, looking past any shells."""
+    with suppress(OSError, ValueError):  # On Linux, this spares a hook the import of psutil.
+        pid = os.getppid()
+        while True:
+            name, _, fields = _read_process_file(pid, "stat").partition("(")[2].rpartition(")")
+            if name.lower() not in _LAUNCHERS:
+                return pid
+            pid = int(fields.split()[1])
     import psutil
 
     launchers = _LAUNCHERS + (_WINDOWS_LAUNCHERS if sys.platform == "win32" else ())
@@ -131,6 +143,10 @@ def describe_process(pid: int) -> str:
 
 def read_command_line(pid: int) -> list[str]:
     """Return a process's arguments, including its program, or an empty list if they are hidden."""
+    with suppress(OSError):
+        arguments = _read_process_file(pid, "cmdline").removesuffix("\0").split("\0")
+        if len(arguments) > 1 or re.fullmatch(r"\S+", arguments[0]):
+            return arguments  # Otherwise the process has changed its title, which psutil handles.
     import psutil
 
     try:
@@ -147,6 +163,8 @@ def uses_terminal(pid: int) -> bool:
     try:
         paths = [os.readlink(f"/proc/{pid}/fd/{descriptor}") for descriptor in (0, 1)]
     except OSError:
+        import subprocess
+
         lsof = find_program("lsof") or find_program("lsof", "/usr/sbin")
         if lsof is None:
             return True
@@ -164,3 +182,9 @@ def list_open_files(pid: int) -> list[str]:
         return [file.path for file in psutil.Process(pid).open_files()]
     except (psutil.Error, OSError):
         return []
+
+
+def _read_process_file(pid: int, name: str) -> str:
+    """Return a file of Linux's /proc, or raise OSError if the system or the process has none."""
+    with open(f"/proc/{pid}/{name}", "rb") as file:
+        return os.fsdecode(file.read())

@@ -35,7 +35,7 @@ from peer.reputation.evidence import (
     sum_evidence,
     weigh_reports,
 )
-from peer.storage import Home
+from peer.storage import Home, statistics
 from peer.storage.knowledge import OpinionRecord
 from peer.storage.misbehaviour import MisbehaviourProof
 from peer.storage.task_results import TaskResult
@@ -92,6 +92,10 @@ class ReputationScorer:
         """Return whether so many of a peer's claims were wrong that none is relied on (REP-9)."""
         ledger = self._get_ledger()
         return author != self.address and author in ledger.suspects and author in ledger.discredited
+
+    def list_discredited(self) -> list[str]:
+        """Return the full addresses of the discredited peers, in alphabetical order."""
+        return sorted(self._get_ledger().discredited)
 
     def is_credible(self, address: str) -> bool:
         """Return whether a peer is trusted and not discredited."""
@@ -280,7 +284,11 @@ class _Ledger:
 
     @cached_property
     def discredited(self) -> set[str]:
-        """The addresses of the discredited peers."""
+        """The addresses of the discredited peers. A tick may have stored them already."""
+        stored = self.home.state.get_many(statistics.PREPARED_KEY, statistics.DISCREDITED_KEY)
+        prepared = stored.get(statistics.PREPARED_KEY)
+        if prepared and prepared == statistics.summarize_knowledge(self.home.db):
+            return set(str(stored[statistics.DISCREDITED_KEY]).split())
         return self._find_discredited(self.reports)
 
     def _find_discredited(self, reports: EvidenceByPeer) -> set[str]:

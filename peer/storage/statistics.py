@@ -18,6 +18,9 @@ _ANY_TASK = "SELECT 1 FROM task LIMIT 1"
 LEASE_EXPIRED: Final = "lease-expired"
 # Earlier versions stored no code, only a reason that contains this text.
 _LEGACY_LEASE_EXPIRED_TEXT = "was not heard of"
+# The `summarize_knowledge` of the last tick that prepared for hooks, and whom it found discredited.
+PREPARED_KEY = "prepared_knowledge"
+DISCREDITED_KEY = "discredited"
 SESSION_KEY = "session"  # The key for the state and time that an agent hook last reported.
 _SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 
@@ -31,9 +34,21 @@ def has_unfinished_tasks(db: Database) -> bool:
     return db.read_one(f"{query} LIMIT 1") is not None
 
 
-def get_newest_node(db: Database) -> int:
-    """Return the row id of the newest knowledge item, or 0, without loading the knowledge store."""
-    return int(db.read("SELECT coalesce(max(n), 0) FROM node")[0][0])
+def summarize_knowledge(db: Database) -> str:
+    """Return a text that changes with the knowledge, and with all else that reputations depend on.
+
+    Unlike a change stamp, it can be compared between processes. Items that are deleted without a
+    retraction change it only on the next day.
+    """
+    [row] = db.read(
+        "SELECT (SELECT n || id FROM node ORDER BY n DESC LIMIT 1),"
+        " (SELECT count(*) || ' ' || total(length(keys)) FROM document),"
+        " (SELECT count(*) FROM carried), (SELECT count(*) FROM evidence),"
+        " (SELECT group_concat(name) FROM self WHERE name BETWEEN 'muted:' AND 'muted;'),"
+        " (SELECT value / ? FROM self WHERE name = 'lived_ms')",
+        DAY_MS,
+    )
+    return repr(tuple(row)) if row[0] else ""
 
 
 def summarize_pending_actions(db: Database) -> str:

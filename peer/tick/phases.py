@@ -42,7 +42,7 @@ from peer.governance.escalations import send_escalations
 from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
 from peer.health.liveness import update_liveness
-from peer.knowledge.indexing import embed_new_items, index_new_items
+from peer.knowledge.indexing import embed_new_items, prepare_for_hooks
 from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
@@ -201,7 +201,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
     update_wake_notices(peer)
     peer.home.erasures.erase_orphans(peer.home.state.age_days)
     peer.home.erasures.purge_if_needed()
-    index_new_items(peer)
+    prepare_for_hooks(peer)
     embed_new_items(peer, report)
 
 

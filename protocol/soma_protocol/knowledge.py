@@ -115,7 +115,9 @@ _STOP_WORDS = frozenset(
 )
 
 # Each kana and Han character counts as a word.
-_CJK_CHARACTER = re.compile("([\u3040-\u30ff\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff])")
+_CJK_CHARACTER = (
+    "([\u3040-\u30ff\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff])"  # Slow to compile.
+)
 
 # The sort order of claim states in results; lower comes first.
 STATE_RANK: dict[ClaimState, int] = {
@@ -215,7 +217,7 @@ def _is_abbreviation(word: str) -> bool:
 
 def separate_cjk(text: str) -> str:
     """Put spaces around each kana and Han character, so that it is indexed as a word."""
-    return _CJK_CHARACTER.sub(r" \1 ", text)
+    return text if text.isascii() else re.sub(_CJK_CHARACTER, r" \1 ", text)
 
 
 def compute_belief(

@@ -9,7 +9,7 @@ signature, and no key exists under which arbitrary messages verify:
     SIG-5   S is below the group order L, so adding L gives no second signature
 
 This matches libsodium in the published comparisons of edge cases. No other module imports
-`cryptography` for signatures.
+`cryptography` for signatures. It is imported on first use, because hooks need only the other parts.
 
 An envelope is one line of canonical JSON:
 
@@ -25,13 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
-from hashlib import sha256
-from typing import Any
-
-from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from typing import TYPE_CHECKING, Any
 
 from soma_protocol import limits
 from soma_protocol.cache import memoized, prime_cache
@@ -46,6 +40,9 @@ from soma_protocol.canonical import (
 )
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 _FINGERPRINT_CHARS = 26  # 130 bits
 _FINGERPRINT_GROUPS = (5, 4, 4, 5, 4, 4)
@@ -81,6 +78,8 @@ def verify_signature(public_key: bytes, message: bytes, signature: bytes) -> boo
         message: The signed bytes.
         signature: The raw 64-byte signature.
     """
+    from cryptography.exceptions import InvalidSignature
+
     if len(public_key) != limits.key_bytes or len(signature) != limits.signature_bytes:
         return False
     if not _is_valid_point(signature[:32]):
@@ -105,6 +104,8 @@ def is_valid_public_key(public: bytes) -> bool:
 @lru_cache(maxsize=4_096)
 def _load_public_key(public_key: bytes) -> Ed25519PublicKey | None:
     """Return the key object, or None if the key is invalid or weak."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
     if not _is_valid_point(public_key):
         return None
     try:
@@ -126,6 +127,8 @@ class Signer:
 
     def __init__(self, seed: bytes) -> None:
         """Create the key from a 32-byte RFC 8032 seed; raise ValueError for another length."""
+        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
         self._private = Ed25519PrivateKey.from_private_bytes(seed)
         self.public: bytes = self._private.public_key().public_bytes_raw()
         self.key: str = encode_base64(self.public)
@@ -149,12 +152,15 @@ def hkdf_sha256(secret: bytes, salt: bytes, info: bytes) -> bytes:
         salt: The salt, which may be empty.
         info: The context string that separates different uses.
     """
+    from cryptography.hazmat.primitives import hashes
+    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
     return HKDF(algorithm=hashes.SHA256(), length=32, salt=salt or None, info=info).derive(secret)
 
 
 def compute_fingerprint(public: bytes) -> str:
     """Return a public key's fingerprint: 26 base32 characters of its SHA-256 hash (SIG-6)."""
-    return encode_base32(sha256(public).digest())[:_FINGERPRINT_CHARS]
+    return encode_base32(bytes.fromhex(sha256_hex(public)))[:_FINGERPRINT_CHARS]
 
 
 def root_fingerprint(network: str) -> str:

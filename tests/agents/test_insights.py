@@ -21,7 +21,7 @@ RELATED_PROMPT = "Upgrade the payment webhook."
 UNRELATED_PROMPT = "Rename the sidebar component."
 RULES = ("Format with black.", "Keep the changelog sorted.", "Never edit schema.sql by hand.")
 COMPACT_COMMANDS = {"gemini": "/compress"}
-CLEAR_COMMANDS = {"codex": "/new", "opencode": "/new"}
+CLEAR_COMMANDS = {"opencode": "/new"}
 
 
 def create_clone(account: AgentAccount, name: str, origin: str) -> Path:

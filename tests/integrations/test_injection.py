@@ -140,6 +140,18 @@ def test_untrusted_insight_enters_no_prompt_until_a_person_endorses_it(team: Tea
     assert FACT in team.submit()
 
 
+def test_author_is_left_out_as_soon_as_it_is_discredited(team: Team) -> None:
+    """INJECT-1: before and after a tick has stored the verdict."""
+    ids = [team.share(f"False claim {number}.") for number in range(3)]
+    team.share()
+    assert FACT in team.submit()
+    for insight_id in ids:
+        team.core.dispute(insight_id, "It is false.")
+    assert team.submit(session_id="second") == ""
+    team.core.tick()
+    assert team.submit(session_id="third") == ""
+
+
 def test_agents_briefing_quotes_only_trustworthy_insights_in_its_scope(team: Team) -> None:
     """INJECT-1."""
     team.share("Rule of the shop.", repository=SHOP)
@@ -203,7 +215,7 @@ def test_prompt_hook_process_loads_no_slow_package(team: Team) -> None:
     )
     assert FACT in json.loads(process.stdout)["hookSpecificOutput"]["additionalContext"]
     modules = {line.rpartition("|")[2].strip() for line in process.stderr.splitlines()}
-    assert modules.isdisjoint({"click", "pydantic", "numpy", "onnxruntime"})
+    assert modules.isdisjoint({"click", "pydantic", "numpy", "onnxruntime", "cryptography"})
 
 
 def test_commands_and_tools_share_for_the_current_repository(

@@ -13,6 +13,7 @@ from pathlib import Path
 import cryptography_vectors
 import pytest
 from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from soma_protocol import signing
@@ -133,7 +134,7 @@ class GullibleKey:
 
 @pytest.fixture
 def gullible(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(signing, "Ed25519PublicKey", GullibleKey)
+    monkeypatch.setattr(ed25519, "Ed25519PublicKey", GullibleKey)
     signing._load_public_key.cache_clear()
     yield
     signing._load_public_key.cache_clear()
@@ -293,7 +294,7 @@ def test_crypto_library_error_on_loading_a_key_fails_verification_without_raisin
         def from_public_bytes(cls, data: bytes) -> Fussy:
             raise ValueError("not on the curve")
 
-    monkeypatch.setattr(signing, "Ed25519PublicKey", Fussy)
+    monkeypatch.setattr(ed25519, "Ed25519PublicKey", Fussy)
     signing._load_public_key.cache_clear()
     assert not verify_signature(SIGNER.public, b"hello", GOOD)
     signing._load_public_key.cache_clear()

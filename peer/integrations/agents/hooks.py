@@ -14,7 +14,6 @@ without a registered session too, and then see only the mail that no session has
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -31,7 +30,6 @@ from peer.integrations.agents.current_session import find_session_by_handle, fin
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.platform.processes import find_host_pid, get_detached_options
 from peer.sessions import registry, waking
-from peer.sessions.collisions import check_edits
 from peer.sessions.inbox import mark_shown_as_read
 from peer.sessions.withheld import take_user_notice
 from peer.storage.agent_sessions import AgentSession, SessionState
@@ -41,7 +39,7 @@ from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
-    from peer.api.peer import Peer
+    from peer.api.inbox import InboxApi
 
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
@@ -70,7 +68,7 @@ class HookResponse:
 class HookCall:
     """One hook call, with the program and the session that made it."""
 
-    peer: Peer
+    peer: InboxApi
     event: str
     payload: HookPayload
     adapter: Adapter
@@ -92,7 +90,7 @@ class HookCall:
         return bool(self.payload.get("agent_id"))
 
 
-def handle_hook(peer: Peer, event: str, payload: HookPayload) -> HookResponse:
+def handle_hook(peer: InboxApi, event: str, payload: HookPayload) -> HookResponse:
     """Return the response to a hook call, and record the state of its session.
 
     Args:
@@ -106,7 +104,7 @@ def handle_hook(peer: Peer, event: str, payload: HookPayload) -> HookResponse:
     return EVENTS[event](call)
 
 
-def _find_session(peer: Peer, adapter: Adapter, payload: HookPayload) -> AgentSession | None:
+def _find_session(peer: InboxApi, adapter: Adapter, payload: HookPayload) -> AgentSession | None:
     if "PEER_TASK" in os.environ or not peer.home.agent_sessions.list_open():
         return None
     if adapter.has_own_process:
@@ -118,7 +116,7 @@ def _find_session(peer: Peer, adapter: Adapter, payload: HookPayload) -> AgentSe
 
 
 @contextmanager
-def _best_effort(peer: Peer, action: str) -> Iterator[None]:
+def _best_effort(peer: InboxApi, action: str) -> Iterator[None]:
     """Run a step whose failure must not change or delay the hook's answer (AGENT-2)."""
     try:
         with peer.home.db.limit_lock_wait(_LOCK_WAIT_MS):
@@ -181,7 +179,7 @@ def _handle_session_start(call: HookCall) -> HookResponse:
     return HookResponse(_build_context_output(call, text, _take_insights(call, None)))
 
 
-def _process_new_knowledge(peer: Peer) -> None:
+def _process_new_knowledge(peer: InboxApi) -> None:
     """Make the insights and opinions that have just arrived count, without waiting for a tick."""
     from peer.tick.phases import process_only
 
@@ -276,6 +274,8 @@ def _handle_before_tool(call: HookCall) -> HookResponse:
 
 def _handle_edit(call: HookCall) -> HookResponse:
     """Record a tool call's edits, and add a warning about collisions to its result (SESS-24)."""
+    from peer.sessions.collisions import check_edits
+
     payload = call.payload
     arguments = payload.get("tool_input")
     if call.event in EDIT_EVENTS and isinstance(arguments, dict) and "PEER_TASK" not in os.environ:
@@ -393,8 +393,10 @@ def describe_halt(peer: Context) -> str | None:
     return message
 
 
-def _start_background_tick(peer: Peer) -> None:
+def _start_background_tick(peer: InboxApi) -> None:
     """Start a tick in the background unless one started within the last minute."""
+    import subprocess
+
     state = peer.home.state
     now_ms = peer.context.clock.wall_ms()
     if (

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from peer.api.peer import Peer
+from peer.api.inbox import InboxApi
 from peer.integrations.agents.fast_hook import read_input
 from peer.integrations.agents.hooks import handle_hook
 from peer.locator import Locator
@@ -21,6 +21,12 @@ from soma_protocol.errors import SomaError
 
 # These variables tell a hook who started it. All other PEER_ variables are ignored.
 _CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
+
+
+class _ReadingPeer(InboxApi):
+    """A peer that is not expected to sign anything."""
+
+    _defers_key = True
 
 
 def answer_prompt_hook(argv: Sequence[str]) -> bool:
@@ -38,7 +44,7 @@ def answer_prompt_hook(argv: Sequence[str]) -> bool:
     try:
         identity = Locator(home=home, name=options["--as"], environment={}).identity()
         drop_inherited_settings()
-        output = handle_hook(Peer(*identity), argv[1], parse_payload(read_input())).output
+        output = handle_hook(_ReadingPeer(*identity), argv[1], parse_payload(read_input())).output
         if output is not None:
             sys.stdout.write(f"{json.dumps(output)}\n")
             sys.stdout.flush()

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 from collections.abc import Sequence
 from functools import cached_property, partial
 from typing import Any
@@ -73,6 +72,8 @@ class ClaudeAdapter(Adapter):
 
     def list_wakers(self) -> Sequence[Waker]:
         """Return the monitor if it is running, and the socket if the session has one."""
+        import socket
+
         wakers = []
         if monitor.is_running(self.folder, self._host_pid):
             wake = partial(monitor.post_notice, self.folder, self._host_pid)
@@ -108,6 +109,8 @@ class ClaudeAdapter(Adapter):
 
 def _send_to_socket(notice: str) -> None:
     """Write a notice to the session's socket, which acknowledges nothing."""
+    import socket
+
     requests = (
         {"type": "auth", "token": os.environ.get("CLAUDE_CODE_MESSAGING_TOKEN", "")},
         {"type": "user", "message": {"role": "user", "content": notice}},

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any
@@ -100,6 +99,8 @@ class OpencodeAdapter(Adapter):
         Raises:
             WakeError: The plugin cannot be reached, or opencode refused the request.
         """
+        import socket
+
         port, _, token = os.environ.get(_CHANNEL_VARIABLE, "").partition(" ")
         request = {"token": token, "options": self._read_start_options(), **fields}
         try:
