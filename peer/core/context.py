@@ -252,7 +252,9 @@ def open_peer(
         identity=identity if key is None else replace(identity, key=key),
         home=home,
         share=watchdog_share or share,
-        signer=keys.DeferredSigner(load_signer) if defer_key else load_signer(),
+        signer=keys.DeferredSigner(key or identity.key, load_signer)
+        if defer_key
+        else load_signer(),
         clock=clock,
         entropy=entropy,
         folder=folder,

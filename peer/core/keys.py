@@ -41,8 +41,9 @@ class DeferredSigner(Signer):
 
     __slots__ = ("_load",)
 
-    def __init__(self, load: Callable[[], Signer]) -> None:
-        """Wrap a function that loads the key."""
+    def __init__(self, key: str, load: Callable[[], Signer]) -> None:
+        """Wrap a function that loads the private key whose public key is `key`."""
+        self.key = key
         self._load = load
 
     def __getattr__(self, name: str) -> Any:

@@ -88,10 +88,10 @@ def _limit_count(insights: Sequence[RelevantInsight]) -> list[RelevantInsight]:
 
 
 def _digest_texts(insight: RelevantInsight) -> set[str]:
-    return {digest_text(part.text) for part in (insight, insight.correction) if part is not None}
+    return {_digest_text(part.text) for part in (insight, insight.correction) if part is not None}
 
 
-def digest_text(text: str) -> str:
+def _digest_text(text: str) -> str:
     """Return the key under which an insight's text is recorded as shown."""
     return sha256(" ".join(text.split()).encode()).hexdigest()[:32]
 

@@ -6,13 +6,15 @@ sends it back, or when its agent gives up. Outages, rate limits and merge confli
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.key_value import KeyValueStore
-from peer.storage.tasks import Task
 from soma_protocol.knowledge import extract_keywords
 from soma_protocol.tasks import BUILTIN_METHODS, THINK, Outcome
+
+if TYPE_CHECKING:
+    from peer.storage.tasks import Task
 
 MAX_RESULTS_PER_WORKER = 200
 MAX_AGE_DAYS = 365

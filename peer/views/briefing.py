@@ -52,7 +52,7 @@ _RECENT_ITEMS = 5
 BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
 _SENT_SECTIONS = ("open", "outbox", "sent")
-_INSIGHT_SECTIONS = ("learned", "new")
+_INSIGHT_SECTIONS = ("starter", "learned", "new")
 _CURSOR_KEY = "restart_node"
 _PEER_STATES_KEY = "restart_peers"
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
@@ -301,10 +301,9 @@ def _withhold_insights(
         withheld -= {node.id for node in filter_trustworthy(peer, in_scope)}
     return {
         section: [
-            # The starter digest has already passed these checks.
-            replace(entry, quote="") if entry.id in withheld and section != "starter" else entry
+            replace(entry, quote="") if entry.id in withheld else entry
             for entry in entries
-            if quotes_any or section not in _INSIGHT_SECTIONS
+            if quotes_any or section not in _INSIGHT_SECTIONS or not entry.id
         ]
         for section, entries in entries_by_section.items()
     }
@@ -463,7 +462,9 @@ class _EntryCollector:
         is_user = peer.caller.session_id is None
         digest = load_starter_digest(peer, build_scope(peer, repository, any_repository=is_user))
         if digest is not None:
-            yield BriefingEntry(f"{digest.mentor} is your mentor; ask it what you need to know")
+            yield BriefingEntry(
+                f"{digest.mentor} is your mentor; ask it, or run `peer knowledge mentor`"
+            )
             yield from self._make_claim_entries(digest.insights)
 
     def _list_challenged_claims(self) -> Iterator[BriefingEntry]:

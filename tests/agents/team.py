@@ -85,7 +85,7 @@ class Responder:
     def __call__(self, request: ModelRequest) -> ModelResponse:
         if not any(tool.endswith("_read_inbox") for tool in request.tools):
             return "Title"  # The program only wants a title for the conversation.
-        if "detailed summary" in request.user:
+        if "a detailed summary of the conversation" in request.user:
             return "<summary>Nothing happened.</summary>"  # Claude Code compacts its context.
         results = request.tool_results
         if results:

@@ -99,7 +99,9 @@ def test_insight_is_repeated_only_after_compacting_or_clearing(
         assert run_turn(agent, RELATED_PROMPT).count(MARKER) == 1
 
         run_command(agent, COMPACT_COMMANDS.get(program, "/compact"))
-        remaining = run_turn(agent, UNRELATED_PROMPT).count(MARKER)
+        context = run_turn(agent, UNRELATED_PROMPT)
+        assert "Finished turn 1." not in context, agent.terminal.read_screen()
+        remaining = context.count(MARKER)
         assert run_turn(agent, RELATED_PROMPT).count(MARKER) == remaining + 1
         assert run_turn(agent, RELATED_PROMPT).count(MARKER) == remaining + 1
 

@@ -155,27 +155,19 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
 
 def _handle_session_start(call: HookCall) -> HookResponse:
     """Receive new mail and return a briefing for a session that is new or has lost its context."""
-    from peer.knowledge.injection import digest_text
     from peer.views.briefing import build_briefing
 
     peer = call.peer
     _record_state(call, None)
     peer.inbox()
     _process_new_knowledge(peer)
-    briefing = build_briefing(peer.context, with_insights=False)
-    text = briefing.as_text()
+    text = build_briefing(peer.context, with_insights=False).as_text()
     if peer.warning is not None:
         # The warning can name files in the shared folder, which anyone can create.
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
-    conversation = call.adapter.identify_hook_conversation(call.payload)
-    with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
-        if call.payload.get("source") != "resume":
-            peer.home.shown_insights.forget(conversation)
-        if conversation:
-            # A shortened insight has another digest, so it can still be shown in full.
-            starter = [section for section in briefing.parts if section.name == "starter"]
-            digests = [digest_text(entry.quote) for part in starter for entry in part.entries]
-            peer.home.shown_insights.add(conversation, digests, peer.context.clock.wall_ms())
+    if call.payload.get("source") != "resume":
+        with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
+            peer.home.shown_insights.forget(call.adapter.identify_hook_conversation(call.payload))
     return HookResponse(_build_context_output(call, text, _take_insights(call, None)))
 
 

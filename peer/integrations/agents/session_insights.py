@@ -13,6 +13,7 @@ from peer.core.context import Context
 from peer.integrations.agents.adapters.base import HookPayload
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, select_unseen
 from peer.knowledge.relevance import (
+    MAX_SUPPORTED_CANDIDATES,
     RelevantInsight,
     Scope,
     find_relevant_insights,
@@ -49,10 +50,21 @@ def select_insights(
         prompt: The user's prompt, or None at the start of the conversation.
     """
     if prompt is None:
-        insights = list_best_supported_insights(peer, scope, MAX_INSIGHTS)
+        insights = _list_opening_insights(peer, scope)
     else:
         insights = find_relevant_insights(peer, prompt, scope, limit=MAX_INSIGHTS, semantic=False)
     return select_unseen(peer, conversation, insights)
+
+
+def _list_opening_insights(peer: Context, scope: Scope) -> list[RelevantInsight]:
+    """Return the best-supported insights. A newcomer first gets those of its starter digest."""
+    from peer.knowledge.mentoring.starter import load_starter_digest
+
+    digest = load_starter_digest(peer, scope)
+    recommended = {node.id for node in digest.insights} if digest else set()
+    insights = list_best_supported_insights(peer, scope, MAX_SUPPORTED_CANDIDATES)
+    insights.sort(key=lambda insight: recommended.isdisjoint(insight.ids))
+    return insights[:MAX_INSIGHTS]
 
 
 def format_session_insights(peer: Context, insights: list[RelevantInsight], scope: Scope) -> str:
