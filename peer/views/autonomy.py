@@ -178,7 +178,7 @@ def _list_missing_resources(peer: Context) -> Iterator[MissingRequirement]:
         yield MissingRequirement(
             name="goal",
             text="there is no goal to pursue",
-            remedy="a steward can add one with `peer goal add ID TEXT`; or see `peer brain`",
+            remedy="a steward can add one with `peer goal add ID TEXT`",
         )
     if path := get_autonomy_repository(peer):
         try:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support.autonomy import WAIT, plan_task
 from tests.support.cli_tasks import add_script_engine
-from tests.support.git_repositories import repo
+from tests.support.git_repositories import repo, run_git
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 
@@ -43,5 +43,7 @@ def test_goal_ends_as_code_from_another_peer_whose_unreported_cost_is_charged(
     assert (plan["kind"], goal["kind"], goal["worker"]) == ("plan", "goal", "scout")
     assert goal["cost"] >= 0.1
     assert (repo / "price.txt").read_text() == "wrong\n"
+    run_git(repo, "config", "user.name", "Kay")
+    run_git(repo, "config", "user.email", "kay@example.org")
     account("task", "merge", goal["id"])
     assert (repo / "price.txt").read_text() == "right\n"

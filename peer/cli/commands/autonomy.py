@@ -113,8 +113,8 @@ def _format_status(status: AutonomyStatus) -> Iterator[str]:
         f"last 24 hours{reserved}"
     )
     yield f"  goals   {', '.join(status.goals) or 'none'}"
-    no_repository = "none; give it a repository with `peer autonomy on --repo DIR`"
-    yield f"  code    {output.sanitize_line(status.repository or no_repository)}"
+    no_repository = "none; add one with `peer autonomy on --repo DIR`"
+    yield f"  repo    {output.sanitize_line(status.repository or no_repository)}"
     yield f"  squads  {', '.join(status.squads) or 'none, so its tasks run on this machine'}"
     yield f"  votes   {', '.join(status.votable) or 'none; the charter has no votable key'}"
     for requirement in status.missing:
