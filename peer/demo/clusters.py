@@ -110,9 +110,7 @@ class _ClusterDemo:
         self._print_heading("A question is answered from two teams away")
         self.publish("lab", "ada", Insight(text="The seal of pump 7 shrinks below 4 °C and leaks."))
         self.run_rounds(1)
-        question_id = self.publish(
-            "port", "eli", Question(text="Why does pump 7 leak in the morning?")
-        )
+        question_id = self.publish("port", "eli", Question(text="Why does pump 7 leak?"))
         for hours in range(6, 99, 6):
             self.run_rounds(1)
             answer = self._find_answer(question_id)

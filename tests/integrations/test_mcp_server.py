@@ -70,6 +70,8 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
                 "add_task",
                 "take_task",
                 "finish_task",
+                "propose",
+                "vote",
             }
             for tool in tools:
                 assert tool.description

@@ -274,7 +274,7 @@ class TestNothingLeaks:
         network.send("scout", "all", make_insight("copper conducts", "metal"))
         with count_handler_calls() as seen:
             item_id = network.send(
-                "core", "scout", Question(text=SECRET, topics=("metal",)), encrypt=True
+                "core", "scout", Question(text="What conducts?"), encrypt=True
             ).ids[0]
             network.run_rounds(3)
         assert seen["scout@lab.eu", item_id] == 1
@@ -303,7 +303,7 @@ class TestNothingLeaks:
         """SEAL-8."""
         network = make_network()
         network.send("scout", "all", make_insight("copper conducts", "metal"))
-        network.send("core", "scout", Question(text=SECRET, topics=("metal",)), encrypt=True)
+        network.send("core", "scout", Question(text="What conducts?"), encrypt=True)
         members = network.members()
         network.encryption.pop(network.peers["core"].signer.key)
         network.sign_roster(members)
