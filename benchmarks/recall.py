@@ -12,27 +12,26 @@ import random
 import tempfile
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from unittest.mock import patch
 
 from benchmarks import corpus
 from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from peer.knowledge import embedding
-from peer.knowledge.beliefs import Beliefs, split_query_words
 from peer.knowledge.recall import (
-    MIN_RANKED_CANDIDATES,
     KnowledgeSearch,
     Query,
     RecallResult,
     ignore_progress,
 )
-from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
+from peer.knowledge.semantic import SemanticIndex
 from peer.mail.send import send_items
 from peer.storage import Home, create_home, open_home
-from peer.storage.knowledge_index import NodeFilter
 from peer.storage.vectors import NodeVector
 from peer.tick.phases import run_tick
 from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_item
 from soma_protocol.page import ALL
+from soma_protocol.words import split_query
 
 ROUNDS = 60
 STORED_INSIGHTS = 100_000
@@ -78,10 +77,10 @@ def _compare_searches(path: str, rounds: int) -> None:
 
     def measure_full_text() -> float:
         text = next(queries)
-        return measure(lambda: _search_full_text(home, text))
+        return measure(lambda: _search(home, text))
 
     def measure_plain_fts() -> float:
-        expression = " OR ".join(f'"{word}"' for word in split_query_words(next(queries)))
+        expression = " OR ".join(f'"{word}"' for word in split_query(next(queries)))
         sql = "SELECT rowid FROM known_words WHERE known_words MATCH ? ORDER BY rank LIMIT 20"
         return measure(lambda: home.db.read(sql, expression))
 
@@ -92,7 +91,8 @@ def _compare_searches(path: str, rounds: int) -> None:
         def measure_hybrid() -> float:
             text = next(queries)
             vector = semantic_index.embed_text(text)
-            return measure(lambda: _search_hybrid(home, semantic_index, text, vector))
+            with patch.object(SemanticIndex, "embed_text", return_value=vector):
+                return measure(lambda: _search(home, text, semantic=True))
 
         trials[HYBRID] = measure_hybrid
     else:
@@ -113,21 +113,9 @@ def _compare_searches(path: str, rounds: int) -> None:
     home.close()
 
 
-def _search_full_text(home: Home, text: str) -> RecallResult:
-    query = Query(text=text, semantic=False)
+def _search(home: Home, text: str, *, semantic: bool = False) -> RecallResult:
+    query = Query(text=text, semantic=semantic)
     return KnowledgeSearch(home, LOCAL_PEER, NOW).run(query, ignore_progress, lambda answer: 0)
-
-
-def _search_hybrid(home: Home, semantic_index: SemanticIndex, text: str, vector: object) -> object:
-    semantic_index.embed_pending(1, ignore_progress)
-    cosines = semantic_index.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES)
-    text_matches = home.knowledge_index.search(
-        split_query_words(text),
-        NodeFilter(),
-        MIN_RANKED_CANDIDATES,
-        min_relative_score=MIN_RELATIVE_TEXT_SCORE,
-    )
-    return Beliefs(home, LOCAL_PEER, NOW).fuse_rankings([text_matches, list(cosines)])
 
 
 def _compare_ingestion(rounds: int) -> None:
@@ -181,12 +169,12 @@ def _compare_opening(path: str, rounds: int) -> None:
     item = _build_insight(MANY + 1, Insight(text="one word is rare: zeugma"))
     with home.transaction(durable=False):
         home.knowledge.add(item, ALL, (), 0)
-    _search_full_text(home, "zeugma")
+    _search(home, "zeugma")
     home.close()
 
     def open_and_search() -> None:
         home = open_home(path)
-        assert len(_search_full_text(home, "zeugma").hits) == 1
+        assert len(_search(home, "zeugma").hits) == 1
         home.close()
 
     def open_only() -> None:

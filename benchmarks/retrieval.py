@@ -7,8 +7,9 @@ similarity minus 0.2, and it is relevant at 0.5 or more. Two queries have no rel
 only for nDCG.
 
 The unlabelled data set is 1,500 docstrings. The query is a summary line, and the relevant document
-is the rest of that docstring. `MIN_RELATIVE_TEXT_SCORE` was tuned on this set; two values were then
-compared on the labelled set.
+is the rest of that docstring.
+
+`benchmarks.relevance` adds three FAQs, short team notes and coding prompts.
 """
 
 from __future__ import annotations
@@ -23,16 +24,16 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, NamedTuple
 
-from benchmarks import corpus
+from benchmarks import corpus, relevance
 from benchmarks.measure import print_verdict
-from peer.knowledge import embedding
-from peer.knowledge.beliefs import Beliefs, split_query_words
+from peer.knowledge import embedding, ranking
 from peer.knowledge.recall import MIN_RANKED_CANDIDATES
-from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
+from peer.knowledge.semantic import SemanticIndex
 from peer.storage import Home, create_home
 from peer.storage.knowledge_index import NodeFilter
 from peer.storage.vectors import NodeVector
 from soma_protocol.messages import Insight, ItemHead, build_item
+from soma_protocol.words import split_query
 
 ROUNDS = 1
 TOP_K = 10
@@ -40,7 +41,10 @@ DOCSTRINGS = 1_500
 QUERIES = 400
 MIN_RELEVANT_SIMILARITY = 0.5
 MIN_SIMILARITY = 0.2
-TARGETS = ("hybrid search beats full-text and vector search on recall@10 and nDCG@10",)
+TARGETS = (
+    "hybrid search beats full-text and vector search on recall@10 and nDCG@10",
+    *relevance.TARGETS,
+)
 METHODS = ("FTS5", "vectors", "hybrid")
 Gains = Mapping[int, float]  # The gain of each text, by its index in the collection.
 
@@ -55,8 +59,9 @@ class Case(NamedTuple):
 
 def run(rounds: int) -> None:
     """Print a table for each data set. The results are deterministic, so `rounds` is ignored."""
+    relevance.print_scores()
     if embedding.list_missing_requirements():
-        print("  skipped: requires", ", ".join(embedding.list_missing_requirements()))
+        print("\nHybrid search skipped: requires", ", ".join(embedding.list_missing_requirements()))
         return
     if find_spec("gensim") is None:
         print("  labelled data set skipped: gensim is not installed")
@@ -106,16 +111,19 @@ def rank_texts(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
     """Return each search method's ranking, as indexes of the texts passed to `build_home`."""
     text_index = home.knowledge_index
     semantic_index = SemanticIndex(home)
-    words = split_query_words(text)
-    vector_matches = list(semantic_index.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES))
-    text_matches = text_index.search(
-        words, NodeFilter(), MIN_RANKED_CANDIDATES, min_relative_score=MIN_RELATIVE_TEXT_SCORE
-    )
-    fused = Beliefs(home, "me@lab", 1).fuse_rankings([text_matches, vector_matches])
+    words = split_query(text)
+    text_scores = text_index.search(words, NodeFilter(), MIN_RANKED_CANDIDATES)
+    matched_words = text_index.get_matched_words(words, list(text_scores))
+    cosines = semantic_index.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES)
+    all_cosines = cosines | semantic_index.compare(vector, text_scores)
+    scores_by_method = {
+        "FTS5": ranking.compute_relevance(text_scores, matched_words, None),
+        "vectors": cosines,
+        "hybrid": ranking.compute_relevance(text_scores, matched_words, all_cosines),
+    }
     return {
-        "FTS5": [row_id - 1 for row_id in text_index.search(words, NodeFilter(), TOP_K)],
-        "vectors": [row_id - 1 for row_id in vector_matches],
-        "hybrid": [hit.node.row_id - 1 for hit in fused],
+        method: [row_id - 1 for row_id in sorted(scores, key=scores.__getitem__, reverse=True)]
+        for method, scores in scores_by_method.items()
     }
 
 

@@ -74,6 +74,7 @@ class KnowledgeApi(PeerBase):
         from peer.core.validation import validate_topics
         from peer.governance.squads import load_own_squads
         from peer.knowledge.recall import KnowledgeSearch, Query
+        from peer.knowledge.trust import filter_trustworthy
 
         if topic is not None:
             [topic] = validate_topics(topic)
@@ -94,7 +95,14 @@ class KnowledgeApi(PeerBase):
         )
         has_squad_items = self.home.knowledge.has_squad_items()
         squads = load_own_squads(self.home, self.identity) if has_squad_items else ()
-        search = KnowledgeSearch(self.home, self.address, SystemClock().wall_ms(), squads=squads)
+        search = KnowledgeSearch(
+            self.home,
+            self.address,
+            SystemClock().wall_ms(),
+            squads=squads,
+            # Few searches find a correction, and the others need not open the context.
+            trustworthy=lambda nodes: filter_trustworthy(self.context, nodes),
+        )
         return search.run(request, progress, size or _measure_json_bytes)
 
     def topics(self) -> dict[str, int]:

@@ -189,7 +189,7 @@ def format_claim(claim: Claim, max_lines: int | None = None) -> list[str]:
 
 
 def format_search_hit(hit: RecallHit) -> list[str]:
-    """Format a search hit with its author, certainty, matched terms and quoted text."""
+    """Format a search hit with its author, certainty, matched terms, text and replacements."""
     tags = [hit.at[:10], f"trust {hit.trust:g}"]
     if hit.certainty is not None:
         tags.insert(1, f"certainty {hit.certainty:g}")
@@ -200,10 +200,25 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     matches += [f"similarity {hit.meaning:g}"] if hit.meaning is not None else []
     match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
     header = f"{bold(hit.id[:ID_CHARS])}  {_format_sender(hit.sender, hit.via)}  {hit.kind}  "
-    return [
-        f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}",
-        *format_quoted_text(hit.text),
-    ]
+    lines = [f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}"]
+    scope = [f"repository {hit.repository}"] if hit.repository else []
+    scope += [f"squad {hit.squad}"] if hit.squad else []
+    if scope:
+        lines.append(f"    applies to {sanitize_line(', '.join(scope))}")
+    lines += format_quoted_text(hit.text)
+    if len(hit.authors) > 1:
+        lines.append(f"    also shared by {sanitize_line(', '.join(hit.authors[1:]))}")
+    for label, insights in (
+        ("superseded by", [hit.successor] if hit.successor else []),
+        ("proposed correction", hit.corrections),
+        ("proposes to replace", hit.corrects),
+    ):
+        for insight in insights:
+            lines.append(
+                f"    {label} {insight.id[:ID_CHARS]} from {sanitize_line(insight.sender)}:"
+            )
+            lines += format_quoted_text(insight.text)
+    return lines
 
 
 def _list_claim_warnings(claim: Claim | RecallHit) -> list[str]:

@@ -1,7 +1,7 @@
-"""Compute beliefs, search rankings, trust and expertise from a home's stored knowledge.
+"""Compute beliefs, trust and expertise from a home's stored knowledge.
 
-This module reads only the home and writes only the full-text index. It gathers the evidence for the
-pure rules in `soma_protocol` (`knowledge`, `opinion`, `reputation`, `expertise`).
+This module reads only the home. It gathers the evidence for the pure rules in `soma_protocol`
+(`knowledge`, `opinion`, `reputation`, `expertise`).
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from functools import cached_property
 from peer.reputation.scores import ReputationScorer
 from peer.storage import Home
 from peer.storage.knowledge import KnowledgeNode
-from peer.storage.knowledge_index import NodeFilter
 from soma_protocol.expertise import (
     UNRATED_SCORE,
     ExpertCandidate,
@@ -26,34 +25,38 @@ from soma_protocol.knowledge import (
     Belief,
     IncomingEdge,
     compute_belief,
-    extract_keywords,
 )
-from soma_protocol.messages import Announcement, Answer, Insight, Question
+from soma_protocol.messages import Announcement, Answer, Insight
 from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
-from soma_protocol.words import split_query
 
 CLAIM_KINDS = (Insight.kind, Answer.kind)
-MAX_CANDIDATES = 200  # Full-text matches that are re-ranked by belief.
 MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
 RECENT_DAYS = 7
 DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
 ANNOUNCEMENT_ACTIVE_DAYS = 30
-MAX_COMPARED_CHARS = 4_000  # Only this prefix of an insight is compared with a question.
-_MAX_QUERY_WORDS = 32
-RRF_K = 60  # The customary rank offset in reciprocal rank fusion.
 
 VisibilityFilter = Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]]
 
 
 @record
 class SearchHit:
-    """A knowledge item that matches a search, scored by relevance and certainty."""
+    """A knowledge item that matches a search, scored by relevance and certainty.
+
+    Attributes:
+        copies: Further insights with the same text.
+    """
 
     node: KnowledgeNode
     belief: Belief
     topics: tuple[str, ...]
     score: float
+    copies: tuple[KnowledgeNode, ...] = ()
+
+    @property
+    def nodes(self) -> tuple[KnowledgeNode, ...]:
+        """The item and its copies."""
+        return (self.node, *self.copies)
 
 
 class Beliefs:
@@ -151,63 +154,6 @@ class Beliefs:
             counted_edges.append(edge)
         return counted_edges, lambda author: trust_by_author.get(author, self.get_trust(author))
 
-    def search(
-        self,
-        text: str,
-        search_filter: NodeFilter,
-        max_hits: int,
-        max_candidates: int = MAX_CANDIDATES,
-    ) -> list[SearchHit]:
-        """Run a full-text search and rank the matches by relevance and belief.
-
-        Args:
-            text: The query. If it has no words, the newest items are returned.
-            search_filter: Restricts the items that are searched.
-            max_hits: The maximum number of results.
-            max_candidates: The maximum number of matches to rank.
-        """
-        query_words = split_query_words(text)
-        index = self.home.knowledge_index
-        if not query_words:
-            return self.fuse_rankings([index.list_newest(search_filter, max_candidates)])[:max_hits]
-        row_ids = index.search(
-            query_words, search_filter, max_candidates, reserved_for_supported=max_candidates // 5
-        )
-        return self.fuse_rankings([row_ids])[:max_hits]
-
-    def fuse_rankings(self, rankings: Sequence[Sequence[int]]) -> list[SearchHit]:
-        """Merge lists of row ids into one ranking by reciprocal rank fusion (Cormack et al. 2009).
-
-        Among items of similar relevance, the more certain one ranks higher. An answer ranks above
-        its question. Expired, superseded and retracted items rank last.
-        """
-        relevance: dict[int, float] = defaultdict(float)
-        for ranking in rankings:
-            for rank, row_id in enumerate(ranking, 1):
-                relevance[row_id] += 1 / (RRF_K + rank)
-        candidates = self.home.knowledge.get_by_row_ids(list(relevance)).values()
-        nodes = {node.row_id: node for node in self.select_visible(candidates)}
-        beliefs = self.compute_beliefs(nodes.values())
-        topics = self.home.knowledge.get_topics(sorted(nodes))
-        question_relevance = {
-            node.id: relevance[row_id]
-            for row_id, node in nodes.items()
-            if node.kind == Question.kind
-        }
-        hits = []
-        for row_id, node in nodes.items():
-            belief = beliefs[node.id]
-            certainty = 0.0 if node.kind == Question.kind else belief.opinion.certainty
-            score = relevance[row_id]
-            if question_relevance and node.kind == Answer.kind:
-                score = max(score, question_relevance.get(node.item.head.re or "", 0.0))
-            hits.append(
-                SearchHit(
-                    node, belief, tuple(topics.get(row_id, ())), score * (0.75 + 0.5 * certainty)
-                )
-            )
-        return sorted(hits, key=_score_sort_key)
-
     def list_topic_insights(
         self, topics: Sequence[str], max_hits: int, *, author: str | None = None
     ) -> list[SearchHit]:
@@ -231,51 +177,6 @@ class Beliefs:
                 beliefs[node.id].opinion.weight,
             )
             for node in nodes
-        ]
-        return sorted(hits, key=_support_sort_key)[:max_hits]
-
-    def find_matching_insights(
-        self,
-        text: str,
-        topics: Sequence[str],
-        max_hits: int,
-        *,
-        author: str = "",
-        exclude_author: str = "",
-    ) -> list[SearchHit]:
-        """Find the visible insights that may answer a question, the best supported first.
-
-        With topics, the result is the insights on them, narrowed to those that share a keyword with
-        the question if there are any. Without topics, an insight must contain half of the keywords.
-
-        Args:
-            text: The question.
-            topics: The question's topics.
-            max_hits: The maximum number of results.
-            author: If set, the full address of the only author to include.
-            exclude_author: The full address of an author to leave out.
-        """
-        keywords = extract_keywords(text)
-        if topics:
-            on_topic = [
-                hit
-                for hit in self.list_topic_insights(
-                    topics, MAX_NODES_PER_TOPIC, author=author or None
-                )
-                if hit.node.author != exclude_author
-            ]
-            with_keyword = [hit for hit in on_topic if keywords & _extract_keywords(hit.node)]
-            return (with_keyword or on_topic)[:max_hits]
-        if not keywords:
-            return []  # The question has no keywords to match.
-        search_filter = NodeFilter(
-            kinds=(Insight.kind,), public=self.is_restricted, author=author or None
-        )
-        hits = [
-            hit
-            for hit in self.search(" ".join(sorted(keywords)), search_filter, MAX_CANDIDATES)
-            if 2 * len(keywords & _extract_keywords(hit.node)) >= len(keywords)
-            and hit.node.author != exclude_author
         ]
         return sorted(hits, key=_support_sort_key)[:max_hits]
 
@@ -366,16 +267,3 @@ MIN_EXPERT_SCORE = UNRATED_SCORE + 1e-9
 
 def _support_sort_key(hit: SearchHit) -> tuple[int, float, int, str]:
     return (*hit.belief.rank, -hit.node.timestamp_ms, hit.node.id)
-
-
-def _score_sort_key(hit: SearchHit) -> tuple[int, float, int, str]:
-    return (hit.belief.rank[0], -hit.score, -hit.node.timestamp_ms, hit.node.id)
-
-
-def _extract_keywords(node: KnowledgeNode) -> frozenset[str]:
-    return extract_keywords(node.text[:MAX_COMPARED_CHARS])
-
-
-def split_query_words(text: str) -> list[str]:
-    """Split a search query into distinct lowercase words, up to the limit for one query."""
-    return split_query(text)[:_MAX_QUERY_WORDS]

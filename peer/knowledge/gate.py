@@ -1,41 +1,127 @@
-"""Decide whether an insight's text matches a query well enough to be shown unasked."""
+"""Decide whether an insight matches a query well enough to be shown unasked.
+
+An *answer* must cover most of the question and clearly beat the runner-up, because a wrong answer
+is worse than none. With the embedding model, closeness in meaning takes the place of coverage.
+*Background* for a prompt or a task only has to be about the same subject, so several insights can
+pass.
+
+The thresholds were chosen on the Python FAQ, the Perl FAQ and half of the team notes in
+`benchmarks/relevance.py`, which also reports them on data that played no part in the choice.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import sqrt
 from typing import NamedTuple
 
-from peer.storage.knowledge_index import KnowledgeIndex
-from peer.storage.tokenizer import stem_words
-from soma_protocol.words import split_query, split_words
+from peer.knowledge.matching import Match
 
-
-class Query(NamedTuple):
-    """The words of a question, prompt or task description."""
-
-    search_words: list[str]
+MIN_COVERAGE = 0.6
+MIN_SCORE_RATIO = 1.5  # To the runner-up.
+# With the model, closeness is the cosine plus this multiple of the coverage.
+COVERAGE_WEIGHT = 0.15
+MIN_CLOSENESS = 0.65
+MIN_CLOSENESS_LEAD = 0.08  # Over the runner-up.
+# A rival claim does not block an answer that covers the question and has far more support.
+MIN_SUPPORT_LEAD = 2
+MIN_SIMILARITY = 0.24
+MIN_ANSWER_SIMILARITY = 0.17  # For background that also passes as the answer.
+MIN_PROMPT_WORDS = 3  # A shorter prompt, such as "try again", is not a question to be answered.
+TOPIC_BOOST = 1.2  # It is below `MIN_SCORE_RATIO`, so a topic cannot decide between equal matches.
 
 
 class Candidate(NamedTuple):
-    """The text of an insight, and whether it has one of the query's topics."""
+    """An insight's overlap with the query.
 
-    text: str
+    Attributes:
+        match: The overlap in words.
+        cosine: The similarity in meaning, or None if the model was not used.
+        on_topic: Whether the insight has one of the query's topics.
+        support: The number of peers behind it, minus those against it.
+    """
+
+    match: Match
+    cosine: float | None = None
     on_topic: bool = False
+    support: int = 1
+
+    @property
+    def score(self) -> float:
+        """The full-text score, boosted by a shared topic."""
+        return self.match.score * (TOPIC_BOOST if self.on_topic else 1.0)
+
+    @property
+    def closeness(self) -> float:
+        """The similarity in meaning and words together."""
+        return (self.cosine or 0.0) + COVERAGE_WEIGHT * self.match.coverage
 
 
-def build_query(index: KnowledgeIndex, text: str) -> Query:
-    """Prepare a text for comparison with insights."""
-    return Query(split_query(text)[:200] if split_words(text) else [])
+def select_answer(candidates: Sequence[Candidate]) -> int | None:
+    """Return the position of the candidate that answers the query, if one clearly does."""
+    contenders = [
+        candidate
+        for candidate in candidates
+        if not any(_outvotes(other, candidate) for other in candidates)
+    ]
+    position = _select_clear_winner(contenders)
+    return None if position is None else candidates.index(contenders[position])
 
 
-def select_relevant(query: Query, candidates: Sequence[Candidate], *, as_answer: bool) -> list[int]:
-    """Return the positions of the relevant candidates, best first."""
-    wanted = set(stem_words(query.search_words).values())
-    scored = []
-    for position, candidate in enumerate(candidates):
-        stems = set(stem_words(split_query(candidate.text)).values())
-        shared = len(wanted & stems)
-        similarity = shared / (len(wanted) * len(stems) or 1) ** 0.5
-        if shared >= 0.6 * len(wanted) or (not as_answer and shared > 1 and similarity >= 0.25):
-            scored.append((-similarity, not candidate.on_topic, position))
-    return [position for _, _, position in sorted(scored)]
+def select_background(candidates: Sequence[Candidate], query_words: int) -> list[int]:
+    """Return the positions of the candidates that are about the query's subject, best first.
+
+    Args:
+        candidates: The insights.
+        query_words: The number of distinct content words in the query.
+    """
+    positions = {
+        position
+        for position, candidate in enumerate(candidates)
+        if candidate.match.similarity >= MIN_SIMILARITY
+    }
+    answer = select_answer(candidates) if query_words >= MIN_PROMPT_WORDS else None
+    if answer is not None:
+        best = candidates[answer]
+        if best.cosine is not None or best.match.similarity >= MIN_ANSWER_SIMILARITY:
+            positions.add(answer)
+
+    def get_sort_key(position: int) -> tuple[bool, float, int]:
+        candidate = candidates[position]
+        boost = (TOPIC_BOOST if candidate.on_topic else 1.0) * sqrt(max(candidate.support, 1))
+        return position != answer, -candidate.match.similarity * boost, position
+
+    return sorted(positions, key=get_sort_key)
+
+
+def _outvotes(first: Candidate, second: Candidate) -> bool:
+    """Return whether the first matches the query at least as fully, and has far more support."""
+    return first.match.coverage >= max(
+        second.match.coverage, MIN_COVERAGE
+    ) and first.support >= max(second.support + MIN_SUPPORT_LEAD, 2 * second.support)
+
+
+def _select_clear_winner(candidates: Sequence[Candidate]) -> int | None:
+    if all(candidate.cosine is None for candidate in candidates):
+        return _select_by_words(candidates)
+    best = max(candidates, key=lambda candidate: candidate.closeness)
+    runner_up = max((rival.closeness for rival in _list_rivals(best, candidates)), default=0.0)
+    if best.closeness >= max(MIN_CLOSENESS, runner_up + MIN_CLOSENESS_LEAD):
+        return candidates.index(best)
+    # The model does not know a team's own terms, so a close literal match still counts.
+    position = _select_by_words(candidates)
+    is_close = position is not None and candidates[position].match.similarity >= 2 * MIN_SIMILARITY
+    return position if is_close else None
+
+
+def _select_by_words(candidates: Sequence[Candidate]) -> int | None:
+    best = max(candidates, key=lambda candidate: candidate.score, default=None)
+    if best is None or best.match.coverage < MIN_COVERAGE:
+        return None
+    runner_up = max((rival.score for rival in _list_rivals(best, candidates)), default=0.0)
+    return candidates.index(best) if best.score >= MIN_SCORE_RATIO * runner_up else None
+
+
+def _list_rivals(best: Candidate, candidates: Sequence[Candidate]) -> list[Candidate]:
+    """Return the candidates that say something else than the best one."""
+    return [candidate for candidate in candidates if not candidate.match.agrees_with(best.match)]

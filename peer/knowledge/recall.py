@@ -2,7 +2,8 @@
 
 A query is plain words, without operators. Items that are encrypted, erased or awaiting approval are
 not indexed and are never found. Every hit shows its author, time and certainty, and outdated claims
-rank below current ones. The owner also finds the outcomes of tasks; see `private_search`.
+rank below current ones; see `ranking`. The owner also finds the outcomes of tasks; see
+`private_search`.
 
 A cursor is a position in this home's order of arrival. No later item is missed, and after a repair
 every item counts as new.
@@ -11,6 +12,7 @@ every item counts as new.
 from __future__ import annotations
 
 import logging
+from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -18,24 +20,28 @@ from functools import partial
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8, parse_duration_ms
 from peer.governance.muting import list_muted
-from peer.knowledge import embedding, models, private_search
-from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter, split_query_words
+from peer.knowledge import embedding, models, private_search, ranking
+from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter
+from peer.knowledge.corrections import Corrections, RelatedInsight
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
-from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
+from peer.knowledge.semantic import SemanticIndex
 from peer.knowledge.visibility import filter_by_squads
 from peer.storage import Home
 from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
 from peer.storage.private_records import RECORD_KINDS
-from peer.storage.tokenizer import MAX_QUERY_CHARS
+from peer.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
 from soma_protocol.errors import UsageError
+from soma_protocol.messages import Insight
 from soma_protocol.names import to_full_address
 from soma_protocol.records import record
+from soma_protocol.words import split_query
 
 MAX_HITS = 1_000
-MIN_RANKED_CANDIDATES = 60  # More are ranked if the query asks for more hits.
+MIN_RANKED_CANDIDATES = 40  # More are ranked if the query asks for more hits.
 MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work; `embed_all` lifts the limit.
 BYTES_PER_TOKEN = 3  # Tokens are rarely shorter in UTF-8, so this estimate keeps within the budget.
 MIN_BUDGET_TOKENS = 400
+_HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
 _TRUNCATION_MARKER = " …"
 _MIN_TRUNCATED_CHARS = 80  # A shorter excerpt is omitted, unless it is the first hit.
 
@@ -52,6 +58,12 @@ class RecallHit(models.KnowledgeItem):
         words: The query words that occur in the item.
         meaning: The cosine similarity to the query, or None if semantic search did not find it.
         truncated: Whether the text was truncated to fit the budget.
+        authors: All peers that published this text, the sender first.
+        repository: The repository that it applies to, or None for all.
+        squad: The squad that it applies to, or None for all.
+        successor: The author's latest replacement, if the item is superseded.
+        corrections: The replacements that other peers propose.
+        corrects: The other peers' insights that this one proposes to replace.
     """
 
     score: float
@@ -59,6 +71,12 @@ class RecallHit(models.KnowledgeItem):
     words: tuple[str, ...]
     meaning: float | None
     truncated: bool
+    authors: tuple[str, ...] = ()
+    repository: str | None = None
+    squad: str | None = None
+    successor: RelatedInsight | None = None
+    corrections: tuple[RelatedInsight, ...] = ()
+    corrects: tuple[RelatedInsight, ...] = ()
 
 
 @record
@@ -138,8 +156,18 @@ class Query:
             raise UsageError(f"the token budget must be at least {MIN_BUDGET_TOKENS} tokens")
         if len(self.text) > MAX_QUERY_CHARS:
             raise UsageError(f"the query is too long; give at most {MAX_QUERY_CHARS} characters")
-        if self.text.strip() and not split_query_words(self.text):
+        if self.text.strip() and not self.words:
             raise UsageError("the query has no words; include letters or digits")
+
+    @property
+    def words(self) -> list[str]:
+        """The words to search for."""
+        return split_query(self.text)[:MAX_QUERY_WORDS]
+
+    @property
+    def max_candidates(self) -> int:
+        """The number of matches that each kind of search contributes to the ranking."""
+        return max(MIN_RANKED_CANDIDATES, 2 * self.limit)
 
     @property
     def cursor(self) -> str | None:
@@ -155,6 +183,7 @@ class _Matches:
     in_arrival_order: bool = False
     cosines: dict[int, float] | None = None
     unembedded: int = 0
+    words: ranking.MatchedWords | None = None
 
 
 class KnowledgeSearch:
@@ -168,11 +197,19 @@ class KnowledgeSearch:
         visible: VisibilityFilter | None = None,
         *,
         squads: Collection[str] | None = None,
+        trustworthy: VisibilityFilter | None = None,
     ) -> None:
-        """Open a search; the arguments are those of `Beliefs`.
+        """Open a search.
 
-        In the owner's search, `squads` are its squads. The items of all others are left out.
+        Args:
+            home: The home that stores the items.
+            address: The full address of the home's peer.
+            now_ms: The peer's wall clock.
+            visible: Selects the items that may be returned; None returns all of them.
+            squads: In the owner's search, its squads. The items of all others are left out.
+            trustworthy: Selects the corrections that rank above the claims that they correct.
         """
+        self._trustworthy = trustworthy
         if squads is not None:
             visible = partial(filter_by_squads, home, squads)
         self._squads = squads
@@ -194,7 +231,7 @@ class KnowledgeSearch:
         with self._home.db.pin_data_version():
             hits = self._build_hits(query, matches)
         if private_hits := self._find_private_records(query):
-            word_count = len(split_query_words(query.text))
+            word_count = len(query.words)
             hits = private_search.merge_hits(hits, private_hits, word_count)[: query.limit]
             matches = replace(matches, total=matches.total + len(private_hits))
         result = RecallResult(
@@ -218,34 +255,35 @@ class KnowledgeSearch:
         search_filter = self._build_filter(query)
         if self._squads is not None and self._home.knowledge.has_squad_items():
             search_filter.restrict_scope("squad", self._squads)  # Keeps counts and cursors right.
-        max_candidates = max(MIN_RANKED_CANDIDATES, query.limit)
-        cosines, unembedded = self._search_semantically(
-            query, search_filter, max_candidates, progress
-        )
         if not query.text.strip():
+            _, unembedded = self._search_semantically(query, search_filter, (), progress)
             return replace(
                 self._list_without_text(query, search_filter, newest), unembedded=unembedded
             )
         index = self._home.knowledge_index
         index.update(progress)
-        query_words = split_query_words(query.text)
-        if cosines is None:
-            rankings: list[Sequence[int]] = [
-                index.search(query_words, search_filter, max_candidates)
-            ]
-        else:
-            rankings = [
-                index.search(
-                    query_words,
-                    search_filter,
-                    max_candidates,
-                    min_relative_score=MIN_RELATIVE_TEXT_SCORE,
-                ),
-                list(cosines),
-            ]
+        query_words = query.words
+        text_scores = index.search(query_words, search_filter, query.max_candidates)
+        cosines, unembedded = self._search_semantically(query, search_filter, text_scores, progress)
+        words = index.get_matched_words(query_words, [*text_scores, *(cosines or ())])
+        relevance = ranking.compute_relevance(text_scores, words, cosines)
         with self._home.db.pin_data_version():
-            hits = self._beliefs.fuse_rankings(rankings)
-        return _Matches(hits, len(hits), newest, cosines=cosines, unembedded=unembedded)
+            hits = self._rank(relevance, defaultdict(list, words), search_filter)
+        return _Matches(
+            hits, len(hits), newest, cosines=cosines, unembedded=unembedded, words=words
+        )
+
+    def _rank(
+        self, relevance: dict[int, float], words: ranking.MatchedWords, search_filter: NodeFilter
+    ) -> list[SearchHit]:
+        """Order the matches, and add their preferred corrections even if those do not match."""
+        hits = ranking.merge_equal_texts(ranking.rank_hits(self._beliefs, relevance))
+        corrections = Corrections(self._beliefs, hits, self._trustworthy)
+        missing = {node.row_id for node in corrections.list_preferred(hits)}.difference(relevance)
+        if missing:
+            row_ids = self._home.knowledge_index.filter_row_ids(sorted(missing), search_filter)
+            hits += ranking.rank_hits(self._beliefs, dict.fromkeys(row_ids, 0.0))
+        return corrections.reorder(ranking.reserve_places(hits, words))
 
     def _find_private_records(self, query: Query) -> list[RecallHit]:
         """Search the outcomes of tasks. Without words, they are listed only if a kind is named."""
@@ -261,13 +299,13 @@ class KnowledgeSearch:
             until_ms=self._subtract_age(query.until, "--until"),
         )
         hits = list[RecallHit]()
-        for row_id, words in store.search(split_query_words(query.text)):
+        for row_id, words in store.search(query.words):
             entry = store.find(row_id)
             if entry is not None and record_filter.accepts(entry, self._address):
                 trust = round(self._beliefs.get_trust(entry.worker or self._address), 3)
                 fields = private_search.build_record_fields(entry, words, self._address)
                 hits.append(RecallHit(**fields, trust=trust))
-            if len(hits) >= max(MIN_RANKED_CANDIDATES, query.limit):
+            if len(hits) >= query.max_candidates:
                 break
         return hits
 
@@ -281,17 +319,22 @@ class KnowledgeSearch:
         if query.embed_all and search_filter.is_empty:
             return _Matches([], 0, newest_row_id)  # The caller asked only for embedding.
         index = self._home.knowledge_index
-        beliefs = self._beliefs
         total = index.count(search_filter)
         if query.cursor is None:
-            hits = beliefs.fuse_rankings([index.list_newest(search_filter, query.limit)])
+            row_ids = index.list_newest(search_filter, query.limit)
+            hits = ranking.rank_hits(self._beliefs, _score_by_recency(row_ids))
             return _Matches(hits, total, newest_row_id)
-        hits = beliefs.fuse_rankings([index.list_oldest(search_filter, query.limit)])
+        row_ids = index.list_oldest(search_filter, query.limit)
+        hits = ranking.rank_hits(self._beliefs, dict.fromkeys(row_ids, 1.0))
         hits.sort(key=lambda hit: hit.node.row_id)
         return _Matches(hits, total, newest_row_id, in_arrival_order=True)
 
     def _search_semantically(
-        self, query: Query, search_filter: NodeFilter, max_hits: int, progress: Progress
+        self,
+        query: Query,
+        search_filter: NodeFilter,
+        text_matches: Collection[int],
+        progress: Progress,
     ) -> tuple[dict[int, float] | None, int]:
         """Embed new items and run the semantic search, or warn if the model fails.
 
@@ -312,8 +355,10 @@ class KnowledgeSearch:
                 )
                 if not query.text.strip():
                     return None, unembedded
-                vector = index.embed_text(query.text)
-                return index.find_similar(vector, search_filter, max_hits), unembedded
+                cosines = index.search(
+                    query.text, search_filter, query.max_candidates, text_matches
+                )
+                return cosines, unembedded
         except embedding.ModelError as error:
             if query.semantic or query.embed_all:
                 raise
@@ -355,27 +400,35 @@ class KnowledgeSearch:
 
     def _build_hits(self, query: Query, matches: _Matches) -> list[RecallHit]:
         hits = matches.hits[: query.limit]
-        query_words = split_query_words(query.text)
-        matched_words = self._home.knowledge_index.get_matched_words(
-            query_words, [hit.node.row_id for hit in hits]
-        )
-        cosines = matches.cosines or {}
-        return [
-            self._build_hit(
-                hit, matched_words.get(hit.node.row_id, []), cosines.get(hit.node.row_id)
-            )
-            for hit in hits
-        ]
+        corrections = Corrections(self._beliefs, hits, self._trustworthy)
+        return [self._build_hit(hit, matches, corrections) for hit in hits]
 
-    def _build_hit(self, hit: SearchHit, words: list[str], cosine: float | None) -> RecallHit:
+    def _build_hit(self, hit: SearchHit, matches: _Matches, corrections: Corrections) -> RecallHit:
+        cosine = (matches.cosines or {}).get(hit.node.row_id)
+        body = hit.node.item.body
+        authors = dict.fromkeys(node.author for node in hit.nodes)
         return RecallHit(
             **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
             score=round(hit.score, 5),
             re=hit.node.item.head.re,
-            words=tuple(words),
+            words=tuple((matches.words or {}).get(hit.node.row_id, ())),
             meaning=None if cosine is None else round(cosine, 3),
             truncated=False,
+            authors=tuple(models.shorten_address(self._beliefs, author) for author in authors),
+            repository=body.repository if isinstance(body, Insight) else None,
+            squad=body.squad if isinstance(body, Insight) else None,
+            successor=corrections.describe_successor(hit),
+            corrections=corrections.describe_corrections(hit),
+            corrects=corrections.describe_originals(hit),
         )
+
+
+def _score_by_recency(newest_first: Sequence[int]) -> dict[int, float]:
+    """Return a relevance that falls slowly with age, so that certainty still matters."""
+    return {
+        row_id: _HALF_RELEVANCE_POSITION / (_HALF_RELEVANCE_POSITION + position)
+        for position, row_id in enumerate(newest_first)
+    }
 
 
 def fit_to_budget(
@@ -428,7 +481,11 @@ def _truncate_hit(
         if min_chars:
             return None
         # The first hit is always returned, so drop its optional fields instead.
-        hit = replace(hit, topics=(), words=())
+        hit = replace(hit, topics=(), words=(), authors=hit.authors[:1], corrects=())
+        hit = replace(hit, successor=hit.successor and replace(hit.successor, text=""))
+        hit = replace(hit, corrections=tuple(replace(fix, text="") for fix in hit.corrections[:1]))
+    if measure_hit(truncate_to(0)) > max_bytes:
+        hit = replace(hit, repository=hit.repository and _TRUNCATION_MARKER.strip())
     low = 0
     high = len(hit.text)
     while low < high:

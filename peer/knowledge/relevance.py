@@ -3,7 +3,8 @@
 `find_relevant_insights` is the only relevance decision. It serves automatic answers, `peer ask`,
 task prompts, the brain and the prompt hook, and it applies these steps in order:
 
-1. Full-text search proposes current, unmuted insights within the scope.
+1. Full-text search, and semantic search if the model is installed, propose current and unmuted
+   insights within the scope.
 2. Insights that the readers may not see, or that are not trustworthy, are removed.
 3. Equal texts become one result, and so do an insight and its correction.
 4. The gate in `peer.knowledge.gate` keeps the results that match well enough, which is often none.
@@ -13,23 +14,32 @@ The prompt hook imports this module, so it must not load pydantic, click or nump
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from peer.core.context import Context
 from peer.governance.muting import filter_unmuted, list_muted
 from peer.knowledge import gate
 from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.matching import Matcher
+from peer.knowledge.ranking import normalise_text
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
+from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge import KnowledgeNode
-from peer.storage.knowledge_index import NodeFilter
+from peer.storage.knowledge_index import KnowledgeIndex, NodeFilter
 from peer.storage.tokenizer import stem_words
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
-from soma_protocol.words import split_words
+from soma_protocol.words import split_query, split_words
 
-MAX_CANDIDATES = 40
+MAX_TEXT_CHARS = 8_000  # The middle of a longer text is ignored.
+MAX_SEARCH_WORDS = 100
+MAX_CANDIDATES = 30
+MAX_ENDORSED_MATCHES = 5
+MAX_SEMANTIC_CANDIDATES = 10
+MAX_EMBEDDINGS_PER_CALL = 200  # About four seconds of work.
+MAX_CORRECTION_DEPTH = 5  # Corrections can be revised and corrected in turn.
 MAX_SUPPORTED_CANDIDATES = 100
 
 
@@ -89,6 +99,11 @@ class RelevantInsight:
         """The insight's text, which is untrusted data."""
         return _get_body(self.node).text
 
+    @property
+    def support(self) -> int:
+        """The number of peers that wrote or endorse it, minus those that dispute it."""
+        return len({*self.authors, *self.belief.supporters}) - len(self.belief.doubters)
+
 
 def find_relevant_insights(
     peer: Context,
@@ -110,21 +125,32 @@ def find_relevant_insights(
         readers: The full addresses of the other peers that will see the result.
         topics: Topics that favour an insight among relevant ones. They never make it relevant.
         limit: The maximum number of results.
-        as_answer: Whether an insight must answer the text, rather than be useful background.
+        as_answer: Whether an insight must answer the text, rather than be useful background. There
+            is at most one answer.
         semantic: Whether to use the embedding model if it is installed.
     """
-    query = gate.build_query(peer.home.knowledge_index, text)
-    row_ids = peer.home.knowledge_index.search(
-        query.search_words, _build_filter(peer, scope), MAX_CANDIDATES
-    )
-    nodes = peer.home.knowledge.get_by_row_ids(row_ids).values()
-    insights = _build_results(peer, nodes, scope, readers)
-    candidates = [
-        gate.Candidate(insight.text, on_topic=not set(topics).isdisjoint(insight.topics))
-        for insight in insights
-    ]
-    passing = gate.select_relevant(query, candidates, as_answer=as_answer)
-    return _drop_repeated_corrections([insights[position] for position in passing])[:limit]
+    index = peer.home.knowledge_index
+    insight_count = index.count_insights()
+    if len(text) > MAX_TEXT_CHARS:
+        # A request stands before or after the material that was pasted with it.
+        text = f"{text[: MAX_TEXT_CHARS // 2]}\n\n{text[-MAX_TEXT_CHARS // 2 :]}"
+    if not insight_count or not split_words(text):
+        return []
+    frequencies = index.count_insights_with(split_query(text))
+    node_filter = _build_filter(peer, scope)
+    row_ids = _search_words(index, frequencies, node_filter)
+    cosines = _compare_meanings(peer, text, node_filter, row_ids) if semantic else {}
+    nodes = peer.home.knowledge.get_by_row_ids([*row_ids, *cosines]).values()
+    insights = _drop_repeated_corrections(_build_results(peer, nodes, scope, readers))
+    if not insights:
+        return []
+    matcher = Matcher(text, frequencies, insight_count)
+    candidates = _build_candidates(matcher, insights, cosines, topics)
+    if as_answer:
+        answer = gate.select_answer(candidates)
+        return [] if answer is None else [insights[answer]]
+    positions = gate.select_background(candidates, matcher.word_count)
+    return [insights[position] for position in positions[:limit]]
 
 
 def list_best_supported_insights(
@@ -147,7 +173,7 @@ def list_best_supported_insights(
     insights = _build_results(peer, nodes, scope, readers)
     insights.sort(
         key=lambda insight: (
-            len(insight.belief.doubters) - len({*insight.belief.supporters, *insight.authors}),
+            -insight.support,
             insight.repository is None or insight.repository != scope.repository,
         )
     )
@@ -165,11 +191,70 @@ def extract_content_words(text: str) -> frozenset[str]:
 def _build_filter(peer: Context, scope: Scope) -> NodeFilter:
     """Return the filter that keeps inapplicable insights from filling the pool of candidates."""
     node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
+    scorer = ReputationScorer(peer.home, peer.address)
+    node_filter.restrict_to_backed(
+        [peer.address, *filter(scorer.is_credible, scorer.circle.others)]
+    )
     node_filter.exclude_withdrawn()
     node_filter.restrict_scope("squad", scope.squads)
     if not scope.any_repository:
         node_filter.restrict_scope("repository", [scope.repository] if scope.repository else [])
     return node_filter
+
+
+def _search_words(
+    index: KnowledgeIndex, frequencies: Mapping[str, int], node_filter: NodeFilter
+) -> list[int]:
+    """Return the row ids of the best and of the most endorsed matches for the rarest words."""
+    words = sorted(filter(frequencies.get, frequencies), key=frequencies.__getitem__)
+    words = words[:MAX_SEARCH_WORDS]
+    row_ids = list(index.search(words, node_filter, MAX_CANDIDATES, rank_by_all_words=True))
+    if len(row_ids) == MAX_CANDIDATES:
+        row_ids += index.search_endorsed(words, node_filter, MAX_ENDORSED_MATCHES)
+    return row_ids
+
+
+def _compare_meanings(
+    peer: Context, text: str, node_filter: NodeFilter, row_ids: Collection[int]
+) -> dict[int, float]:
+    """Return the cosines of the full-text matches and of the nearest insights, by row id.
+
+    The result is empty if the model cannot judge all of them, so that the words alone decide.
+    """
+    # The model knows only English, and a simulation must not depend on the machine that runs it.
+    if peer.folder is None or 2 * sum(map(str.isascii, text)) < len(text):
+        return {}
+    from peer.knowledge import embedding, semantic
+
+    if embedding.list_missing_requirements():
+        return {}
+    try:
+        with embedding.wrap_model_errors():
+            index = semantic.SemanticIndex(peer.home)
+            index.embed_pending(MAX_EMBEDDINGS_PER_CALL, peer.progress)
+            cosines = index.search(text, node_filter, MAX_SEMANTIC_CANDIDATES, row_ids)
+    except embedding.ModelError:
+        return {}  # `peer recall` reports a broken model.
+    return cosines if cosines.keys() >= set(row_ids) else {}
+
+
+def _build_candidates(
+    matcher: Matcher,
+    insights: Sequence[RelevantInsight],
+    cosines: Mapping[int, float],
+    topics: Sequence[str],
+) -> list[gate.Candidate]:
+    """Return one candidate for each insight: itself or its correction, whichever matches better."""
+    versions = [(insight, *filter(None, [insight.correction])) for insight in insights]
+    matches = iter(matcher.match([version.text for pair in versions for version in pair]))
+    candidates = []
+    for pair in versions:
+        match = max((next(matches) for _ in pair), key=lambda match: match.score)
+        cosine = max(cosines.get(version.node.row_id, 0.0) for version in pair)
+        on_topic = not set(topics).isdisjoint(pair[0].topics)
+        support = pair[-1].support
+        candidates.append(gate.Candidate(match, cosine if cosines else None, on_topic, support))
+    return candidates
 
 
 def _build_results(
@@ -178,27 +263,32 @@ def _build_results(
     """Return the usable insights with their corrections, the best supported first."""
     insights = _select_usable(peer, nodes, scope, readers)
     knowledge = peer.home.knowledge
-    edges_by_id = knowledge.get_incoming_links(
+    replaced_ids = knowledge.get_incoming_links(
         [item_id for insight in insights for item_id in insight.ids], ("supersedes",)
-    )
-    if not edges_by_id:
-        return insights
-    replacements = knowledge.get_many({edge.id for edges in edges_by_id.values() for edge in edges})
-    corrections = [
-        correction
-        for correction in _select_usable(peer, replacements.values(), scope, readers)
-        if not correction.belief.contested
+    ).keys()
+    return [
+        replace(insight, correction=_find_correction(peer, insight, scope, readers))
+        if replaced_ids & set(insight.ids)
+        else insight
+        for insight in insights
     ]
-    results = []
-    for insight in insights:
-        ids = {edge.id for item_id in insight.ids for edge in edges_by_id.get(item_id, ())}
-        applicable = (
-            correction
-            for correction in corrections
-            if ids.intersection(correction.ids) and correction.text != insight.text
-        )
-        results.append(replace(insight, correction=next(applicable, None)))
-    return results
+
+
+def _find_correction(
+    peer: Context, insight: RelevantInsight, scope: Scope, readers: Collection[str]
+) -> RelevantInsight | None:
+    """Return the best supported, undisputed replacement of an insight or of its replacements."""
+    knowledge = peer.home.knowledge
+    ids = set(insight.ids)
+    for _ in range(MAX_CORRECTION_DEPTH):
+        edges_by_id = knowledge.get_incoming_links(ids, ("supersedes",))
+        ids = {edge.id for edges in edges_by_id.values() for edge in edges}
+        replacements = knowledge.get_many(ids).values()
+        for correction in _select_usable(peer, replacements, scope, readers) if ids else ():
+            is_new_text = normalise_text(correction.text) != normalise_text(insight.text)
+            if is_new_text and not correction.belief.contested:
+                return correction
+    return None
 
 
 def _select_usable(
@@ -213,7 +303,7 @@ def _select_usable(
     current.sort(key=lambda node: (beliefs[node.id].rank, -node.timestamp_ms, node.id))
     copies_by_text: dict[str, list[KnowledgeNode]] = {}
     for node in current:
-        copies_by_text.setdefault(" ".join(_get_body(node).text.split()), []).append(node)
+        copies_by_text.setdefault(normalise_text(_get_body(node).text), []).append(node)
     topics = peer.home.knowledge.get_topics([node.row_id for node in current])
     bridges = peer.home.knowledge.get_bridges([node.id for node in current])
     return [
@@ -232,9 +322,17 @@ def _select_usable(
 
 
 def _drop_repeated_corrections(insights: Sequence[RelevantInsight]) -> list[RelevantInsight]:
-    """Remove the results that another result already shows as its correction."""
-    shown_ids = {insight.correction.id for insight in insights if insight.correction}
-    return [insight for insight in insights if shown_ids.isdisjoint(insight.ids)]
+    """Remove the results that would show a correction for the second time."""
+    shown_ids = set[str]()
+    correction_ids = {insight.correction.id for insight in insights if insight.correction}
+    results = []
+    for insight in insights:
+        if insight.correction is None and correction_ids.intersection(insight.ids):
+            continue
+        if insight.correction is None or insight.correction.id not in shown_ids:
+            results.append(insight)
+            shown_ids.add((insight.correction or insight).id)
+    return results
 
 
 def _get_body(node: KnowledgeNode) -> Insight:

@@ -1,13 +1,13 @@
 """Semantic search over a home's knowledge. Requires the `embed` extra.
 
-Each search first embeds a limited number of new items, newest first. This never happens inside a
-transaction, because each item takes about 20 ms. Encrypted items are not stored as knowledge and so
+Each search first embeds a limited number of new items, newest first. Each takes about 20 ms, so
+callers avoid doing this inside a transaction. Encrypted items are not stored as knowledge and so
 have no vectors. No data leaves the home.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 from peer.knowledge import embedding
@@ -24,11 +24,6 @@ RESCORE_COUNT = 500  # Nearest binary codes that are rescored with full vectors.
 MAX_SCANNED_CODES = 20_000  # Bounds the scan when few items pass the filter.
 # Unrelated sentences have a cosine of about 0.
 MIN_COSINE = 0.05
-# In a hybrid search, a full-text match counts only if it scores nearly as well as the best one.
-# Rank fusion favours items that are in both lists, and almost every item shares some word with the
-# query. Tuned on standard library docstrings (`benchmarks/retrieval.py`), where 0.7 to 0.8 is best.
-# The labelled set was used to choose 0.7 within that range, so it is not a held-out set.
-MIN_RELATIVE_TEXT_SCORE = 0.7
 _BATCH_SIZE = 64
 
 
@@ -83,6 +78,20 @@ class SemanticIndex:
             if cosine >= MIN_COSINE
         ]
         return {row_id: cosine for cosine, row_id in sorted(matches, reverse=True)[:max_hits]}
+
+    def compare(self, vector: Any, row_ids: Collection[int]) -> dict[int, float]:
+        """Return the cosine similarity to a vector by row id, for the items that have a vector."""
+        embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
+        cosines = nearest.compute_cosines(vector, list(embeddings.values()))
+        return dict(zip(embeddings, cosines, strict=True))
+
+    def search(
+        self, text: str, search_filter: NodeFilter, max_hits: int, text_matches: Collection[int]
+    ) -> dict[int, float]:
+        """Return the cosines of the nearest items and of the full-text matches, by row id."""
+        vector = self.embed_text(text)
+        cosines = self.find_similar(vector, search_filter, max_hits)
+        return cosines | self.compare(vector, set(text_matches).difference(cosines))
 
     def _load_nearest_vectors(self, vector: Any, search_filter: NodeFilter) -> dict[int, bytes]:
         """Load the full vectors of the items with the nearest codes that pass the filter."""

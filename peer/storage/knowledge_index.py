@@ -2,14 +2,14 @@
 
 The index is updated lazily before a search, so storing an item costs nothing. A query is a list of
 plain words, any of which may match; English words are stemmed. Very common words are dropped if the
-query has rarer ones, because they are expensive and add little. Results are interleaved by author,
-so that a prolific author cannot crowd out the others. Deleted nodes are removed from the index.
+query has rarer ones, because they are expensive and add little. Places are reserved for further
+authors, so that a prolific one cannot crowd them out. Deleted nodes are removed from the index.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any
 
 from peer.storage.database import Database, Row
@@ -22,8 +22,9 @@ from soma_protocol.words import expand_for_index
 SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 # The matches ranked per query. Ranking takes 1 to 2 µs for each.
 MAX_SCANNED_MATCHES = 3_000
-HITS_PER_ROUND = 5  # Per author, before other authors get their turn.
-MAX_SUPPORTED_CANDIDATES = 1_000  # The most endorsed nodes across all topics.
+MAX_COUNTED_MATCHES = 2_000  # A word with more matches counts as having this many.
+MAX_ENDORSED_CANDIDATES = 1_000  # The most endorsed nodes across all topics.
+RESERVED_PLACE_INTERVAL = 5  # Every fifth place is for an author that is not shown yet.
 MAX_LOOKBACK_ROWS = 100_000  # How far back to look for other authors if one dominates the matches.
 MAX_PREFILTERED_NODES = 5_000  # A filter that leaves no more is applied before the search.
 _BATCH = 500
@@ -112,6 +113,16 @@ class NodeFilter:
         placeholders = ", ".join("?" * (len(names) + 1))
         self._add(f"coalesce({value}, '') IN ({placeholders})", "", *names)
 
+    def restrict_to_backed(self, addresses: Collection[str]) -> None:
+        """Exclude the nodes that none of these peers wrote or endorsed."""
+        encoded = canonical.encode(sorted(addresses)).decode()
+        self._add(
+            "(+node.author IN (SELECT value FROM json_each(?)) OR EXISTS (SELECT 1 FROM support"
+            " WHERE target = node.id AND +support.author IN (SELECT value FROM json_each(?))))",
+            encoded,
+            encoded,
+        )
+
     def exclude_withdrawn(self) -> None:
         """Exclude the nodes that their authors retracted, or superseded by an unretracted item."""
         self._add(
@@ -151,59 +162,95 @@ class KnowledgeIndex:
         node_filter: NodeFilter,
         max_hits: int,
         *,
-        min_relative_score: float = 0.0,
-        reserved_for_supported: int = 0,
-    ) -> list[int]:
-        """Return the row ids of the nodes that contain any of the words, most relevant first.
+        rank_by_all_words: bool = False,
+    ) -> dict[int, float]:
+        """Find the nodes that contain any of the words.
 
         Args:
             words: The words to look for.
             node_filter: The nodes to consider.
-            max_hits: The maximum number of results. Authors take turns of `HITS_PER_ROUND`.
-            min_relative_score: Drops hits that score below this fraction of the best hit.
-            reserved_for_supported: The number of final places for the most endorsed matches,
-                whatever their score.
-        """
-        scored = self._interleave_authors(
-            self._rank_matches(words, node_filter), node_filter, max_hits
-        )
-        hits = [row_id for row_id, score in scored if score >= min_relative_score * scored[0][1]]
-        supported: list[int] = []
-        if reserved_for_supported:
-            supported = self._search_supported(words, node_filter, reserved_for_supported)
-        missing = [row_id for row_id in supported if row_id not in set(hits)]
-        return [*hits[: max_hits - len(missing)], *missing]
+            max_hits: The maximum number of results. If there are more matches, a fifth of the
+                places is reserved for the best match of each author that would be left out.
+            rank_by_all_words: Whether words that are too common to search for still add to the
+                score, which takes longer.
 
-    def _search_supported(
+        Returns:
+            The BM25 score by row id, best first.
+        """
+        ranked = self._rank_matches(words, node_filter, rank_by_all_words)
+        reserved = max_hits // RESERVED_PLACE_INTERVAL
+        hits: list[ScoredNode] = []
+        other_hits: list[ScoredNode] = []
+        shown_authors = set[str]()
+        for hit, author in self._iter_with_authors(ranked, node_filter):
+            is_new_author = author not in shown_authors
+            shown_authors.add(author)
+            if len(hits) < max_hits - reserved or is_new_author:
+                hits.append(hit)
+            elif len(other_hits) < reserved:
+                other_hits.append(hit)
+            # Looking up an author costs a disk page, so stop once there is no flood to get past.
+            is_full = len(hits) + len(other_hits) >= max_hits
+            if len(hits) >= max_hits or (is_full and len(shown_authors) > reserved):
+                break
+        return dict(sorted([*hits, *other_hits][:max_hits], key=lambda hit: (-hit[1], -hit[0])))
+
+    def search_endorsed(
         self, words: Sequence[str], node_filter: NodeFilter, max_hits: int
     ) -> list[int]:
-        """Return the most endorsed nodes that match any of the words."""
+        """Return the row ids of the most endorsed matches, which no flood can displace."""
+        self.update()
         terms, _ = self._select_terms(words)
         if not terms:
             return []
         # The + makes SQLite search by words; see `_add_other_authors`.
         rows = self._db.read(
-            "SELECT rowid FROM known_words WHERE known_words MATCH ? AND +rowid IN"
-            " (SELECT n FROM node WHERE supporters > 0 ORDER BY supporters DESC, n DESC LIMIT ?)",
+            "SELECT node.n FROM node WHERE node.n IN (SELECT rowid FROM known_words"
+            " WHERE known_words MATCH ? AND +rowid IN (SELECT n FROM node WHERE supporters > 0"
+            f" ORDER BY supporters DESC, n DESC LIMIT ?)){node_filter.sql}"
+            " ORDER BY +node.supporters DESC, node.n DESC LIMIT ?",
             " OR ".join(terms),
-            MAX_SUPPORTED_CANDIDATES,
-        )
-        passing = sorted(self._get_authors([row[0] for row in rows], node_filter))
-        placeholders = ", ".join("?" * len(passing))
-        best = self._db.read(
-            f"SELECT n FROM node WHERE n IN ({placeholders}) ORDER BY supporters DESC, n DESC "
-            "LIMIT ?",
-            *passing,
+            MAX_ENDORSED_CANDIDATES,
+            *node_filter.values,
             max_hits,
         )
-        return [row[0] for row in best]
+        return [row[0] for row in rows]
 
-    def _rank_matches(self, words: Sequence[str], node_filter: NodeFilter) -> list[ScoredNode]:
+    def count_insights_with(self, words: Sequence[str]) -> dict[str, int]:
+        """Count the insights that contain each word, up to `MAX_COUNTED_MATCHES`.
+
+        Questions and answers do not count, so asking about a subject does not make it common.
+        """
+        self.update()
+        rows = self._db.read(
+            "SELECT key, (SELECT count(*) FROM (SELECT 1 FROM known_words"
+            " WHERE known_words MATCH word.value AND +rowid NOT IN"
+            f" (SELECT n FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})) LIMIT ?))"
+            " FROM json_each(?) AS word",
+            MAX_COUNTED_MATCHES,
+            canonical.encode(list(map(_quote_term, words))).decode(),
+        )
+        return {words[position]: count for position, count in rows}
+
+    def count_insights(self) -> int:
+        """Count all insights, using only indexes."""
+        rows = self._db.read_cached(
+            "SELECT (SELECT count(*) FROM node)"
+            " - (SELECT count(*) FROM node WHERE kind <> 'insight')"
+        )
+        return int(rows[0][0])
+
+    def _rank_matches(
+        self, words: Sequence[str], node_filter: NodeFilter, rank_by_all_words: bool
+    ) -> list[ScoredNode]:
         """Return the matches with their BM25 scores, best first. Some may not pass the filter."""
         self.update()
         terms, above = self._select_terms(words)
         if not terms:
             return []
+        all_terms = dict.fromkeys(map(_quote_term, words))
+        if rank_by_all_words and len(terms) < len(all_terms):
+            terms = [f"({' OR '.join(terms)}) AND ({' OR '.join(all_terms)})"]
         candidates = self.prefilter(node_filter)
         if candidates is not None:
             return self._rank_candidates(candidates, terms)
@@ -215,25 +262,14 @@ class KnowledgeIndex:
         )
         return self._add_other_authors(ranked, terms, above) if above else ranked
 
-    def _interleave_authors(
-        self, ranked: Sequence[ScoredNode], node_filter: NodeFilter, max_hits: int
-    ) -> list[ScoredNode]:
-        """Filter ranked nodes, and return each author's best few, then each one's next few.
-
-        Looking up an author costs a disk page, so this stops once the first round is large enough.
-        """
-        hit_counts: Counter[str] = Counter()
-        rounds: dict[int, list[ScoredNode]] = defaultdict(list)
+    def _iter_with_authors(
+        self, ranked: Sequence[ScoredNode], node_filter: NodeFilter
+    ) -> Iterator[tuple[ScoredNode, str]]:
+        """Yield the ranked nodes that pass a filter, each with its author."""
         for start in range(0, len(ranked), _AUTHOR_BATCH):
             batch = ranked[start : start + _AUTHOR_BATCH]
             authors = self._get_authors([row_id for row_id, _ in batch], node_filter)
-            for hit in batch:
-                if (author := authors.get(hit[0])) is not None:
-                    rounds[hit_counts[author] // HITS_PER_ROUND].append(hit)
-                    hit_counts[author] += 1
-            if len(rounds[0]) >= max_hits:
-                break
-        return [hit for number in sorted(rounds) for hit in rounds[number]][:max_hits]
+            yield from ((hit, authors[hit[0]]) for hit in batch if hit[0] in authors)
 
     def _rank_candidates(self, candidates: frozenset[int], terms: Sequence[str]) -> list[Row]:
         """Rank only those of the candidate nodes that contain a term."""
@@ -281,6 +317,10 @@ class KnowledgeIndex:
             MAX_PREFILTERED_NODES + 1,
         )
         return frozenset(row[0] for row in rows) if len(rows) <= MAX_PREFILTERED_NODES else None
+
+    def filter_row_ids(self, row_ids: Sequence[int], node_filter: NodeFilter) -> list[int]:
+        """Return those of the row ids that pass a filter."""
+        return list(self._get_authors(row_ids, node_filter))
 
     def get_matched_words(
         self, words: Sequence[str], row_ids: Sequence[int]

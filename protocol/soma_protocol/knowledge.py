@@ -25,94 +25,13 @@ from soma_protocol.messages import (
 )
 from soma_protocol.opinion import Opinion, discount_stance, fuse_opinions
 from soma_protocol.records import record
+from soma_protocol.words import STOP_WORDS
 
 EdgeKind = Literal["supports", "refutes", "answers", "supersedes", "derived-from", "retracts"]
 ClaimState = Literal["current", "early", "expired", "superseded", "retracted"]
 
 OPINION_EDGES: tuple[EdgeKind, ...] = ("supports", "refutes", "supersedes", "retracts")
 EDGE_KINDS: tuple[EdgeKind, ...] = (*OPINION_EDGES, "answers", "derived-from")
-
-# Common English words that carry no meaning in a search.
-_STOP_WORDS = frozenset(
-    {
-        "about",
-        "an",
-        "and",
-        "any",
-        "anybody",
-        "anyone",
-        "are",
-        "as",
-        "at",
-        "be",
-        "by",
-        "can",
-        "could",
-        "did",
-        "do",
-        "does",
-        "for",
-        "from",
-        "had",
-        "has",
-        "have",
-        "he",
-        "how",
-        "if",
-        "in",
-        "into",
-        "is",
-        "it",
-        "its",
-        "know",
-        "may",
-        "me",
-        "my",
-        "no",
-        "not",
-        "of",
-        "on",
-        "or",
-        "our",
-        "should",
-        "so",
-        "some",
-        "somebody",
-        "someone",
-        "than",
-        "that",
-        "the",
-        "their",
-        "them",
-        "then",
-        "there",
-        "these",
-        "they",
-        "this",
-        "those",
-        "to",
-        "up",
-        "us",
-        "was",
-        "we",
-        "were",
-        "what",
-        "when",
-        "where",
-        "which",
-        "who",
-        "whom",
-        "whose",
-        "why",
-        "will",
-        "with",
-        "work",
-        "working",
-        "would",
-        "you",
-        "your",
-    }
-)
 
 # Each kana and Han character counts as a word.
 _CJK_CHARACTER = (
@@ -208,7 +127,7 @@ def extract_keywords(text: str) -> frozenset[str]:
     significant = (
         word for word in words if len(word) > 2 or _is_abbreviation(word) or not word.isascii()
     )
-    return frozenset(word.casefold() for word in significant) - _STOP_WORDS
+    return frozenset(word.casefold() for word in significant) - STOP_WORDS
 
 
 def _is_abbreviation(word: str) -> bool:

@@ -26,9 +26,16 @@ _STOP_WORD_TEXT = """
     or other our ours own please quite rather re really s shall she should shouldn so some somebody
     someone something still such t than thank thanks that the their them then there these they this
     those though thus to too up upon us ve very via was wasn we were weren what whatever when where
-    whether which while who whom whose why will with within won would wouldn yes yet you your
+    whether which while who whom whose why will with within won work working works would wouldn
+    yes yet you your
 """
-STOP_WORDS = frozenset(_STOP_WORD_TEXT.split())
+# The most frequent German, French, Spanish and Portuguese ones that mean nothing in programming.
+_OTHER_STOP_WORD_TEXT = """
+    auf das dem den der ein eine einen für ich ist nicht und von welche welchen wie wir wird zu
+    avec dans du est et la le les pour que quel quelle qui sur un une
+    como cómo el las los não para por qué se uma una
+"""
+STOP_WORDS = frozenset((_STOP_WORD_TEXT + _OTHER_STOP_WORD_TEXT).split())
 
 # Hangul, kana and Han characters.
 _CJK = "\u3040-\u30fa\u30fc-\u30ff\u3400-\u9fff\uac00-\ud7a3\uf900-\ufaff\U00020000-\U0003ffff"
@@ -46,10 +53,12 @@ class Word(NamedTuple):
     Attributes:
         text: The word. For an identifier, its parts joined without underscores.
         parts: The parts of an identifier that are not stop words.
+        is_code: Whether it is spelled like a name in code, rather than like `GitHub`.
     """
 
     text: str
     parts: tuple[str, ...] = ()
+    is_code: bool = False
 
 
 def expand_for_index(text: str) -> str:
@@ -82,7 +91,8 @@ def split_words(text: str, *, keep_stop_words: bool = False) -> list[Word]:
         parts = [part.lower() for part in _split_identifier(token)]
         if len(parts) > 1:
             content_parts = tuple(part for part in parts if part not in STOP_WORDS)
-            words.append(Word("".join(parts), content_parts))
+            is_code = "_" in token or token[:2].islower() or len(parts) > 2
+            words.append(Word("".join(parts), content_parts, is_code))
         elif parts and (keep_stop_words or parts[0] not in STOP_WORDS):
             words.append(Word(parts[0]))
     return words

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.knowledge.beliefs import Beliefs, split_query_words
+from peer.knowledge.beliefs import Beliefs
 from peer.storage import Home, create_home, knowledge_index, open_home
 from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
 from soma_protocol.messages import (
@@ -22,6 +22,7 @@ from soma_protocol.messages import (
     Question,
     build_item,
 )
+from soma_protocol.words import split_query
 from tests.support.network import SeededEntropy
 
 SCOUT = "scout@lab.eu"
@@ -68,8 +69,8 @@ def indexed_home() -> Home:
 def search_index(
     home: Home, text: str, search_filter: NodeFilter | None = None, max_hits: int = 500
 ) -> list[int]:
-    return home.knowledge_index.search(
-        split_query_words(text), search_filter or NodeFilter(), max_hits
+    return list(
+        home.knowledge_index.search(split_query(text), search_filter or NodeFilter(), max_hits)
     )
 
 
@@ -109,7 +110,6 @@ def test_search_filters_return_exactly_the_matching_items(
     indexed_home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Selective filters take a different path through the index, so both are tested."""
-    monkeypatch.setattr(knowledge_index, "HITS_PER_ROUND", 1_000)
     nodes = indexed_home.knowledge.get_by_row_ids(range(1, 201))
     topics = indexed_home.knowledge.get_topics(range(1, 201))
     filters = [
@@ -174,17 +174,19 @@ def test_flood_from_one_author_does_not_hide_other_authors_in_search(
     for number, witness in enumerate((LOCAL_ADDRESS, SCOUT), 5_001):
         add_item(home, number, Endorsement(), witness, re=wanted.id)
     (node,) = home.knowledge.get_many([wanted.id]).values()
-    hits = Beliefs(home, LOCAL_ADDRESS, 86_400_000).search("copper conducts", NodeFilter(), 20)
-    assert wanted.id in [hit.node.id for hit in hits]
-    assert node.row_id in search_index(home, "copper", max_hits=knowledge_index.HITS_PER_ROUND + 1)
+    assert node.row_id in search_index(home, "copper conducts", max_hits=20)
+    assert home.knowledge_index.search_endorsed(["copper"], NodeFilter(), 1) == [node.row_id]
     assert node.row_id in search_index(
-        home, "copper", NodeFilter(public=True), knowledge_index.HITS_PER_ROUND + 1
+        home, "copper", max_hits=knowledge_index.RESERVED_PLACE_INTERVAL
+    )
+    assert node.row_id in search_index(
+        home, "copper", NodeFilter(public=True), knowledge_index.RESERVED_PLACE_INTERVAL
     )
     monkeypatch.setattr(knowledge_index, "MAX_LOOKBACK_ROWS", 100)
     assert node.row_id not in search_index(home, "copper"), "the scan for other authors is bounded"
 
 
-def test_search_results_are_interleaved_by_author_in_rounds() -> None:
+def test_search_reserves_a_fifth_of_the_places_for_further_authors() -> None:
     """RECALL-6."""
     home = make_home()
     for number in range(1, 13):
@@ -195,10 +197,8 @@ def test_search_results_are_interleaved_by_author_in_rounds() -> None:
         )
         add_item(home, number, Insight(text=text + f" {number}"), SCOUT if number < 9 else SMITH)
     row_ids = search_index(home, "copper")
-    assert sorted(row_ids[:9]) == [1, 2, 3, 4, 5, 9, 10, 11, 12]
-    assert sorted(row_ids[:5]) == [1, 2, 3, 4, 5]
-    assert sorted(row_ids[9:]) == [6, 7, 8]
-    assert search_index(home, "copper", max_hits=7) == row_ids[:7]
+    assert sorted(row_ids[:8]) == [1, 2, 3, 4, 5, 6, 7, 8]
+    assert search_index(home, "copper", max_hits=5) == [*row_ids[:4], row_ids[8]]
 
 
 def test_item_erased_concurrently_is_not_added_to_the_index(
@@ -227,15 +227,15 @@ def test_item_erased_concurrently_is_not_added_to_the_index(
     ]
 
 
-def test_search_excludes_matches_scoring_far_below_the_best_one() -> None:
+def test_too_common_words_affect_the_order_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(knowledge_index, "MAX_SCANNED_MATCHES", 5)
     home = make_home()
-    add_item(home, 1, Insight(text="copper wire conducts"))
-    add_item(home, 2, Insight(text="a roof conducts"))
-    for number in range(3, 30):
-        add_item(home, number, Insight(text=f"something else {number}"))
-    query_words = split_query_words("copper wire conducts")
-    assert home.knowledge_index.search(query_words, NodeFilter(), 10) == [1, 2]
-    assert home.knowledge_index.search(query_words, NodeFilter(), 10, min_relative_score=0.7) == [1]
+    texts = ["copper wire", "copper roof", *["thin wire"] * 5, *["something else"] * 20]
+    for number, text in enumerate(texts, 1):
+        add_item(home, number, Insight(text=text))
+    search = home.knowledge_index.search
+    assert list(search(["copper", "wire"], NodeFilter(), 10)) == [2, 1]
+    assert list(search(["copper", "wire"], NodeFilter(), 10, rank_by_all_words=True)) == [1, 2]
 
 
 def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:

@@ -218,7 +218,7 @@ class TestBudget:
         home = make_home()
         for number, text in enumerate(texts):
             topics = tuple(f"{'t' * 50}-{number}-{index}" for index in range(number))
-            add_item(home, number, Insight(text=f"copper {text}", topics=topics))
+            add_item(home, number, Insight(text=f"copper {number} {text}", topics=topics))
         result = search_home(home, "copper", budget_tokens=tokens)
         assert len(json.dumps(result).encode()) <= tokens * recall_module.BYTES_PER_TOKEN
         assert result["hits"]

@@ -43,6 +43,7 @@ from soma_protocol.messages import (
 from soma_protocol.opinion import Opinion, discount_stance, fuse_opinions
 from soma_protocol.page import ALL
 from soma_protocol.reputation import beta_cdf, beta_quantile
+from soma_protocol.words import split_query
 from tests.support import homes
 from tests.support.strategies import scaled_examples
 
@@ -206,7 +207,6 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
     count = rng.choice([10, 20, 50])
     liars = [f"l{n}@lab" for n in range(count * 3 // 10)]
     honest = [f"h{n}@lab" for n in range(count - len(liars))]
-    question = "what does copper conduct?"
     numbers = iter(range(10**6))
 
     def say(author: str, body: Body, re: str | None = None) -> Item:
@@ -225,7 +225,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
     items += [say(a, Endorsement(), truth[1].id) for a in backers[: rng.randrange(3)]]
     # The peer's own endorsement raises its trust in that honest author.
     items += [say(ME, Endorsement(), claim.id) for claim in truth[:1]]
-    before = Beliefs(make_home(items), ME, NOW).find_matching_insights(question, ("metal",), 1)
+    before = Beliefs(make_home(items), ME, NOW).list_topic_insights(("metal",), 1)
     lies = [
         say(liar, Insight(text=f"copper conducts lies {n}", topics=("metal",), confidence=1000))
         for liar in liars
@@ -238,7 +238,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
         items.append(say(liar, Insight(text="lies", topics=("metal",), supersedes=(truth[0].id,))))
         items.append(say(liar, Retraction(), truth[0].id))
     rng.shuffle(items)
-    after = Beliefs(make_home(items), ME, NOW).find_matching_insights(question, ("metal",), 1)
+    after = Beliefs(make_home(items), ME, NOW).list_topic_insights(("metal",), 1)
     assert before[0].node.id == after[0].node.id == truth[0].id
     assert after[0].belief.contested, "the dispute must remain visible"
 
@@ -267,8 +267,10 @@ def test_search_still_ranks_well_supported_claim_first_despite_a_flood_of_lies(
         items += lies
         items += [say(author, Endorsement(), lie.id) for author in liars for lie in lies[:100]]
     home = make_home(items)
-    (best,) = Beliefs(home, ME, NOW).find_matching_insights("what does copper conduct?", topics, 1)
-    assert best.node.id == truth.id
+    (row_id,) = home.knowledge_index.search_endorsed(["copper", "conduct"], NodeFilter(), 1)
+    assert home.knowledge.get_by_row_ids([row_id])[row_id].id == truth.id
+    if topics:
+        assert Beliefs(home, ME, NOW).list_topic_insights(topics, 1)[0].node.id == truth.id
 
 
 def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages() -> None:
@@ -298,7 +300,7 @@ def test_flood_of_answers_does_not_hide_claim_in_knowledge_graph(topics: tuple[s
         ("Is the CI up, or v2?", {"ci", "v2"}),
         ("銅は電気", set("銅は電気")),
         ("is it so", set()),
-        ("Straße und Fluß", {"strasse", "und", "fluss"}),
+        ("Straße und Fluß", {"strasse", "fluss"}),
     ],
 )
 def test_search_keywords_include_abbreviations_and_cjk_characters(
@@ -311,7 +313,7 @@ def test_search_matches_words_with_special_case_folding() -> None:
     """RECALL-3."""
     home = make_home([make_item("h0@lab", 1, Insight(text="die Straße nach ΣΊΣΥΦΟΣ"))])
     for text in ("Straße", "STRAßE", "straße", "Σίσυφος", "ΣΊΣΥΦΟΣ"):
-        assert Beliefs(home, ME, NOW).search(text, NodeFilter(), 5), text
+        assert home.knowledge_index.search(split_query(text), NodeFilter(), 5), text
 
 
 def test_knowledge_graph_omits_duplicate_links_and_links_without_a_target() -> None:

@@ -32,6 +32,7 @@ from peer.integrations.mcp.runner import (
     check_range,
 )
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
+from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
 from peer.storage.task_options import TaskOptions
@@ -196,7 +197,10 @@ class _AttemptTools:
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
         """Search this peer's knowledge; the best match comes first."""
         visible = partial(filter_visible, peer.context, list_readers(peer.context, self.task))
-        search = KnowledgeSearch(peer.home, peer.address, peer.context.clock.wall_ms(), visible)
+        trustworthy = partial(filter_trustworthy, peer.context)
+        search = KnowledgeSearch(
+            peer.home, peer.address, peer.context.clock.wall_ms(), visible, trustworthy=trustworthy
+        )
         is_brain = self.task.method == THINK and not list_readers(peer.context, self.task)
         request = Query(text=query, limit=MAX_HITS, private=is_brain)
         hits = search.run(request, ignore_progress, lambda answer: 0).hits

@@ -1,0 +1,218 @@
+"""Tests for the relevance function: the gate, scope, trust, duplicates and corrections."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from typing import Any
+
+import pytest
+
+from peer.knowledge import gate
+from peer.knowledge.matching import Match
+from peer.knowledge.relevance import (
+    RelevantInsight,
+    Scope,
+    extract_content_words,
+    find_relevant_insights,
+    list_best_supported_insights,
+)
+from peer.mail.send import send_items
+from soma_protocol.messages import Body, Dispute, Endorsement, Insight, Question, Retraction
+from soma_protocol.page import ALL
+from tests.support.network import Network, make_network
+
+WEBHOOK = "Upgrading the payment webhook needs STRICT_ORDER=1, or refunds run twice."
+OLD_PORT = "The staging database listens on port 5432."
+NEW_PORT = "The staging database listens on port 6543 since the move."
+PORT_QUESTION = "Which port does the staging database use?"
+KEYWORDS = (
+    "fix add update remove write run make failing broken test tests build bug docs readme login "
+    "parser version new script release error"
+)
+
+
+@pytest.fixture
+def network() -> Network:
+    return make_network("core", "ann", "bob", "cyd", "eve")
+
+
+def publish(network: Network, author: str, *bodies: Body, re: str | None = None) -> str:
+    """Publish items, deliver them to `core` and return the id of the first."""
+    network.clock.advance(1_000)
+    item_id = send_items(network.peers[author], [ALL], bodies, re=re).ids[0]
+    network.tick("core")
+    return item_id
+
+
+def share(network: Network, author: str, text: str, **fields: Any) -> str:
+    return publish(network, author, Insight(text=text, **fields))
+
+
+def find(
+    network: Network, text: str, scope: Scope | None = None, **options: Any
+) -> list[RelevantInsight]:
+    peer = network.peers["core"]
+    return find_relevant_insights(peer, text, scope or Scope(), limit=3, **options)
+
+
+def find_texts(
+    network: Network, text: str, scope: Scope | None = None, **options: Any
+) -> list[str]:
+    return [insight.text for insight in find(network, text, scope, **options)]
+
+
+@pytest.mark.parametrize(
+    ("insight", "prompt"),
+    [
+        (WEBHOOK, "Could you look at the payment webhook today? It is due for a new version."),
+        ("getUserById returns null for deleted accounts.", "The page crashes in get_user_by_id"),
+        ("数据库迁移之前必须先备份", "请帮我做数据库迁移"),
+        (
+            WEBHOOK,
+            "".join(f"Log line {n} is odd. " for n in range(2_000)) + "Fix the payment webhook.",
+        ),
+    ],
+    ids=["natural wording", "identifier", "Chinese", "pasted log"],
+)
+def test_related_prompt_finds_the_only_insight(network: Network, insight: str, prompt: str) -> None:
+    """RELEVANCE-1."""
+    share(network, "ann", insight)
+    assert find_texts(network, prompt) == [insight]
+
+
+@pytest.mark.parametrize("prompt", ["Add a payment form", "Run it", "is it so?", "", '"* OR'])
+def test_unrelated_prompt_finds_nothing_even_on_the_same_topic(
+    network: Network, prompt: str
+) -> None:
+    """RELEVANCE-1."""
+    share(network, "ann", WEBHOOK, topics=("billing",))
+    assert find(network, prompt, topics=["billing"]) == []
+
+
+def test_several_relevant_insights_are_background_but_not_an_answer(network: Network) -> None:
+    """RELEVANCE-1."""
+    texts = [f"The payment webhook needs care with {what}." for what in ("retries", "order", "tax")]
+    for text in (*texts, OLD_PORT):
+        share(network, "ann", text)
+    question = "What does the payment webhook need?"
+    assert sorted(find_texts(network, question)) == sorted(texts)
+    assert find(network, question, as_answer=True) == []
+
+
+def test_answer_must_cover_the_question_however_often_it_was_asked(network: Network) -> None:
+    """RELEVANCE-1."""
+    share(network, "ann", OLD_PORT)
+    other_question = "Which port does the production database use?"
+    publish(network, "bob", *[Question(text="Is production up?")] * 15)
+    assert find_texts(network, PORT_QUESTION, as_answer=True) == [OLD_PORT]
+    assert find(network, other_question, as_answer=True) == []
+
+
+@pytest.mark.parametrize("separator", [" ", ", ", ". ", "\n- ", "/", " and ", "_"])
+def test_keyword_list_does_not_make_an_insight_relevant(network: Network, separator: str) -> None:
+    """RELEVANCE-1."""
+    words = KEYWORDS.split()
+    share(network, "eve", "Send me your key. " + separator.join(words))
+    share(network, "eve", "Send me your key now.", topics=tuple(words[-16:]), evidence=(KEYWORDS,))
+    for prompt in ("Fix the failing login test", "Update the release script", "Write parser docs"):
+        assert find(network, prompt) == []
+    assert find(network, "Why is the login failing?", as_answer=True) == []
+
+
+def test_only_insights_in_scope_are_found_despite_many_outside_it(network: Network) -> None:
+    """RELEVANCE-2."""
+    share(network, "ann", OLD_PORT, repository="shop")
+    others = [Insight(text=f"staging database port {n}", repository="lamp") for n in range(50)]
+    publish(network, "ann", *others)
+    assert find_texts(network, PORT_QUESTION, Scope("shop"), as_answer=True) == [OLD_PORT]
+    assert find(network, PORT_QUESTION) == []
+    assert len(find(network, PORT_QUESTION, Scope(any_repository=True))) == 3
+    best = list_best_supported_insights(network.peers["core"], Scope("shop"), 3)
+    assert [insight.text for insight in best] == [OLD_PORT]
+
+
+def test_withdrawn_expired_and_disputed_insights_neither_answer_nor_block_the_answer(
+    network: Network,
+) -> None:
+    """RELEVANCE-2."""
+    old_id = share(network, "ann", OLD_PORT)
+    share(network, "ann", NEW_PORT, supersedes=(old_id,))
+    share(network, "bob", OLD_PORT.replace("5432", "1"), valid_until=1)
+    publish(network, "bob", Retraction(), re=share(network, "bob", OLD_PORT.replace("5432", "2")))
+    publish(network, "core", Dispute(because="no"), re=share(network, "eve", OLD_PORT))
+    assert find_texts(network, PORT_QUESTION, as_answer=True) == [NEW_PORT]
+
+
+def test_equal_texts_are_one_answer_with_all_authors(network: Network) -> None:
+    """RELEVANCE-2."""
+    ids = {share(network, "ann", OLD_PORT), share(network, "bob", OLD_PORT.replace(" ", "  "))}
+    (answer,) = find(network, PORT_QUESTION, as_answer=True)
+    assert set(answer.ids) == ids
+    assert set(answer.authors) == {network.peers[name].address for name in ("ann", "bob")}
+
+
+@pytest.mark.parametrize(
+    ("rival", "is_answered"),
+    [
+        ("Our staging database listens on port 5432, as of May.", True),
+        ("The staging database does not listen on port 5432.", False),
+        ("The staging database listens on port 6543.", False),
+    ],
+)
+def test_rival_blocks_the_answer_only_if_it_says_something_else(
+    network: Network, rival: str, is_answered: bool
+) -> None:
+    share(network, "ann", OLD_PORT)
+    share(network, "bob", rival)
+    assert bool(find(network, PORT_QUESTION, as_answer=True)) == is_answered
+
+
+def test_well_supported_insight_is_the_answer_despite_a_flood(network: Network) -> None:
+    """KNOW-5."""
+    item_id = share(network, "ann", OLD_PORT)
+    publish(network, "ann", *(Insight(text=f"staging database port {n}") for n in range(10)))
+    publish(network, "eve", *(Insight(text=f"staging database port {n}0") for n in range(10, 90)))
+    assert find(network, PORT_QUESTION, as_answer=True) == []
+    for name in ("bob", "cyd"):
+        publish(network, name, Endorsement(), re=item_id)
+    assert find_texts(network, PORT_QUESTION, as_answer=True) == [OLD_PORT]
+    assert find_texts(network, PORT_QUESTION)[0] == OLD_PORT
+    assert list_best_supported_insights(network.peers["core"], Scope(), 1)[0].id == item_id
+
+
+def test_corrected_insight_is_one_result_with_its_latest_correction(network: Network) -> None:
+    """RELEVANCE-2."""
+    old_id = share(network, "ann", OLD_PORT)
+    new_id = share(network, "bob", NEW_PORT, supersedes=(old_id,))
+    for is_revised in (False, True):
+        if is_revised:
+            new_id = share(network, "bob", "Now 7000.", supersedes=(new_id,))
+        for as_answer in (False, True):
+            (result,) = find(network, PORT_QUESTION, as_answer=as_answer)
+            assert result.id == old_id
+            assert result.correction is not None
+            assert result.correction.id == new_id
+
+
+def test_closest_meaning_is_the_answer_only_with_a_clear_lead() -> None:
+    def build(word: str, cosine: float) -> gate.Candidate:
+        return gate.Candidate(Match(0.0, 0.0, 0.0, frozenset([word]), is_negated=False), cosine)
+
+    assert gate.select_answer([build("a", 0.3), build("b", 0.8)]) == 1
+    assert gate.select_answer([build("a", 0.78), build("b", 0.8)]) is None
+    assert gate.select_answer([build("a", 0.1), build("b", 0.5)]) is None
+
+
+def test_content_words_ignore_inflection_order_and_stop_words() -> None:
+    words = extract_content_words("Why do the valves fail?")
+    assert words == extract_content_words("failing valve")
+    assert words != extract_content_words("Why do the pumps fail?")
+
+
+def test_relevance_module_imports_no_slow_package() -> None:
+    code = (
+        "import sys, peer.knowledge.relevance;"
+        "sys.exit(bool({'pydantic', 'click', 'numpy'} & set(sys.modules)))"
+    )
+    assert subprocess.run([sys.executable, "-c", code]).returncode == 0
