@@ -44,8 +44,9 @@ class TaskOptions:
         no_sandbox: Whether the user wants this local task to run unconfined.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
-        private: Whether the task is kept out of the announcements in heartbeats, and publishes
-            no lesson.
+        private: Whether the task is kept out of the announcements in heartbeats.
+        no_lesson: Whether its lesson is not published, because the user marked it or an ancestor
+            as private.
         autonomous: Whether the submitter's autonomy started the task or an ancestor, so that its
             daily budget pays for it.
         portion: For such a task, the cost that its sessions may reach during the current local
@@ -81,6 +82,7 @@ class TaskOptions:
     by_agent: bool = False
     autonomous: bool = False
     private: bool = False
+    no_lesson: bool = False
     portion: int = 0
     proposal: str = ""
 

@@ -139,7 +139,7 @@ class Task(NamedTuple):
     def leaves_lesson(self) -> bool:
         """Whether it may publish a lesson. Answers, reviews, plans and private tasks do not."""
         return (
-            self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.options.private
+            self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.options.no_lesson
         )
 
     @property

@@ -200,6 +200,8 @@ def prepare_task(
     if parent is not None and not options.engine and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=parent.options.engine)
+    if options.private or (parent is not None and parent.options.no_lesson):
+        options = replace(options, no_lesson=True)
     if uses_agent(peer, method) and not may_announce_new_task(peer, parent):
         options = replace(options, private=True)  # This also binds the peer that runs it.
     if options.repo:

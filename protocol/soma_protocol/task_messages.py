@@ -61,6 +61,7 @@ class SharedOptions:
         by_agent: Whether an agent, not a person, created the task.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         private: Whether its worker must not announce it.
+        no_lesson: Whether its worker must not publish a lesson.
         autonomous: Whether a daily budget pays for the task, so that a worker whose engine reports
             no cost must estimate it.
     """
@@ -81,6 +82,7 @@ class SharedOptions:
     by_agent: bool = False
     send_copies: bool = False
     private: bool = False
+    no_lesson: bool = False
     autonomous: bool = False
 
 

@@ -183,6 +183,22 @@ def test_task_from_another_peer_gets_few_tools_and_no_private_knowledge(
         assert homes.list_written(core, "insight") == [], "the result is not accepted yet"
 
 
+def finish_earlier_task(peer: PeerCli, result: str) -> None:
+    task = start_task(peer, "core")
+    with open_peer_context(peer, "core") as core:
+        queue.finish_attempt(core, task, result)
+
+
+def test_own_task_recalls_earlier_results_only_through_its_tool(
+    peer: PeerCli, use_attempt: Any
+) -> None:
+    """LESSON-5: a command does not check who can read the task's result."""
+    finish_earlier_task(peer, "The copper was stolen.")
+    use_attempt("core", start_task(peer, "core"), "core")
+    assert "stolen" in recall_as_agent(peer, "copper")
+    assert peer("recall", "copper", "--words-only", "--json").json["hits"] == []
+
+
 def recall_as_agent(peer: PeerCli, query: str) -> str:
     results: list[str] = []
 
@@ -199,7 +215,8 @@ def recall_as_agent(peer: PeerCli, query: str) -> str:
 def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_cluster(
     peer: PeerCli, use_attempt: Any, origin: str, reader: str, sees_local: bool
 ) -> None:
-    """KNOW-13."""
+    """KNOW-13, LESSON-5."""
+    finish_earlier_task(peer, "The copper was stolen.")
     peer("share", "--as", "core", "Copper is in hall 2.")
     peer("share", "--as", "core", "The copper safe opens with 4711.", "--topic", "local")
     retracted = peer("share", "--as", "core", "Copper is in hall 9.", "--json").json["ids"][0]
@@ -229,6 +246,7 @@ def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_clu
     results = recall_as_agent(peer, "copper")
     assert "hall 2" in results
     assert "hall 9" not in results
+    assert "stolen" not in results
     assert ("4711" in results) == sees_local
 
 

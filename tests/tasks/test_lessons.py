@@ -188,6 +188,13 @@ def test_repeated_empty_and_private_lessons_are_not_published() -> None:
     assert [lesson["text"] for lesson in list_lessons(core)] == [LESSON]
 
 
+def test_lesson_is_published_although_announcements_are_off() -> None:
+    core = make_squad_network(work_announce="no").peers["core"]
+    submit.add_task(core, "Repair the valve.")
+    finish_tasks(core)
+    assert len(list_lessons(core)) == 1
+
+
 def test_secret_in_a_lesson_is_masked() -> None:
     core = make_governed_network().peers["core"]
     token = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"

@@ -93,7 +93,7 @@ def list_markdown_files(root: str) -> FileListing:
         root: The result of `resolve_import_path`.
     """
     unreadable: dict[str, str] = {}
-    statuses = dict(_walk(root, unreadable))
+    statuses = dict(_stat_files(root, unreadable))
     states = [
         (path, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         for path, status in sorted(statuses.items())
@@ -102,7 +102,7 @@ def list_markdown_files(root: str) -> FileListing:
     return FileListing(sorted(statuses), unreadable, fingerprint)
 
 
-def _walk(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os.stat_result]]:
+def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os.stat_result]]:
     if os.path.realpath(root) != root:
         unreadable[root] = "it now leads through a symbolic link"
         return

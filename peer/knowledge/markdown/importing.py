@@ -35,6 +35,7 @@ from soma_protocol import canonical, limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
+from soma_protocol.relay import LOCAL_TOPIC
 
 _CONFIDENCE = 0.5
 _RETRACTION_REASON = "it was removed from the file that it was imported from"
@@ -131,9 +132,9 @@ class PathImport:
         topics = [convert_to_topic(tag) for tag in tags.split(",") if not find_secret(tag)]
         topics = list(dict.fromkeys(filter(None, [*options.topics, *topics])))
         # One topic is left for `local`, which is kept even if it comes last.
-        topics = sorted(topics, key=lambda topic: topic != "local")[: limits.topics_max - 1]
+        topics = sorted(topics, key=lambda topic: topic != LOCAL_TOPIC)[: limits.topics_max - 1]
         # A successor inherits the audience of the insight that it supersedes.
-        audience = [repository or "", options.squad or "", "local" in topics]
+        audience = (repository or "", options.squad or "", LOCAL_TOPIC in topics)
         for section in sections:
             key = _hash_values(section.heading, *audience)
             secret = find_secret(f"{section.heading}\n{section.body}")
