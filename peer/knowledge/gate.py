@@ -21,8 +21,9 @@ MIN_COVERAGE = 0.6
 MIN_SCORE_RATIO = 1.5  # To the runner-up.
 # With the model, closeness is the cosine plus this multiple of the coverage.
 COVERAGE_WEIGHT = 0.15
-MIN_CLOSENESS = 0.65
-MIN_CLOSENESS_LEAD = 0.08  # Over the runner-up.
+MIN_CLOSENESS = 0.6
+MIN_CLOSENESS_LEAD = 0.12  # Over the runner-up.
+MIN_LITERAL_COVERAGE = 0.9  # For an answer that the model does not confirm.
 # A rival claim does not block an answer that covers the question and has far more support.
 MIN_SUPPORT_LEAD = 2
 MIN_SIMILARITY = 0.24
@@ -110,8 +111,11 @@ def _select_clear_winner(candidates: Sequence[Candidate]) -> int | None:
         return candidates.index(best)
     # The model does not know a team's own terms, so a close literal match still counts.
     position = _select_by_words(candidates)
-    is_close = position is not None and candidates[position].match.similarity >= 2 * MIN_SIMILARITY
-    return position if is_close else None
+    if position is None:
+        return None
+    match = candidates[position].match
+    is_literal = match.coverage >= MIN_LITERAL_COVERAGE and match.similarity >= MIN_SIMILARITY
+    return position if is_literal else None
 
 
 def _select_by_words(candidates: Sequence[Candidate]) -> int | None:

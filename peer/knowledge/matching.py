@@ -5,8 +5,8 @@ word that no insight contains weighs 1. A home with few insights says little abo
 IDF is smoothed, and a fixed list discounts the everyday words of programming.
 
 Keyword stuffing must not pay. Only an insight's text counts, not its topics or evidence. Every
-further word lowers its similarity, and a word in a bare list of keywords counts only if its neighbour
-is also its neighbour in the query. `peer.knowledge.gate` holds the thresholds.
+further word lowers its similarity, and a word in a bare list of keywords counts only if its
+neighbour is also its neighbour in the query. `peer.knowledge.gate` holds the thresholds.
 """
 
 from __future__ import annotations
