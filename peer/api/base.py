@@ -23,21 +23,29 @@ class PeerBase:
 
     _defers_key = False  # See `open_peer`.
 
-    def __init__(self, folder: str, identity: Identity, *, exit_on_hang: bool = False) -> None:
+    def __init__(
+        self,
+        folder: str,
+        identity: Identity,
+        *,
+        exit_on_hang: bool = False,
+        context: Context | None = None,
+    ) -> None:
         """Wrap an identity. Most callers use `Peer.open` instead.
 
         Args:
             folder: The identity's directory in the home.
             identity: The identity stored in that directory.
             exit_on_hang: Exit the process if the shared folder stops responding.
+            context: The identity's open context, if a simulation has given it a clock of its own.
         """
         self.folder = folder
         self.identity = identity
         self.warning: str | None = None
         self._exit_on_hang = exit_on_hang
         self._thread = get_ident()
-        self._home: Home | None = None
-        self._context: Context | None = None
+        self._home: Home | None = None if context is None else context.home
+        self._context = context
         self._checks: dict[str, HealthCheck] = {}
         self._caller = Caller()
 

@@ -17,11 +17,12 @@ from peer.core.tick_report import TickReport
 from peer.governance.pinning import format_root_fingerprint
 from peer.knowledge.mentoring import relations
 from peer.mail.send import send_items
-from peer.membership.join import join_network
+from peer.membership.join import join_by_code, join_network
 from peer.stewards import halts
 from peer.stewards.admission import admit_peer
 from peer.stewards.charters import add_goal
 from peer.stewards.create_network import create_network
+from peer.stewards.invitations import create_invitation
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
@@ -119,6 +120,18 @@ class DemoNetwork:
             steward=steward,
         )
         self.peers[name] = self._open_peer(name, entropy)
+
+    def invite(self, name: str, ttl_ms: int, squad: str) -> str:
+        """Have the steward invite a peer to a squad, and return the invitation code."""
+        folder, _ = select_identity(self.home, "stewards", STEWARD, self.share)
+        code, _ = create_invitation(self.signing, folder, name, ttl_ms, squad=squad)
+        return str(code)
+
+    def join_by_invitation(self, name: str, code: str) -> Context:
+        """Let the peer with this name join with its invitation code, and return it."""
+        join_by_code(self.home, self.share, code, self.clock, self._entropies[name])
+        self.peers[name] = self._open_peer(name, self._entropies[name])
+        return self.peers[name]
 
     def close(self) -> None:
         """Close the databases of all peers."""

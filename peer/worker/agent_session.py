@@ -48,7 +48,7 @@ MAX_IDLE_MS = 30 * 60_000
 
 def run_agent(attempt: Attempt) -> AttemptOutcome:
     """Run one attempt of a task with the best available agent program, and return its outcome."""
-    if (budget_outcome := _check_budget(attempt.peer, attempt.task)) is not None:
+    if (budget_outcome := check_budget(attempt.peer, attempt.task)) is not None:
         return budget_outcome
     choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
     if isinstance(choice, AttemptOutcome):
@@ -60,7 +60,7 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
         return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
 
 
-def _check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
+def check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
     """Return an outcome if a budget is exhausted. It is a failure if the budget never refills."""
     budget = budgets.find_exhausted_budget(peer, task)
     if budget is None:
@@ -330,7 +330,7 @@ class _AgentSession:
     def _check_limits(self) -> AttemptOutcome | None:
         """Return an outcome if the agent has exhausted its budget or been idle for too long."""
         # A turn's cost arrives with its answer, which is accepted even if it exceeds the budget.
-        outcome = None if self._final_event.ended else _check_budget(self._peer, self._attempt.task)
+        outcome = None if self._final_event.ended else check_budget(self._peer, self._attempt.task)
         if self._idle_ms() > MAX_IDLE_MS:
             outcome = AttemptOutcome(
                 error=f"the agent produced no output for {MAX_IDLE_MS // 60_000} minutes"
@@ -365,7 +365,7 @@ class _AgentSession:
         if (outcome := self._find_result("" if error else answer)) is not None:
             clear_cooldown(self._peer, self._choice.name)
             return outcome
-        if (budget_outcome := _check_budget(self._peer, self._attempt.task)) is not None:
+        if (budget_outcome := check_budget(self._peer, self._attempt.task)) is not None:
             return budget_outcome  # The engine probably stopped for this reason.
         error = one_line(error or "the agent exited without a result", 300)
         until_ms = cooldown_end_ms(error, self._now_ms(), is_outage=is_outage)

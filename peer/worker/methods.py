@@ -10,6 +10,7 @@ import re
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
+from functools import partial
 
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
@@ -31,7 +32,7 @@ from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.select_engine import reject_task
-from peer.worker.work import run_and_save
+from peer.worker.work import Work, run_and_save
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import AGENT, SHELL, THINK, parse_sleep_seconds
@@ -47,8 +48,16 @@ MAX_RESULT_CHARS = 60_000
 _REPORT_HOURS = 24
 
 
-def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
-    """Return the function that runs one attempt of any task for the worker numbered `slot`."""
+def make_task_runner(
+    slot: int, run_engine: Work = run_agent
+) -> Callable[[Context, Task], AttemptOutcome]:
+    """Return the function that runs one attempt of any task.
+
+    Args:
+        slot: The worker's slot number.
+        run_engine: Runs the agent of an attempt. A simulation passes a scripted one.
+    """
+    run_agent_task = partial(_run_agent_task, run_engine=run_engine)
 
     def run_task(peer: Context, task: Task) -> AttemptOutcome:
         builtin_runner = _BUILTIN_RUNNERS.get(task.method)
@@ -66,7 +75,7 @@ def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
             if need := _find_unmet_need(attempt):
                 return reject_task(peer, task, describe_missing_sandbox(peer, need))
             return run_and_save(
-                attempt, _run_agent_task if uses_agent(peer, task.method) else _run_command
+                attempt, run_agent_task if uses_agent(peer, task.method) else _run_command
             )
 
     return run_task
@@ -204,7 +213,7 @@ def _get_method_command(attempt: Attempt) -> list[str]:
     ]
 
 
-def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
+def _run_agent_task(attempt: Attempt, run_engine: Work) -> AttemptOutcome:
     method = attempt.task.method
     if method not in (AGENT, THINK) and attempt.skill is None:
         reason = f"the skill {method} was withdrawn, or is not available for this task"
@@ -214,9 +223,9 @@ def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
         attempt.write_log(description)
         attempt.remarks.append(f"{_OVERLAP_ADVICE} {UNTRUSTED_NOTICE}\n{description}")
     return (
-        run_brain_cycle(attempt.peer, attempt.task, lambda: run_agent(attempt))
+        run_brain_cycle(attempt.peer, attempt.task, lambda: run_engine(attempt))
         if attempt.task.method == THINK
-        else run_agent(attempt)
+        else run_engine(attempt)
     )
 
 

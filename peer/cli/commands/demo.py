@@ -10,12 +10,13 @@ from peer.cli.options import common_options
 from peer.demo import clusters as cluster_demo
 from peer.demo.run import run_demo
 from peer.formatting import output
+from peer.simulation.week.demo import run_week_demo
 from soma_protocol.errors import UsageError
 
 
 @click.command(
     epilog=output.format_examples(
-        "peer demo", "peer demo /tmp/try-it", "peer demo --clusters 3 --nats"
+        "peer demo", "peer demo /tmp/try-it", "peer demo --week", "peer demo --clusters 3 --nats"
     )
 )
 @click.argument("dir", required=False)
@@ -29,8 +30,10 @@ from soma_protocol.errors import UsageError
 @click.option(
     "--nats", is_flag=True, help="Connect the three teams through NATS instead of folders"
 )
+@click.option("--week", is_flag=True, help="Let five autonomous peers pursue a goal for a week")
+@click.option("--seed", type=int, metavar="N", help="Vary the project of --week  [default: 1]")
 @common_options
-def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) -> None:
+def command(invocation: Invocation, dir: str | None, *, clusters: str, nats: bool, week: bool, seed: int | None) -> None:
     """Run a demo of five peers in the new folder DIR and show what they do.
 
     Without DIR, a temporary folder is used and kept for you to inspect. Your own home is not
@@ -38,12 +41,22 @@ def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) 
     """
     folder = None if dir is None else parse_directory(dir)
     print_line = output.print_note if invocation.json else click.echo
-    if clusters == "3":
+    details: dict[str, object] = {}
+    if seed is not None and not week:
+        raise UsageError("--seed requires --week")
+    if week and (clusters == "3" or nats):
+        raise UsageError("--week runs in one folder; remove --clusters and --nats")
+    if week:
+        score = run_week_demo(folder, 1 if seed is None else seed, print_line)
+        targets = score.check_targets()
+        details = {"targets": targets, **score.to_json()}
+        code = 0 if all(targets.values()) else 1
+    elif clusters == "3":
         code = cluster_demo.run_cluster_demo(folder, print_line, nats=nats)
     elif nats:
         raise UsageError("--nats requires --clusters 3")
     else:
         code = run_demo(folder, print_line)
     if invocation.json:
-        output.print_json({"ok": code == 0})
+        output.print_json({"ok": code == 0, **details})
     raise click.exceptions.Exit(code)

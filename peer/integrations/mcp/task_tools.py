@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -72,7 +72,7 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
         Locator(home=locator.home, network=locator.network, name=address, environment=os.environ)
     )
     agent_runner = ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
-    tools = _AttemptTools(name, owner_runner)
+    tools = AttemptTools(name, owner_runner.get_peer)
     owner_runner.precondition = tools.check_running
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
     if tools.task.can_ask:
@@ -98,18 +98,19 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     return [*map(owner_runner.make_tool, handlers), *map(agent_runner.make_tool, sending_handlers)]
 
 
-class _AttemptTools:
+class AttemptTools:
     """The tools that act on the calling agent's own task attempt."""
 
-    def __init__(self, name: str, owner_runner: ToolRunner) -> None:
+    def __init__(self, name: str, get_owner: Callable[[], Peer]) -> None:
+        """Bind the tools to the attempt `TASK_ID:NUMBER` of the peer that `get_owner` returns."""
         self._id, _, self._attempt = name.partition(":")
-        self._owner_runner = owner_runner
+        self._get_owner = get_owner
         self._overlap_guard = OverlapGuard()
 
     @property
     def task(self) -> Task:
         """The current state of the attempt's task."""
-        return self._owner_runner.get_peer().home.tasks.get(self._id)
+        return self._get_owner().home.tasks.get(self._id)
 
     def check_running(self) -> None:
         """Raise `UsageError` if this attempt is no longer the running one."""
@@ -259,7 +260,7 @@ class _AttemptTools:
 class _OwnerRecall:
     """The unrestricted search, for a task whose result no other peer can read."""
 
-    def __init__(self, tools: _AttemptTools) -> None:
+    def __init__(self, tools: AttemptTools) -> None:
         self._tools = tools
 
     def recall(
