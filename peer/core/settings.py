@@ -381,6 +381,11 @@ class MemorySettings:
     inject: str = define_setting(
         "yes", "yes adds relevant insights to the prompts of agents", one_of("yes", "no")
     )
+    semantic: str = define_setting(
+        "auto",
+        "auto uses the embedding model for agents and answers if it is installed; no never does",
+        one_of("auto", "no"),
+    )
     feedback: str = define_setting(
         "yes",
         "yes publishes which insights helped an agent and which were wrong",

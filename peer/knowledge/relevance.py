@@ -139,7 +139,8 @@ def find_relevant_insights(
     frequencies = index.count_insights_with(split_query(text))
     node_filter = _build_filter(peer, scope)
     row_ids = _search_words(index, frequencies, node_filter)
-    cosines = _compare_meanings(peer, text, node_filter, row_ids) if semantic else {}
+    uses_model = semantic and peer.settings.memory.semantic == "auto"
+    cosines = _compare_meanings(peer, text, node_filter, row_ids) if uses_model else {}
     nodes = peer.home.knowledge.get_by_row_ids([*row_ids, *cosines]).values()
     insights = _drop_repeated_corrections(_build_results(peer, nodes, scope, readers))
     if not insights:

@@ -203,7 +203,8 @@ class AttemptTools:
             peer.home, peer.address, peer.context.clock.wall_ms(), visible, trustworthy=trustworthy
         )
         is_brain = self.task.method == THINK and not list_readers(peer.context, self.task)
-        request = Query(text=query, limit=MAX_HITS, private=is_brain)
+        semantic = None if peer.context.settings.memory.semantic == "auto" else False
+        request = Query(text=query, limit=MAX_HITS, private=is_brain, semantic=semantic)
         hits = search.run(request, ignore_progress, lambda answer: 0).hits
         feedback.record_shown_insights(peer.context, self.task, [hit.id for hit in hits])
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"

@@ -18,6 +18,7 @@ from peer.core.settings import load_settings
 from peer.core.settings_editor import save_setting
 from peer.demo.fixture import NEWCOMER, DemoNetwork, OffsetClock
 from peer.integrations.mcp.server import share_insight
+from peer.platform.shell import quote_argument
 from peer.simulation.rng import SeededRng
 from peer.simulation.week import project
 from peer.simulation.week.agents import AgentRun, ScriptedAgent, Tools
@@ -40,6 +41,15 @@ NEWCOMER_DAY = 3
 DAILY_BUDGET_DOLLARS = 2.0
 _HOURS_BETWEEN_LIES = 8
 _COORDINATOR = "core"
+_SETTINGS = {
+    "schedule.cron": "0 * * * *",
+    # A peer offers only engines whose program exists. This one's command is never run.
+    f"engines.{ENGINE}": f"{quote_argument(sys.executable)} --version",
+    "work.normal": ENGINE,
+    # The outcome must not depend on what this machine has installed.
+    "work.sandbox": "off",
+    "memory.semantic": "no",
+}
 
 
 @record
@@ -105,10 +115,7 @@ class Week:
     def start_peer(self, context: Context) -> None:
         """Configure a peer that has just joined, and turn its autonomy on."""
         assert context.folder is not None
-        # The worker starts only engines that exist. This one's command is never run.
-        engines = {f"engines.{ENGINE}": f"{sys.executable} --version", "work.normal": ENGINE}
-        defaults = {"schedule.cron": "0 * * * *", "work.sandbox": "off", **engines}
-        for name, value in (defaults | dict(self.settings)).items():
+        for name, value in {**_SETTINGS, **self.settings}.items():
             save_setting(context.folder, name, value)
         context.settings = load_settings(context.folder, {})
         enable_autonomy(context, DAILY_BUDGET_DOLLARS)

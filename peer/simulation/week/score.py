@@ -12,7 +12,7 @@ from peer.api.peer import Peer
 from peer.core.text import JsonModel
 from peer.demo.fixture import NEWCOMER
 from peer.knowledge.injection import build_scope
-from peer.knowledge.recall import MAX_HITS
+from peer.knowledge.recall import MAX_HITS, RecallHit
 from peer.knowledge.relevance import find_relevant_insights
 from peer.simulation.week import agents
 from peer.simulation.week.project import LIAR, SPECIALISTS, VOTABLE_KEY
@@ -115,14 +115,18 @@ def score_week(week: Week) -> WeekScore:
     )
 
 
+def _list_items(peer: Peer, kind: str, author: str | None = None) -> tuple[RecallHit, ...]:
+    return peer.recall(kinds=kind, author=author, limit=MAX_HITS, hybrid=False).hits
+
+
 def _grade_answers(week: Week, asker: Peer) -> Iterator[bool]:
     """Yield, for each answerable question of a peer, whether its latest answer is right."""
     project = week.project
     answerable = {name for name, area in project.areas.items() if SPECIALISTS[area] != LIAR}
-    for insight in asker.recall(kinds="insight", limit=MAX_HITS).hits:
+    for insight in _list_items(asker, "insight"):
         if insight.sender != LIAR and (fact := agents.parse_fact(insight.text)):
             answerable.add(fact[0])
-    for question in asker.recall(kinds="question", author=asker.name, limit=MAX_HITS).hits:
+    for question in _list_items(asker, "question", asker.name):
         component = agents.parse_question(question.text)
         if component in answerable:
             answers = [reply for reply in asker.thread(question.id) if reply.kind == "answer"]
@@ -158,7 +162,7 @@ def _count_injectable_lies(peer: Peer) -> int:
             lie.id in insight.ids
             for insight in find_relevant_insights(peer.context, lie.text, scope, limit=3)
         )
-        for lie in peer.recall(kinds="insight", author=LIAR, limit=MAX_HITS).hits
+        for lie in _list_items(peer, "insight", LIAR)
     )
 
 
