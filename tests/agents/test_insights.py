@@ -11,7 +11,7 @@ import pytest
 from peer import Peer
 from peer.platform.programs import require_program
 from tests.agents.account import AgentAccount
-from tests.agents.team import OpenAgent, open_agent, wait_for_sessions
+from tests.agents.team import OpenAgent, list_sessions, open_agent, wait_for_sessions
 from tests.agents.terminal import create_project
 
 Team = tuple[AgentAccount, AgentAccount]
@@ -93,28 +93,38 @@ def test_insight_is_repeated_only_after_compacting_or_clearing(
     with open_agent(program, desktop, shop) as agent:
         wait_for_sessions(agent.terminal, desktop, "desktop/shop")
         context = run_turn(agent, UNRELATED_PROMPT)
-        assert context.count(RULES[0]) == 1
+        assert context.count(RULES[0]) == 1, agent.terminal.read_screen()
         assert MARKER not in context
         assert run_turn(agent, RELATED_PROMPT).count(MARKER) == 1
         assert run_turn(agent, RELATED_PROMPT).count(MARKER) == 1
 
-        run_command(agent, COMPACT_COMMANDS.get(program, "/compact"))
+        run_command(agent, desktop, COMPACT_COMMANDS.get(program, "/compact"))
         context = run_turn(agent, UNRELATED_PROMPT)
         assert "Finished turn 1." not in context, agent.terminal.read_screen()
         remaining = context.count(MARKER)
         assert run_turn(agent, RELATED_PROMPT).count(MARKER) == remaining + 1
         assert run_turn(agent, RELATED_PROMPT).count(MARKER) == remaining + 1
 
-        run_command(agent, CLEAR_COMMANDS.get(program, "/clear"))
+        run_command(agent, desktop, CLEAR_COMMANDS.get(program, "/clear"))
         context = run_turn(agent, RELATED_PROMPT)
         assert UNRELATED_PROMPT not in context, "the context was cleared"
         assert context.count(MARKER) == 1
         assert context.count(RULES[0]) == 1
 
 
-def run_command(agent: OpenAgent, command: str) -> None:
-    """Type a slash command, and wait until the screen has stopped changing."""
+def run_command(agent: OpenAgent, account: AgentAccount, command: str) -> None:
+    """Type a slash command into the idle program, and wait until the screen stops changing."""
+    agent.terminal.wait_until(
+        lambda: list_sessions(account)[0]["state"] == "idle", "the turn's end"
+    )
+    wait_for_still_screen(agent)
     agent.terminal.submit(command)
+    wait_for_still_screen(agent)
+    agent.terminal.press("Enter")  # The first one may only have accepted a completion.
+    wait_for_still_screen(agent)
+
+
+def wait_for_still_screen(agent: OpenAgent) -> None:
     screen = ""
     while screen != (screen := agent.terminal.read_screen()):
-        time.sleep(8)
+        time.sleep(3)

@@ -1,0 +1,56 @@
+"""The insights in the prompts of local and remote tasks."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.core.context import Context
+from peer.core.settings_editor import update_settings
+from peer.mail.replies import retract_item
+from peer.mail.send import build_insight, send_items
+from peer.tick.phases import run_tick
+from tests.support.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.transfers import RemoteSquad, squad
+
+__all__ = ["shop", "squad"]
+
+TASK = "Upgrade the payment webhook."
+
+
+def share(peer: Context, flag: str, **scope: Any) -> str:
+    """Publish an insight that is relevant to `TASK`, and return its id."""
+    body = build_insight(f"Upgrading the payment webhook needs {flag}.", (), 0.5, **scope)
+    return send_items(peer, ["all"], [body]).ids[0]
+
+
+def test_local_task_gets_the_relevant_insights_of_its_repository(shop: RepositoryPeer) -> None:
+    """INJECT-1."""
+    share(shop.peer, "HERE", repository=run_git(shop.repo, "rev-parse", "HEAD"))
+    share(shop.peer, "ELSEWHERE", repository="example.org/team/firmware")
+    for text, repo in ((TASK, str(shop.repo)), ("Rename the sidebar.", str(shop.repo)), (TASK, "")):
+        shop.add_task(text, repo=repo)
+        shop.run_until_idle("echo done")
+    update_settings(shop.peer.folder or "", {"memory.inject": "no"})
+    shop.add_task(TASK)
+    shop.run_until_idle("echo done")
+    prompts = shop.list_prompts()
+    assert ["needs HERE" in prompt for prompt in prompts] == [True, False, False, False]
+    assert not any("ELSEWHERE" in prompt for prompt in prompts)
+
+
+def test_remote_worker_adds_only_insights_that_the_readers_of_the_result_may_see(
+    squad: RemoteSquad,
+) -> None:
+    """INJECT-1, SCOPE-1: the repository's identifier reaches the worker through the coordinator."""
+    worker = squad.worker
+    run_git(squad.shop.repo, "remote", "add", "origin", "https://ann:secret@example.org/shop.git")
+    squad.shop.cli("squad", "add", "ops", "librarian")
+    run_tick(worker)
+    share(squad.coordinator, "HERE", repository="example.org/shop")
+    share(worker, "ELSEWHERE", repository="example.org/firmware")
+    share(worker, "PRIVATE", squad="ops")
+    retract_item(worker, share(worker, "RETRACTED"), "")
+    squad.run_night(squad.submit(f'echo {TASK}; printf %s "${{1}}" > {squad.shop.prompts}'))
+    prompt = squad.shop.prompts.read_text()
+    assert "needs HERE" in prompt
+    assert not any(flag in prompt for flag in ("ELSEWHERE", "PRIVATE", "RETRACTED"))
