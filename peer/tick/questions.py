@@ -46,7 +46,7 @@ def follow_up_questions(peer: Context) -> list[str]:
     newest_row_id = knowledge.get_newest_row_id()
     has_news = knowledge.count(searched_row_id, newest_row_id, Insight.kind) > 0
     follow_up = _FollowUp(peer, has_news=has_news)
-    problems = []
+    problems: list[str] = []
     for question in reversed(follow_up.log.questions):
         if not peer.should_continue():
             return problems

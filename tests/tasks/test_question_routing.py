@@ -184,7 +184,7 @@ def test_question_moves_on_after_silence_and_the_late_agent_does_not_start() -> 
 def test_question_moves_on_at_once_from_a_peer_at_its_daily_limit() -> None:
     """ASKED-7."""
     team = Team(bob=RUST, cat=RUST)
-    values = {"answer.with": "claude", "answer.daily": 0}
+    values: dict[str, str | int] = {"answer.with": "claude", "answer.daily": 0}
     team.network.peers["bob"].settings = settings.build_settings(values)
     team.ask("ann", QUESTION, "bob")
     team.run()
