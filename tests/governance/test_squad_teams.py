@@ -109,7 +109,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     network.sign_roster(network.members())
     core, scout, librarian = (network.peers[name] for name in ("core", "scout", "librarian"))
     for peer in (scout, librarian):
-        values = STUB_ENGINE_SETTINGS | {"answer.with": "mine", "answer.after": "0"}
+        values = STUB_ENGINE_SETTINGS | {"answer.with": "mine", "answer.after": 0}
         peer.settings = settings.build_settings(values)
     insight = build_insight("The staging certificate expires in March.", (), 0.9)
     network.run_rounds(2)
@@ -117,7 +117,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     sent = ask_question(core, "When does the staging certificate expire?", squad="dev")
     assert sent.first == ("scout",)
     send_items(librarian, ["all"], [insight])
-    network.run_rounds(3)
+    network.run_rounds(3, hours=0.25)
     answers = [message for message in network.messages("core") if message.kind == "answer"]
     assert librarian.address not in {answer.author for answer in answers}
     assert run_ready_tasks(librarian) == []
