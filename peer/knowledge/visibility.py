@@ -72,7 +72,7 @@ def filter_visible(
 def filter_by_squads(
     home: Home, squads: Collection[str], nodes: Iterable[KnowledgeNode]
 ) -> list[KnowledgeNode]:
-    """Return the items that a member of exactly these squads may see (SQUAD-4), in order."""
+    """Return the items that a member of exactly these squads may see (SQUAD-7), in order."""
     candidates = list(nodes)
     required = home.knowledge.find_squads([node.id for node in candidates])
     return [node for node in candidates if required.get(node.id, set()).issubset(squads)]

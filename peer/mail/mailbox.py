@@ -207,7 +207,7 @@ class Mailbox:
         return self._exclude_other_squads(published)
 
     def _exclude_other_squads(self, messages: list[Message]) -> list[Message]:
-        """Leave out the published items of squads that this peer is not in (SQUAD-4)."""
+        """Leave out the published items of squads that this peer is not in (SQUAD-7)."""
         published = [message for message in messages if message.to == ALL]
         required = self.home.knowledge.find_squads([message.id for message in published])
         for message in published:  # An item enters the graph only when a tick processes it.

@@ -71,7 +71,7 @@ def resolve_recipients(
 
 
 def list_other_squad_members(peer: Context, squad: str) -> list[str]:
-    """Return the short names of the peers that a message to a squad goes to (SQUAD-3).
+    """Return the short names of the peers that a message to a squad goes to (SQUAD-6).
 
     Raises:
         NotFoundError: The squad has no member besides the local peer.

@@ -44,7 +44,7 @@ def kay(tmp_path: Path) -> PeerCli:
 
 
 def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli) -> None:
-    """SQUAD-3."""
+    """SQUAD-6."""
     assert kay("send", "squad:dev", "hi", "--as", "core", "--json").json["to"] == ["scout"]
     assert kay("inbox", "--as", "librarian", "--json").json == []
     kay("send", "squad:ops", "hi", "--as", "core", code=3)
@@ -62,7 +62,7 @@ def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli
 
 
 def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) -> None:
-    """SQUAD-4."""
+    """SQUAD-7."""
     share = ("share", "--topic", "kiln", "--as", "core", "--json")
     [first_id] = kay(*share, "Zebra glaze cracks", "--squad", "dev").json["ids"]
     assert kay(*share, "Zebra glaze peels", "--supersedes", first_id).json["squad"] == "dev"
@@ -88,7 +88,7 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
 
 
 def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() -> None:
-    """SQUAD-4."""
+    """SQUAD-7."""
     network = make_squad_network("core", "scout")
     core, scout, kay = (network.peers[name] for name in ("core", "scout", "kay"))
     [insight_id] = send_items(core, ["all"], [build_insight("Wet", (), 0.9, squad="dev")]).ids
@@ -103,7 +103,7 @@ def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() 
 
 
 def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
-    """SQUAD-4."""
+    """SQUAD-7."""
     network = make_governed_network(extra_names="librarian")
     network.roles = dict.fromkeys(("core", "scout"), ("squad/dev",))
     network.sign_roster(network.members())
@@ -127,7 +127,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
 
 
 def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:
-    """SQUAD-4."""
+    """SQUAD-7."""
     networks = make_linked_clusters("lab", "plant")
     for network in networks:
         network.roles = {

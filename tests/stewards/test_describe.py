@@ -24,6 +24,7 @@ from soma_protocol.governance.documents import (
     MemberKey,
     Role,
     Rule,
+    SquadSkill,
     Steward,
     VotableKey,
 )
@@ -50,7 +51,8 @@ from tests.support.samples import (
 RULE = Rule(effect="publish", kind="insight", verdict="approve")
 BUDGET = Budget(what="send", amount=30, ms=3_600_000)
 VOTABLE = VotableKey(key="retry.ms", cluster="lab.eu", roster=4)
-FULL = replace(CHARTER, policy=(RULE,), budgets=(BUDGET,), votable=(VOTABLE,))
+SKILL = SquadSkill(squad="dev", name="release", text="Tag it.")
+FULL = replace(CHARTER, policy=(RULE,), budgets=(BUDGET,), votable=(VOTABLE,), skills=(SKILL,))
 BOTH = (STEWARD.key, DEPUTY.key)
 BODIES: tuple[StewardBody, ...] = (
     ROOT,
