@@ -22,9 +22,8 @@ from peer.knowledge.questions.history import (
     list_answer_holders,
     list_researchers,
 )
-from peer.knowledge.relevance import extract_content_words
 from peer.knowledge.track_record import TrackRecord, rank_by_record
-from peer.knowledge.visibility import build_reader_beliefs
+from peer.knowledge.visibility import filter_visible
 from peer.storage import mentoring
 from peer.storage.knowledge_index import NodeFilter
 from peer.storage.neighbours import Neighbour
@@ -35,6 +34,7 @@ from soma_protocol.mentoring import find_active_mentor
 from soma_protocol.messages import Insight, Question
 from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
+from soma_protocol.words import split_query
 
 MAX_ASSIGNMENTS = 8  # Per question.
 MAX_SILENCES_PER_PEER = 2  # A silent peer is asked once more, and a busy one repeatedly.
@@ -174,13 +174,17 @@ def _describe_similar_insights(peer: Context, question: Question) -> tuple[list[
     A question without topics gets those of the insights.
     """
     search_filter = NodeFilter(kinds=(Insight.kind,), public=True)
-    beliefs = build_reader_beliefs(peer, ())
-    # A search without words would return the newest insights.
-    has_words = bool(extract_content_words(question.text))
-    hits = beliefs.search(question.text, search_filter, MAX_SIMILAR_INSIGHTS) if has_words else []
-    topics = dict.fromkeys(question.topics or (topic for hit in hits for topic in hit.topics))
+    knowledge = peer.home.knowledge
+    words = split_query(question.text)
+    scores = peer.home.knowledge_index.search(words, search_filter, MAX_SIMILAR_INSIGHTS)
+    nodes = filter_visible(peer, (), knowledge.get_by_row_ids([*scores]).values())
+    nodes.sort(key=lambda node: -scores[node.row_id])
+    topics_by_row_id = knowledge.get_topics([node.row_id for node in nodes])
+    topics = dict.fromkeys(
+        question.topics or (topic for node in nodes for topic in topics_by_row_id[node.row_id])
+    )
     topics.pop(LOCAL_TOPIC, None)
-    return list(topics)[: limits.topics_max], [hit.node.author for hit in hits]
+    return list(topics)[: limits.topics_max], [node.author for node in nodes]
 
 
 def _find_mentor(peer: Context) -> str | None:
