@@ -22,11 +22,12 @@ def main() -> int:
         if can_skip_hook(sys.argv[1:]):
             return 0
         if len(sys.argv) > 2 and sys.argv[2] in PROMPT_EVENTS:
+            gc.disable()
             from peer.integrations.agents.prompt_hook import answer_prompt_hook
 
             if answer_prompt_hook(sys.argv[1:]):
-                gc.freeze()
-                return 0
+                os._exit(0)  # All is committed and flushed, and a shutdown is slow.
+            gc.enable()
     from peer.cli import main
 
     # Libraries such as webbrowser and matplotlib look up programs by name themselves.

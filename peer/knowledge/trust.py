@@ -44,13 +44,19 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         opinions_by_id[opinion.target][opinion.witness] = opinion
     keys = peer.home.knowledge.get_signing_keys(claim_ids)
     forwarded_keys = peer.home.knowledge.get_forwarded_keys(claim_ids)
+    circle = scorer.circle
+    rejected_authors = {
+        author
+        for author in {claim.author for claim in claims}
+        if is_muted(peer.home, author) or scorer.is_discredited(author)
+    }
 
     def is_trustworthy(claim: KnowledgeNode) -> bool:
         opinions = opinions_by_id[claim.id]
         if peer.address in opinions and not opinions[peer.address].is_positive:
             return False
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
-        is_author_trusted = all(map(scorer.circle.trusts, _list_writers(claim)))
+        is_author_trusted = all(map(circle.trusts, _list_writers(claim)))
         if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
             return False
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
@@ -58,12 +64,8 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         if claim.id in forwarded_keys:
             is_verified = _is_remote_key(peer, claim.author, forwarded_keys[claim.id])
         else:
-            is_verified = scorer.circle.is_valid_signer(claim.author, keys.get(claim.id))
-        return (
-            is_verified
-            and not is_muted(peer.home, claim.author)
-            and not scorer.is_discredited(claim.author)
-        )
+            is_verified = circle.is_valid_signer(claim.author, keys.get(claim.id))
+        return is_verified and claim.author not in rejected_authors
 
     return [claim for claim in claims if is_trustworthy(claim)]
 

@@ -23,6 +23,7 @@ SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 # The matches ranked per query. Ranking takes 1 to 2 µs for each.
 MAX_SCANNED_MATCHES = 3_000
 MAX_COUNTED_MATCHES = 2_000  # A word with more matches counts as having this many.
+_MAX_COUNTED_NODES = 10_000
 MAX_ENDORSED_CANDIDATES = 1_000  # The most endorsed nodes across all topics.
 RESERVED_PLACE_INTERVAL = 5  # Every fifth place is for an author that is not shown yet.
 MAX_LOOKBACK_ROWS = 100_000  # How far back to look for other authors if one dominates the matches.
@@ -233,10 +234,12 @@ class KnowledgeIndex:
         return {words[position]: count for position, count in rows}
 
     def count_insights(self) -> int:
-        """Count all insights, using only indexes."""
+        """Count all insights, using only indexes. In a large home, deleted items count too."""
         rows = self._db.read_cached(
-            "SELECT (SELECT count(*) FROM node)"
-            " - (SELECT count(*) FROM node WHERE kind <> 'insight')"
+            "SELECT CASE WHEN EXISTS (SELECT n FROM node LIMIT 1 OFFSET ?)"
+            " THEN (SELECT max(n) FROM node) ELSE (SELECT count(*) FROM node) END"
+            " - (SELECT count(*) FROM node WHERE kind <> 'insight')",
+            _MAX_COUNTED_NODES,
         )
         return int(rows[0][0])
 

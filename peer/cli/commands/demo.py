@@ -33,7 +33,15 @@ from soma_protocol.errors import UsageError
 @click.option("--week", is_flag=True, help="Let five autonomous peers pursue a goal for a week")
 @click.option("--seed", type=int, metavar="N", help="Vary the project of --week  [default: 1]")
 @common_options
-def command(invocation: Invocation, dir: str | None, *, clusters: str, nats: bool, week: bool, seed: int | None) -> None:
+def command(
+    invocation: Invocation,
+    dir: str | None,
+    *,
+    clusters: str,
+    nats: bool,
+    week: bool,
+    seed: int | None,
+) -> None:
     """Run a demo of five peers in the new folder DIR and show what they do.
 
     Without DIR, a temporary folder is used and kept for you to inspect. Your own home is not
