@@ -144,6 +144,7 @@ SUBCOMMANDS = {
         " stop tail take tell watch"
     ),
     "knowledge": "digest dispute endorse experts graph list mentor retract",
+    "autonomy": "off on show",
     "vote": "cast list propose",
     "goal": "add list retire",
     "charter": "diff place show sign waiting",

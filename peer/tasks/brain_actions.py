@@ -80,7 +80,9 @@ def apply_proposal(peer: Context, task: Task, answer: str) -> str:
         elif is_mailbox:
             raise UsageError(f"an agent may not {action} in the name of the steward {peer.name}")
         else:
-            summary = _ask(peer, proposal) if action == "ask" else _propose_value(peer, proposal)
+            summary = (
+                _ask_team(peer, proposal) if action == "ask" else _propose_value(peer, proposal)
+            )
     except SomaError as error:
         return f"{REFUSED}, {one_line(str(error), 200)}: {one_line(proposal['details'], 100)}"
     return f"{summary} ({progress})"
@@ -117,7 +119,7 @@ def _list_topics(proposal: Proposal) -> list[str]:
     return [*topics][: limits.topics_max]
 
 
-def _ask(peer: Context, proposal: Proposal) -> str:
+def _ask_team(peer: Context, proposal: Proposal) -> str:
     """Publish the proposed question and return a summary, or raise SomaError."""
     text = mask_secrets(validate_text(proposal["details"]))
     ask_question(peer, text, topics=_list_topics(proposal))

@@ -5,7 +5,7 @@ new day. Cycles are at least `brain.every` minutes apart. Without autonomy no bu
 the brain's own work never triggers it.
 
 With autonomy on, the brain keeps working while the daily budget lasts. The end of its own tasks and
-the answers to its questions are triggers too, and a cycle that neither added a task nor chose to
+the answers to its questions are triggers too, and a cycle that neither started work nor chose to
 wait is followed by another. Unless `brain.every` is set, progress starts the next cycle at once.
 Other triggers wait for `QUIET_MINUTES`, so that neither chatter nor failures drain the budget.
 """
@@ -26,7 +26,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import autonomy_budget, brain, permissions, queue, submit
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.tasks import FINISHED_STATES, THINK
+from soma_protocol.tasks import FINISHED_STATES, SETTLED_STATES, THINK
 
 QUIET_MINUTES = 60
 MAX_CYCLES_WITHOUT_TASK = 3  # After these, the brain needs another trigger.
@@ -79,7 +79,7 @@ def schedule_cycle(peer: Context) -> str:
     )
     triggers = list(_list_triggers(peer, last, cursor, inbox))
     is_due = any(is_rested or trigger.is_progress for trigger in triggers)
-    if not is_due or (is_autonomous(peer) and not autonomy_budget.can_pursue_goals(peer)):
+    if not is_due or (is_autonomous(peer) and not _can_add_task(peer)):
         return ""
     try:  # The task is added before the cursor moves. After a crash, its key prevents a duplicate.
         text = "\n".join(trigger.text for trigger in triggers)
@@ -91,6 +91,12 @@ def schedule_cycle(peer: Context) -> str:
     with peer.home.transaction():
         peer.home.state.put(_STATE_KEY, " ".join(map(str, cursor)))
     return problem
+
+
+def _can_add_task(peer: Context) -> bool:
+    """Return whether the daily budget and the limit on open tasks leave room for another task."""
+    has_room = permissions.count_open_brain_tasks(peer) < permissions.MAX_OPEN_BRAIN_TASKS
+    return has_room and autonomy_budget.can_pursue_goals(peer)
 
 
 def build_cycle_options(peer: Context) -> TaskOptions:
@@ -117,7 +123,7 @@ def _list_triggers(
     reported_ids = {line[:8] for cycle in cycles for line in cycle.text.splitlines()}
     ended = [
         task
-        for task in peer.home.tasks.list_by_state(FINISHED_STATES, limit=_MAX_SCANNED_ROWS)
+        for task in peer.home.tasks.list_by_state(SETTLED_STATES, limit=_MAX_SCANNED_ROWS)
         if last.wall_ms + (task.id[:8] in reported_ids) <= task.since_ms <= current.wall_ms
         and _is_result_of_interest(peer, task)
     ]
@@ -131,7 +137,7 @@ def _list_triggers(
     if last.wall_ms < get_enabled_at_ms(peer) <= current.wall_ms:
         yield _Trigger("autonomy was turned on", is_progress=True)
     if is_autonomous(peer) and _needs_follow_up(peer, cycles, last):
-        yield _Trigger("your last cycle added no task", is_progress=True)
+        yield _Trigger("your last cycle started no work", is_progress=True)
 
 
 def _is_trigger(peer: Context, message: Message) -> bool:
@@ -147,22 +153,22 @@ def _is_trigger(peer: Context, message: Message) -> bool:
 
 
 def _is_result_of_interest(peer: Context, task: Task) -> bool:
-    """Return whether a finished task is the user's, or one that the autonomous brain proposed."""
+    """Return whether the user's task has ended, or the autonomous brain's has ended or stalled."""
     if task.submitter or task.options.is_reply or task.method in ("report", THINK):
         return False
     if task.state == "cancelled" and not task.reason.startswith(brain.OVERLAP):
         return False
     if permissions.is_brain_task(peer, task):
         return is_autonomous(peer) and task.depth == 1
-    return True
+    return task.is_finished
 
 
 def _needs_follow_up(peer: Context, cycles: Sequence[Task], last: _Cursor) -> bool:
-    """Return whether the latest cycle asked, proposed or was refused, and few before it did."""
+    """Return whether the latest cycle started no work without choosing to wait, and few did."""
     lacks_task = [
         cycle.state == "done"
         and not (cycle.result or "").startswith(brain.WAITING)
-        and not peer.home.tasks.list_subtasks(cycle)
+        and all(task.awaiting_approval for task in peer.home.tasks.list_subtasks(cycle))
         for cycle in cycles
     ]
     is_new = bool(cycles) and cycles[0].since_ms >= last.wall_ms

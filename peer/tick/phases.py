@@ -184,7 +184,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
     is_planning = (
         peer.settings.brain.every or is_autonomous(peer)
     ) and watcher.authorization.may_act
-    if is_planning and statistics.has_any_task(peer.home.db):
+    if is_planning and peer.home.tasks.list_by_state(("waiting", "open"), "brain", 1):
         from peer.tasks.brain_actions import withdraw_overlapping_tasks
 
         withdraw_overlapping_tasks(peer)

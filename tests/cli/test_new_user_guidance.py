@@ -163,7 +163,7 @@ def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
 
 def test_new_goal_is_visible_to_the_planning_agent_before_the_next_tick(peer: PeerCli) -> None:
     assert "`peer goal add ID TEXT`" in peer("goal", "add", "Keep it dry", code=2).stderr
-    assert "brain.every" in peer("goal", "add", "dry", "Keep it dry").stdout
+    assert "peer autonomy on" in peer("goal", "add", "dry", "Keep it dry").stdout
     assert "Keep it dry" in peer("goal").stdout
     assert "Keep it dry" in peer("brain", *CORE).stdout, "before any tick"
     assert "Keep it dry" in peer("think", "--dry-run", "--as", "scout").stdout

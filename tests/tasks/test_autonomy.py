@@ -198,6 +198,20 @@ def test_brain_without_progress_rests_until_the_next_trigger(
     assert len(team.list_runs("plan")) == cycles + 1
 
 
+def test_brain_goes_on_while_its_tasks_wait_for_a_person(team: AutonomousTeam) -> None:
+    core = team.peers["core"]
+    replies = (plan_task("Publish", risk="high"), plan_task("Paint"), plan_task("Resize"))
+    plan_in_turn(team, *replies)
+    team.enable("core", goal=GOAL)
+    team.run_rounds(1)
+    team.tick()
+    cycle = claim_next_task(core)
+    queue.finish_attempt(core, cycle, team.run_agent(core, cycle).result)
+    queue.pause_for_answer(core, claim_next_task(core), "Which colour?")
+    team.run_rounds(1, hours=2)
+    assert [run.prompt for run in team.list_runs("work")] == ["Resize"]
+
+
 def test_brain_sees_relevant_insights_and_other_work_and_rates_only_shown_insights(
     team: AutonomousTeam,
 ) -> None:
