@@ -13,7 +13,7 @@ from peer.core.autonomy import get_autonomy_repository, is_autonomous
 from peer.core.context import Context
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
-from peer.core.validation import validate_text
+from peer.core.validation import convert_to_topic, validate_text
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_own_squads
 from peer.knowledge.questions.asking import ask_question
@@ -29,7 +29,6 @@ from peer.tasks.methods import list_skills
 from peer.tasks.overlap import find_overlapping_work, measure_overlap
 from peer.tasks.repositories import identify_task_repository
 from peer.tasks.team_work import AnnouncedWork
-from peer.tasks.topics import convert_to_topic
 from peer.voting.proposals import find_round_blocker, list_proposals, publish_proposal
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import SomaError, UsageError
