@@ -97,6 +97,8 @@ class Beliefs:
     def compute_beliefs(self, nodes: Iterable[KnowledgeNode]) -> dict[str, Belief]:
         """Compute the belief in each claim from the opinions on it, keyed by claim id."""
         claims = list(nodes)
+        if not claims:
+            return {}
         edges_by_id = self.home.knowledge.get_incoming_links(
             [node.id for node in claims], OPINION_EDGES
         )

@@ -12,7 +12,7 @@ The thresholds were chosen on the Python FAQ, the Perl FAQ and half of the team 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import sqrt
+from math import log, sqrt
 from typing import NamedTuple
 
 from peer.knowledge.matching import Match
@@ -28,6 +28,9 @@ MIN_LITERAL_COVERAGE = 0.9  # For an answer that the model does not confirm.
 MIN_SUPPORT_LEAD = 2
 MIN_SIMILARITY = 0.24
 MIN_ANSWER_SIMILARITY = 0.17  # For background that also passes as the answer.
+# A larger home has more chance matches, so both similarities rise with the logarithm of its size.
+SMALL_HOME_INSIGHTS = 200
+STRICTNESS_GROWTH = 0.06
 MIN_PROMPT_WORDS = 3  # A shorter prompt, such as "try again", is not a question to be answered.
 TOPIC_BOOST = 1.2  # It is below `MIN_SCORE_RATIO`, so a topic cannot decide between equal matches.
 
@@ -69,22 +72,26 @@ def select_answer(candidates: Sequence[Candidate]) -> int | None:
     return None if position is None else candidates.index(contenders[position])
 
 
-def select_background(candidates: Sequence[Candidate], query_words: int) -> list[int]:
+def select_background(
+    candidates: Sequence[Candidate], query_words: int, insight_count: int
+) -> list[int]:
     """Return the positions of the candidates that are about the query's subject, best first.
 
     Args:
         candidates: The insights.
         query_words: The number of distinct content words in the query.
+        insight_count: The number of insights in the home.
     """
+    strictness = 1 + STRICTNESS_GROWTH * log(max(insight_count / SMALL_HOME_INSIGHTS, 1))
     positions = {
         position
         for position, candidate in enumerate(candidates)
-        if candidate.match.similarity >= MIN_SIMILARITY
+        if candidate.match.similarity >= strictness * MIN_SIMILARITY
     }
     answer = select_answer(candidates) if query_words >= MIN_PROMPT_WORDS else None
     if answer is not None:
         best = candidates[answer]
-        if best.cosine is not None or best.match.similarity >= MIN_ANSWER_SIMILARITY:
+        if best.cosine is not None or best.match.similarity >= strictness * MIN_ANSWER_SIMILARITY:
             positions.add(answer)
 
     def get_sort_key(position: int) -> tuple[bool, float, int]:

@@ -37,7 +37,7 @@ from soma_protocol.records import record
 from soma_protocol.words import split_query
 
 MAX_HITS = 1_000
-MIN_RANKED_CANDIDATES = 40  # More are ranked if the query asks for more hits.
+MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
 MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work; `embed_all` lifts the limit.
 BYTES_PER_TOKEN = 3  # Tokens are rarely shorter in UTF-8, so this estimate keeps within the budget.
 MIN_BUDGET_TOKENS = 400
@@ -167,7 +167,7 @@ class Query:
     @property
     def max_candidates(self) -> int:
         """The number of matches that each kind of search contributes to the ranking."""
-        return max(MIN_RANKED_CANDIDATES, 2 * self.limit)
+        return max(MIN_RANKED_CANDIDATES, self.limit * 3 // 2)
 
     @property
     def cursor(self) -> str | None:

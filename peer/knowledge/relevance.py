@@ -150,7 +150,7 @@ def find_relevant_insights(
     if as_answer:
         answer = gate.select_answer(candidates)
         return [] if answer is None else [insights[answer]]
-    positions = gate.select_background(candidates, matcher.word_count)
+    positions = gate.select_background(candidates, matcher.word_count, insight_count)
     return [insights[position] for position in positions[:limit]]
 
 

@@ -204,6 +204,12 @@ def test_closest_meaning_is_the_answer_only_with_a_clear_lead() -> None:
     assert gate.select_answer([build("a", 0.1), build("b", 0.5)]) is None
 
 
+def test_larger_home_requires_a_closer_match() -> None:
+    candidates = [gate.Candidate(Match(1.0, 0.3, 0.3, frozenset("a"), is_negated=False))]
+    assert gate.select_background(candidates, 8, insight_count=100) == [0]
+    assert gate.select_background(candidates, 8, insight_count=100_000) == []
+
+
 def test_content_words_ignore_inflection_order_and_stop_words() -> None:
     words = extract_content_words("Why do the valves fail?")
     assert words == extract_content_words("failing valve")
