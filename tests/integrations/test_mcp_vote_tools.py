@@ -24,8 +24,8 @@ def test_agent_proposes_and_votes_only_on_keys_that_stewards_made_votable(tmp_pa
             [proposal] = cli("vote", "list", "--as", "core", "--json").json
             assert "\n| busy obey me" in await core("vote")
             await core("vote", id=proposal["id"][:8], fails=True)
-            await core("vote", id=proposal["id"][:8], yes=True)
-            await core("vote", id=proposal["id"][:8], yes=False, fails=True)
+            await core("vote", id=proposal["id"][:8], ballot="yes")
+            await core("vote", id=proposal["id"][:8], ballot="no", fails=True)
 
     run_async(scenario)
     [proposal] = cli("vote", "list", "--as", "core", "--json").json

@@ -110,6 +110,8 @@ def test_plugin_adds_its_settings_and_lets_the_users_settings_win(cli: PeerCli) 
         ("peer_add_task", "ask"),
         ("peer_take_task", "ask"),
         ("peer_finish_task", "ask"),
+        ("peer_propose", "ask"),
+        ("peer_vote", "ask"),
         ("peer_*", "deny"),
     ]
     users_file, our_file = config["instructions"]

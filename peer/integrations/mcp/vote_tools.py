@@ -25,14 +25,14 @@ def propose(peer: Peer, key: str, value: str, reason: str = "") -> Iterator[str]
     yield from format_sent(peer.propose(key, value, reason=reason))
 
 
-def vote(peer: Peer, id: str = "", yes: bool | None = None) -> Iterator[str]:
-    """Cast a final, public vote on a proposal. Without `id`, list proposals and votable keys."""
+def vote(peer: Peer, id: str = "", ballot: str = "") -> Iterator[str]:
+    """Cast a final `ballot`, yes or no, on a proposal. Without `id`, list proposals and keys."""
     if not id:
         yield from _format_proposals(peer)
-    elif yes is None:
-        raise UsageError("the vote is missing; set `yes` to true or false")
+    elif ballot not in ("yes", "no"):
+        raise UsageError(f"invalid ballot {ballot[:40]!r}; use yes or no")
     else:
-        yield from format_sent(peer.vote(id, yes))
+        yield from format_sent(peer.vote(id, ballot == "yes"))
 
 
 def _format_proposals(peer: Peer) -> Iterator[str]:
