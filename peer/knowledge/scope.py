@@ -8,6 +8,7 @@ from collections.abc import Collection
 
 from peer.core.context import Context
 from peer.governance.squads import list_own_squads
+from peer.mail.reachability import refresh_if_reachable
 from peer.sessions.repository import identify_repository, normalize_url
 from soma_protocol.errors import UsageError
 
@@ -61,6 +62,8 @@ def find_caller_directory(peer: Context) -> str | None:
 
 def check_own_squad(peer: Context, squad: str) -> str:
     """Return a squad's name, or raise UsageError if the local peer is not a member."""
+    if squad not in list_own_squads(peer):
+        refresh_if_reachable(peer)  # A steward may have added the peer since its last tick.
     if squad not in list_own_squads(peer):
         raise UsageError(
             f"{peer.name} is not in the squad {squad[:40]!r}; `peer squad list` shows the squads"

@@ -19,9 +19,9 @@ from contextlib import suppress
 from peer.core.context import Context
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.muting import is_muted
-from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.markdown.sections import format_export_marker
 from peer.knowledge.trust import filter_trustworthy
+from peer.knowledge.visibility import build_owner_beliefs
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
 from peer.storage.knowledge import KnowledgeNode
 from soma_protocol.errors import UsageError
@@ -106,11 +106,12 @@ def read_exported_text(body: str) -> str:
 def _iter_current_insights(peer: Context) -> Iterator[list[KnowledgeNode]]:
     """Yield the unmuted insights that are not expired, superseded or retracted, oldest first."""
     knowledge = peer.home.knowledge
-    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
     last_row_id = 0
     while batch := knowledge.list_public(last_row_id, _BATCH):
         last_row_id = batch[-1].row_id
         nodes = [node for node in batch if node.kind == Insight.kind and node.text]
+        nodes = beliefs.select_visible(nodes)
         belief_by_id = beliefs.compute_beliefs(nodes)
         topics = knowledge.get_topics([node.row_id for node in nodes])
         yield [
