@@ -6,6 +6,9 @@ A peer's *record* adds up three kinds of evidence, all of which decay like reput
 - trusted peers' opinions on its insights and answers on the topics;
 - its published lessons on the topics, which show that other coordinators accepted its work.
 
+The last two count less with every result, because a lesson that others endorse often stems from a
+result that is already counted.
+
 The score is the share of good evidence, starting from an optimistic prior. An untried peer thus
 ranks above one that often fails and below one that reliably succeeds, so a specialist is found in
 a few tasks. Once a leader is established, one choice in ten goes to the least tried peer instead.
@@ -35,6 +38,7 @@ MIN_LEADER_EVIDENCE = 8.0  # Before the leader has this much, the prior explores
 MAX_WITNESS_WEIGHT = 1.0
 MAX_OPINION_WEIGHT = 2.0
 MAX_LESSON_WEIGHT = 1.0
+INDIRECT_DECLINE = 2.0  # With n results, opinions and lessons weigh 1 / (1 + 2 n) as much.
 MAX_LESSONS = 100  # The insights that are examined, from all authors in turn.
 # If a task has no labels, even unrelated results say a little about a worker.
 MIN_KEYWORD_SIMILARITY = 0.02
@@ -78,15 +82,16 @@ def rank_by_record(
     scorer = ReputationScorer(peer.home, peer.address)
     keywords = extract_task_keywords(text)
     knowledge_topics = frozenset(topics or peer.home.knowledge.filter_topics(keywords))
-    sources = (
-        _weigh_results(peer, scorer.list_results(), frozenset(topics), keywords),
-        _weigh_opinions(peer, scorer, knowledge_topics),
-        _weigh_lessons(peer, scorer, knowledge_topics),
-    )
+    results = _weigh_results(peer, scorer.list_results(), frozenset(topics), keywords)
+    opinions = _weigh_opinions(peer, scorer, knowledge_topics)
+    lessons = _weigh_lessons(peer, scorer, knowledge_topics)
     records = []
     for address in addresses:
-        totals = sum_evidence(entry for source in sources for entry in source.get(address, ()))
-        records.append(TrackRecord(address, totals.good, totals.bad))
+        direct = sum_evidence(results.get(address, ()))
+        indirect = sum_evidence([*opinions.get(address, ()), *lessons.get(address, ())])
+        share = 1 / (1 + INDIRECT_DECLINE * (direct.good + direct.bad))
+        good = direct.good + share * indirect.good
+        records.append(TrackRecord(address, good, direct.bad + share * indirect.bad))
     records.sort(key=lambda entry: -entry.score)
     if len(records) > 1 and records[0].good >= MIN_LEADER_EVIDENCE and _should_explore(seed):
         least_tried = min(records[1:], key=lambda entry: round(entry.good + entry.bad, 1))

@@ -390,10 +390,15 @@ class TaskStore(TaskHistory):
         return [Task(*row) for row in self._db.read_cached(sql)]
 
     def count_local_active(self) -> int:
-        """Count the tasks that are running locally or waiting only for a free worker."""
+        """Count the tasks that are running locally or waiting only for a free worker.
+
+        Planning cycles, answers and votes do not count. They end long before the heartbeat that
+        reports this number is replaced.
+        """
         sql = (
-            f"SELECT count(*) FROM task WHERE ({_OPEN_LOCALLY}) OR (state = 'running' AND worker "
-            "IS NULL)"
+            f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running' AND worker "
+            "IS NULL)) AND method <> 'think' AND json_extract(options, '$.question') IS NULL"
+            " AND json_extract(options, '$.proposal') IS NULL"
         )
         return int(self._db.read_cached(sql)[0][0])
 

@@ -27,9 +27,9 @@ class WorkerChoice(NamedTuple):
 def choose_member(peer: Context, task: Task, free_slots: Mapping[str, int]) -> WorkerChoice:
     """Return the member with the best record on a task's topics.
 
-    Ties go to others before the local peer, then to the most free slots, and then to the member
-    with the fewest accepted results, who has had the fewest chances to specialise. If
-    `work.routing` is `load`, only the first two of these rules apply.
+    Ties go to the member with the fewest accepted results, who has had the fewest chances to
+    specialise, then to others before the local peer, and then to the most free slots. If
+    `work.routing` is `load`, only the last two of these rules apply.
 
     Args:
         peer: The task's coordinator.
@@ -41,9 +41,10 @@ def choose_member(peer: Context, task: Task, free_slots: Mapping[str, int]) -> W
             min(free_slots, key=lambda name: (name == peer.name, -free_slots[name], name))
         )
     results = peer.home.task_results.list_all()
-    accepted = Counter(peer.short_name(result.worker) for result in results if result.is_accepted)
+    workers = (result.worker or peer.address for result in results if result.is_accepted)
+    accepted = Counter(map(peer.short_name, workers))
     names = sorted(
-        free_slots, key=lambda name: (name == peer.name, -free_slots[name], accepted[name], name)
+        free_slots, key=lambda name: (accepted[name], name == peer.name, -free_slots[name], name)
     )
     addresses = [peer.full_address(name) for name in names]
     seed = f"{task.id}:{task.attempt}"

@@ -362,7 +362,8 @@ def _follow_up_questions(peer: Context) -> list[str]:
         return []
     from peer.tick.questions import follow_up_questions
 
-    return follow_up_questions(peer)
+    with peer.home.db.pin_data_version():
+        return follow_up_questions(peer)
 
 
 def _count_votes(peer: Context) -> list[str]:

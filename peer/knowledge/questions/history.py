@@ -30,8 +30,10 @@ from soma_protocol.records import record
 from soma_protocol.relay import LOCAL_TOPIC
 
 REUSE_DAYS = 30  # An agent's answer serves equivalent questions for this long.
-# Enough for three hourly ticks, `answer.after` and the agent's run.
-SILENCE_MS = 4 * HOUR_MS
+SILENCE_MS = 4 * HOUR_MS  # The least time that a researcher has to report.
+# It needs one tick to receive the question and one to report, and a third covers delays.
+_SILENT_TICKS = 3
+_MAX_TICK_INTERVAL_MS = 8 * HOUR_MS  # A peer cannot hold a question by announcing a longer one.
 MAX_QUESTIONS = 500  # The newest of each author are considered.
 _MAX_COMPARED_CHARS = 4_000
 _INTERROGATIVE = re.compile(r"\b(who|when|where|why|how|what|which)\b")
@@ -298,8 +300,11 @@ def list_live_assignments(peer: Context, questions: Iterable[QuestionHistory]) -
 
 def is_silent(peer: Context, assignment: Assignment) -> bool:
     """Return whether a researcher has had its time to report, or appears to be down."""
+    neighbour = peer.home.neighbours.all().get(peer.short_name(assignment.researcher))
+    interval_ms = min(neighbour.next_ms if neighbour else peer.next_beat_ms, _MAX_TICK_INTERVAL_MS)
+    silence_ms = max(SILENCE_MS, _SILENT_TICKS * interval_ms)
     # The absolute value ends the wait after the clock was set back, too.
-    is_overdue = abs(peer.clock.wall_ms() - assignment.stored_ms) >= SILENCE_MS
+    is_overdue = abs(peer.clock.wall_ms() - assignment.stored_ms) >= silence_ms
     return is_overdue or _is_down(peer, assignment.researcher)
 
 

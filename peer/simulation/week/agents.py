@@ -17,7 +17,7 @@ from peer.simulation.week.project import Service
 from soma_protocol.records import record
 
 SPECIALIST_SUCCESS_PERMILLE = 950
-OTHER_SUCCESS_PERMILLE = 350
+OTHER_SUCCESS_PERMILLE = 250
 # The cost of each kind of run, in millionths of a US dollar.
 _REPLY_COST = 20_000
 _PLANNING_COST = 50_000

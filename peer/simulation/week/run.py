@@ -1,7 +1,7 @@
 """Set up the autonomous week, and let it run on a simulated clock.
 
 The set-up is what a user would type: a squad, a goal, a votable key, an invitation and the autonomy
-switch. After that, each peer only ticks and runs its worker once an hour.
+switch. After that, each peer only ticks and runs its worker every two hours.
 """
 
 from __future__ import annotations
@@ -39,10 +39,11 @@ from soma_protocol.records import record
 DAYS = 7
 NEWCOMER_DAY = 3
 DAILY_BUDGET_DOLLARS = 2.0
+_TICK_HOURS = 2
 _HOURS_BETWEEN_LIES = 8
 _COORDINATOR = "core"
 _SETTINGS = {
-    "schedule.cron": "0 * * * *",
+    "schedule.cron": f"0 */{_TICK_HOURS} * * *",
     # A peer offers only engines whose program exists. This one's command is never run.
     f"engines.{ENGINE}": f"{quote_argument(sys.executable)} --version",
     "work.normal": ENGINE,
@@ -122,12 +123,12 @@ class Week:
         self.peers[context.name] = Peer(context.folder, context.identity, context=context)
 
     def run_day(self) -> None:
-        """Let 24 hours pass, in each of which every peer ticks and works."""
+        """Let 24 hours pass, in which every peer ticks and works on schedule."""
         self.day += 1
         if self.day == NEWCOMER_DAY:
             self.start_peer(self.network.join_by_invitation(NEWCOMER, self.invitation))
-        for hour in range(24):
-            self.network.clock.behind_ms -= HOUR_MS
+        for hour in range(0, 24, _TICK_HOURS):
+            self.network.clock.behind_ms -= _TICK_HOURS * HOUR_MS
             if hour % _HOURS_BETWEEN_LIES == 0:
                 self._publish_false_insight(hour)
             for peer in self.peers.values():
