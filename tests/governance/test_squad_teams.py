@@ -112,8 +112,9 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     network.sign_roster(network.members())
     core, scout, librarian = (network.peers[name] for name in ("core", "scout", "librarian"))
     for peer in (scout, librarian):
-        values = STUB_ENGINE_SETTINGS | {"answer.with": "mine", "answer.after": 0}
-        peer.settings = settings.build_settings(values)
+        peer.settings = settings.build_settings(
+            {**STUB_ENGINE_SETTINGS, "answer.with": "mine", "answer.after": 0}
+        )
     insight = build_insight("The staging certificate expires in March.", (), 0.9)
     network.run_rounds(2)
 
