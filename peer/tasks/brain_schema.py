@@ -44,20 +44,21 @@ _OPTIONAL_FIELDS: Final[dict[str, dict[str, Any]]] = {
     "wrong": _TEXTS | {"description": "the IDs of insights that are false"},
 }
 _FIELDS: Final = _REQUIRED_FIELDS | _OPTIONAL_FIELDS
-# Codex accepts only a schema in which every field is required.
 SCHEMA: Final[dict[str, Any]] = {
     "type": "object",
     "additionalProperties": False,
-    "required": [*_FIELDS],
+    "required": [*_REQUIRED_FIELDS],
     "properties": _FIELDS,
 }
 
 
-def write_proposal_schema(folder: str) -> str:
-    """Write the JSON Schema that a model must follow in a planning cycle, and return its path."""
+def write_proposal_schema(folder: str, engine: str) -> str:
+    """Write the JSON Schema that an engine must follow in a planning cycle, and return its path."""
+    # Codex accepts only a schema in which every field is required.
+    schema = SCHEMA | {"required": [*_FIELDS]} if engine == "codex" else SCHEMA
     path = os.path.join(folder, "schema.json")
     with open(path, "wb") as file:
-        file.write(canonical.encode(SCHEMA))
+        file.write(canonical.encode(schema))
     return path
 
 

@@ -244,7 +244,9 @@ class _AgentSession:
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,
-            schema=brain_schema.write_proposal_schema(attempt.folder) if is_planning else "",
+            schema=brain_schema.write_proposal_schema(attempt.folder, self._choice.name)
+            if is_planning
+            else "",
             budget_micro_usd=budgets.remaining_micro_usd(peer, task),
         )
 
