@@ -24,6 +24,7 @@ SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 MAX_SCANNED_MATCHES = 3_000
 MAX_COUNTED_MATCHES = 2_000  # A word with more matches counts as having this many.
 _MAX_COUNTED_NODES = 10_000
+_SAMPLED_MATCHES = 200  # Enough to tell whether one author dominates the matches.
 MAX_ENDORSED_CANDIDATES = 1_000  # The most endorsed nodes across all topics.
 RESERVED_PLACE_INTERVAL = 5  # Every fifth place is for an author that is not shown yet.
 MAX_LOOKBACK_ROWS = 100_000  # How far back to look for other authors if one dominates the matches.
@@ -287,11 +288,10 @@ class KnowledgeIndex:
 
     def _add_other_authors(self, ranked: list[Row], terms: Sequence[str], above: int) -> list[Row]:
         """Add older matches from other authors if one author has most of the newest matches."""
-        hits_by_author = Counter(
-            self._get_authors([row[0] for row in ranked], NodeFilter()).values()
-        )
+        sample = [row[0] for row in ranked[:: max(len(ranked) // _SAMPLED_MATCHES, 1)]]
+        hits_by_author = Counter(self._get_authors(sample, NodeFilter()).values())
         ((top_author, top_count),) = hits_by_author.most_common(1) or [("", 0)]
-        if 2 * top_count <= len(ranked):
+        if 2 * top_count <= len(sample):
             return ranked
         lowest = above - MAX_LOOKBACK_ROWS
         # The + makes SQLite search by words. A search by row id would rank again for each row.
