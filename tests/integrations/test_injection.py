@@ -110,6 +110,15 @@ def test_gemini_gets_an_insight_again_after_each_compression(team: Team, tmp_pat
     assert counts == [1, 0, 1, 0, 1]
 
 
+def test_gemini_gets_the_opening_insights_with_the_first_prompt_after_clear(
+    team: Team, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("GEMINI_SESSION_ID", "first")
+    team.share()
+    assert FACT not in team.call_hook("SessionStart", source="clear")
+    assert [FACT in team.submit("Hello.", event="BeforeAgent") for _ in range(2)] == [True, False]
+
+
 def test_prompts_that_no_user_wrote_get_no_insight(team: Team) -> None:
     team.share()
     assert team.submit(f"<task-notification>{PROMPT}") == ""

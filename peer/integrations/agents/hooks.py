@@ -214,6 +214,9 @@ def _take_insights(call: HookCall, prompt: str | None) -> str:
     text = ""
     with _best_effort(call.peer, "look up or record insights"):
         conversation = call.adapter.identify_hook_conversation(call.payload)
+        if prompt is None and call.adapter.discards_hook_context(call.payload):
+            session_insights.postpone_opening(peer, conversation)
+            return ""
         scope = session_insights.find_hook_scope(peer, call.payload, call.session)
         insights = session_insights.select_insights(peer, conversation, scope, prompt)
         text = session_insights.format_session_insights(peer, insights, scope)

@@ -22,6 +22,7 @@ from peer.knowledge.relevance import (
 from peer.sessions.repository import find_repository, find_root_commit
 from peer.storage.agent_sessions import AgentSession
 
+_POSTPONED = "postponed"  # Stored in place of a digest.
 _FEEDBACK_REQUEST = "If one helps or proves wrong, say so with the tool `rate_insight`."
 
 
@@ -53,7 +54,21 @@ def select_insights(
         insights = _list_opening_insights(peer, scope)
     else:
         insights = find_relevant_insights(peer, prompt, scope, limit=MAX_INSIGHTS, semantic=False)
+        if peer.home.shown_insights.list_digests(conversation) == {_POSTPONED}:
+            with peer.home.transaction(durable=False):
+                peer.home.shown_insights.forget(conversation)
+            ids = {insight.id for insight in insights}
+            insights += [
+                entry for entry in _list_opening_insights(peer, scope) if entry.id not in ids
+            ]
     return select_unseen(peer, conversation, insights)
+
+
+def postpone_opening(peer: Context, conversation: str) -> None:
+    """Have a conversation's first prompt also carry the insights that a session starts with."""
+    if conversation:
+        with peer.home.transaction(durable=False):
+            peer.home.shown_insights.add(conversation, [_POSTPONED], peer.clock.wall_ms())
 
 
 def _list_opening_insights(peer: Context, scope: Scope) -> list[RelevantInsight]:

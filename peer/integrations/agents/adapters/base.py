@@ -134,6 +134,10 @@ class Adapter:
         """Return the prompt in a hook call, without the context that earlier hooks added to it."""
         return str(payload.get("prompt", ""))
 
+    def discards_hook_context(self, payload: HookPayload) -> bool:
+        """Return whether the program ignores the output of this call at the start of a session."""
+        return False
+
     def identify_hook_conversation(self, payload: HookPayload) -> str:
         """Return a key for the model's context in a hook call, or "" if it is unknown.
 

@@ -63,6 +63,10 @@ class GeminiAdapter(Adapter):
             return prompt.partition("</hook_context>")[2]
         return prompt
 
+    def discards_hook_context(self, payload: HookPayload) -> bool:
+        """Return whether the session was started by `/clear` (seen with 0.72)."""
+        return payload.get("source") == "clear"
+
     def identify_hook_conversation(self, payload: HookPayload) -> str:
         """Include the transcript's latest summary, because no hook reports a compression.
 
