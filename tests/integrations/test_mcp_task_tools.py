@@ -86,7 +86,7 @@ def test_task_server_offers_only_task_tools_within_token_budget(
     run_async(scenario)
 
 
-def test_finish_stores_result_and_files_and_publishes_lesson_once(
+def test_finish_stores_result_files_and_lesson(
     peer: PeerCli, use_attempt: Any
 ) -> None:
     task = start_task(peer, "core")
@@ -194,9 +194,11 @@ def test_own_task_recalls_earlier_results_only_through_its_tool(
 ) -> None:
     """LESSON-5: a command does not check who can read the task's result."""
     finish_earlier_task(peer, "The copper was stolen.")
+    command = ("recall", "copper", "--words-only", "--as", "core", "--json")
+    assert len(peer(*command).json["hits"]) == 1
     use_attempt("core", start_task(peer, "core"), "core")
     assert "stolen" in recall_as_agent(peer, "copper")
-    assert peer("recall", "copper", "--words-only", "--json").json["hits"] == []
+    assert peer(*command).json["hits"] == []
 
 
 def recall_as_agent(peer: PeerCli, query: str) -> str:
