@@ -66,7 +66,7 @@ def select_answer(candidates: Sequence[Candidate]) -> int | None:
     contenders = [
         candidate
         for candidate in candidates
-        if not any(_outvotes(other, candidate) for other in candidates)
+        if not any(_is_better_supported(other, candidate) for other in candidates)
     ]
     position = _select_clear_winner(contenders)
     return None if position is None else candidates.index(contenders[position])
@@ -102,7 +102,7 @@ def select_background(
     return sorted(positions, key=get_sort_key)
 
 
-def _outvotes(first: Candidate, second: Candidate) -> bool:
+def _is_better_supported(first: Candidate, second: Candidate) -> bool:
     """Return whether the first matches the query at least as fully, and has far more support."""
     return first.match.coverage >= max(
         second.match.coverage, MIN_COVERAGE

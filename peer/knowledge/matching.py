@@ -108,7 +108,7 @@ class Matcher:
             rarity = max(log(total / (frequencies.get(term, 0) + 1)) / log(total), MIN_RARITY)
             discount = EVERYDAY_WEIGHT if stems[term] in everyday_stems else 1.0
             self._weights[stems[term]] = rarity * discount
-        words = _stem(words, stems)
+        words = _apply_stems(words, stems)
         self._query = self._build_passage(words)
         step = PASSAGE_WORDS // 2
         self._passages = [
@@ -126,8 +126,8 @@ class Matcher:
         )
         return [
             self._match(
-                [_stem(run, stems) for run in prose],
-                [_stem(run, stems) for run in lists],
+                [_apply_stems(run, stems) for run in prose],
+                [_apply_stems(run, stems) for run in lists],
                 is_negated=_NEGATION.search(text) is not None,
             )
             for text, (prose, lists) in zip(texts, splits, strict=True)
@@ -241,7 +241,7 @@ def _list_terms(words: Iterable[Word]) -> list[str]:
     return [term for word in words for term in (word.text, *word.parts)]
 
 
-def _stem(words: Iterable[Word], stems: Mapping[str, str]) -> list[Word]:
+def _apply_stems(words: Iterable[Word], stems: Mapping[str, str]) -> list[Word]:
     return [
         Word(stems[word.text], tuple(stems[part] for part in word.parts), word.is_code)
         for word in words
