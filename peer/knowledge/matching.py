@@ -60,7 +60,8 @@ class Match(NamedTuple):
         coverage: The share of the query's weight that the insight contains, from 0 to 1.
         similarity: The cosine-like overlap with the closest passage of the query, in which phrases
             count twice. It is 0 if they share only one ordinary word.
-        stems: The insight's content words.
+        stems: The content words of what the insight states about the query: those of one sentence
+            if only that sentence has all shared words, and otherwise all of them.
         is_negated: Whether the insight contains a negation.
     """
 
@@ -160,7 +161,8 @@ class Matcher:
         overlap = max(self._measure_overlap(passage, shared, phrases) for passage in self._passages)
         similarity = overlap / sqrt(max(len(stems), _MIN_INSIGHT_WORDS))
         coverage = sum(shared.values()) / (self._query.weight or 1)
-        return Match(score, coverage, similarity, stems, is_negated)
+        statement = _find_statement(prose, stems.intersection(self._weights))
+        return Match(score, coverage, similarity, statement or stems, is_negated)
 
     def _find_shared_phrases(self, runs: Iterable[Sequence[Word]]) -> frozenset[Phrase]:
         return self._query.phrases & {phrase for run in runs for phrase in _list_phrases(run)}
@@ -179,6 +181,15 @@ class Matcher:
     def _weigh_phrases(self, phrases: Iterable[Phrase]) -> float:
         # Sorting makes the rounding independent of the order of a set.
         return sum(sorted(self._weights[stem] for phrase in phrases for stem in phrase)) / 2
+
+
+def _find_statement(
+    sentences: Sequence[Sequence[Word]], shared_stems: frozenset[str]
+) -> frozenset[str] | None:
+    """Return the stems of the only sentence that has all shared stems and adds some, or None."""
+    sentence_stems = (frozenset(_expand_names(sentence)) for sentence in sentences)
+    statements = [stems for stems in sentence_stems if shared_stems < stems]
+    return statements[0] if len(statements) == 1 else None
 
 
 def _compute_share(word: Word, counts: Mapping[str, int]) -> float:

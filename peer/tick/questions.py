@@ -75,7 +75,7 @@ class _FollowUp:
         if question.asker == peer.address:
             if question.is_recent and question.body.asker is None:
                 self._advance_own_question(question)
-                self._dismiss_repeated_quotations(question)
+                self._dismiss_useless_quotations(question)
         elif self._may_answer(question):
             if self._has_agent:
                 self._report_answer(question)
@@ -134,18 +134,19 @@ class _FollowUp:
         node = self._peer.home.knowledge.get(claim.item.id) if claim else None
         return claim if node and node.row_id > question.node.row_id else None
 
-    def _dismiss_repeated_quotations(self, question: QuestionHistory) -> None:
-        """Mark answers as read if they only quote an insight that an earlier answer quoted."""
+    def _dismiss_useless_quotations(self, question: QuestionHistory) -> None:
+        """Mark quotations as read if they repeat an earlier one or their sender is discredited."""
         home = self._peer.home
         quotations = [answer for answer in question.answers if question.is_quotation(answer)]
         seen = set()
         for quotation in quotations:
             assert isinstance(quotation.body, Answer)
-            if quotation.body.claims in seen:
-                message = home.messages.get(quotation.id)
-                if message.read_at is None:
-                    with home.transaction(durable=False):
-                        home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
+            message = home.messages.get(quotation.id)
+            if message.read_at is None and (
+                quotation.body.claims in seen or history.is_discredited(self._peer, message.author)
+            ):
+                with home.transaction(durable=False):
+                    home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
             seen.add(quotation.body.claims)
 
     def _store_own_answer(self, question: QuestionHistory, answer: Answer) -> None:

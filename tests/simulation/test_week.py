@@ -11,13 +11,15 @@ from peer.demo.sample import StoppedClock
 from peer.simulation.week.run import DAYS, set_up_week
 from peer.simulation.week.score import WeekScore, score_week
 from soma_protocol.cache import enable_cache
-from tests.support.peer_cli import PeerCli
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 def run_week(folder: Path, seed: int, settings: dict[str, str]) -> WeekScore:
-    with enable_cache(4_000), closing(set_up_week(str(folder), seed, StoppedClock(), settings)) as week:
+    with (
+        enable_cache(4_000),
+        closing(set_up_week(str(folder), seed, StoppedClock(), settings)) as week,
+    ):
         for _ in range(DAYS):
             week.run_day()
         return score_week(week)

@@ -140,14 +140,19 @@ def describe_own_questions(peer: Context, limit: int = 5) -> str:
     return "\n".join(["# Your recent questions", UNTRUSTED_NOTICE, *lines]) if lines else ""
 
 
-def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:
+def select_best_answer(peer: Context, question: QuestionHistory) -> Item | None:
+    """Return the answer that the asker's agents are shown: the closing or latest reliable one."""
     closing = question.find_closing_answer()
     candidates = [closing] if closing else question.answers[::-1]
-    answer = next((answer for answer in candidates if _may_show(peer, question, answer)), None)
+    return next((answer for answer in candidates if _may_show(peer, question, answer)), None)
+
+
+def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:
+    answer = select_best_answer(peer, question)
     if answer is None:
         return ["It has no reliable answer yet."]
     assert isinstance(answer.body, Answer)
-    label = "Answer" if closing else "Possible answer"
+    label = "Answer" if question.find_closing_answer() else "Possible answer"
     return [
         f"{label} {answer.id[:8]} from {peer.short_name(answer.head.author)}:",
         quote_untrusted(one_line(answer.body.text, _MAX_SUMMARY_CHARS)),

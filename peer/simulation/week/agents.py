@@ -1,8 +1,8 @@
 """The scripted agents of the autonomous week.
 
 An agent gets what a real one gets: the text of its prompt, and the tools of its task. It keeps no
-state between runs, and ignores who wrote an insight. Its own skill consists of the limits that it
-knows and the area in which it rarely fails. It can test a limit, as a real agent can run tests.
+state between runs, and knows nothing about the other peers. Its skill consists of the limits that
+it knows and the area in which it rarely fails. It can test a limit, as a real agent can run tests.
 """
 
 from __future__ import annotations
@@ -17,17 +17,19 @@ from peer.simulation.week.project import Service
 from soma_protocol.records import record
 
 SPECIALIST_SUCCESS_PERMILLE = 950
-OTHER_SUCCESS_PERMILLE = 250
+OTHER_SUCCESS_PERMILLE = 150
 # The cost of each kind of run, in millionths of a US dollar.
 _REPLY_COST = 20_000
 _PLANNING_COST = 50_000
 _RESEARCH_COST = 150_000
 _MIGRATION_COST = 300_000
 _EXPERIMENT_COST = 300_000
+_MIN_TRUST = 0.4  # A planner ignores the search hits for which `recall` reports less.
 _GOAL_LINE = re.compile(r"(?m)^\| (\w+) \((\w+)\): ([\w ]+)$")
 _TASK = re.compile(r"Migrate (\w+)\n(?:\| )?This (\w+) service uses the ([\w ]+?),")
 _QUESTION = re.compile(r"Which limit does the ([\w ]+) need")
 _INSIGHT = re.compile(r"(?m)^Insight (\w{8}) from .*\n((?:\| .*\n?)+)")
+_SEARCH_HIT = re.compile(r"(?m)^\w{8}  .*trust ([\d.]+).*\n((?:  .*\n?)+)")
 _FACT = re.compile(r"The ([\w ]+) needs a limit of (\d+)")
 
 
@@ -199,9 +201,10 @@ class ScriptedAgent:
 
 
 def _is_fact_confirmed(component: str, tools: Tools) -> bool:
-    """Return whether a search finds a component's limit, and no statement that differs."""
-    facts = _FACT.findall(tools.call("recall", query=component))
-    return len({limit for subject, limit in facts if subject == component}) == 1
+    """Return whether a search finds exactly one limit for a component among credible hits."""
+    hits = _SEARCH_HIT.findall(tools.call("recall", query=component))
+    facts = {parse_fact(text) for trust, text in hits if float(trust) >= _MIN_TRUST}
+    return sum(fact is not None and fact[0] == component for fact in facts) == 1
 
 
 def _read_section(prompt: str, title: str) -> str:

@@ -21,7 +21,7 @@ _INTRODUCTION = f"""\
 Five peers work for a simulated week, and nobody types a command after set-up.
 Their agents are scripts that get the prompts and tools of a real agent.
 
-Goal    migrate 60 services to a new platform, and agree on the cutover day
+Goal    migrate 100 services to a new platform, and agree on the cutover day
 Budget  ${DAILY_BUDGET_DOLLARS:g} a day for each peer (simulated; no model is called)"""
 _TABLE_HEADING = "Day  Migrated  Right answers  To specialist  False insights shown"
 

@@ -22,11 +22,16 @@ SPECIALISTS = {
 }
 LIAR = "warden"
 _SERVICES = {
-    "billing": "invoice refund coupon payout tax ledger receipt wallet dunning pricing voucher fee",
-    "database": "backup replica schema archive vacuum shard journal catalog restore index lock etl",
-    "frontend": "banner carousel checkout gallery menu profile sidebar signup theme cart tour form",
-    "monitoring": "alarm audit metric pager probe trace uptime status logbook heatmap sla ticket",
-    "deployment": "canary rollout registry builder gateway ingress runner mirror vault dns cdn vpn",
+    "billing": """invoice refund coupon payout tax ledger receipt wallet dunning pricing voucher fee
+        escrow tariff payroll rebate deposit royalty tipping lease""",
+    "database": """backup replica schema archive vacuum shard journal catalog restore index locking
+        etl snapshot cursor partition warehouse trigger ingest dedup lineage""",
+    "frontend": """banner carousel checkout gallery menu profile sidebar signup theme cart tour
+        survey footer tooltip wishlist calendar editor avatar sitemap chat""",
+    "monitoring": """alarm audit metric pager probe trace uptime watchdog logbook heatmap sla ticket
+        beacon profiler rota anomaly forecast gauge digest postmortem""",
+    "deployment": """canary rollout registry builder gateway ingress runner mirror vault dns cdn vpn
+        bastion firewall staging packager proxy rollback signer quota""",
 }
 _COMPONENTS = {
     "billing": ("currency converter", "card tokenizer", "fraud filter"),

@@ -38,7 +38,7 @@ from soma_protocol.records import record
 
 DAYS = 7
 NEWCOMER_DAY = 3
-DAILY_BUDGET_DOLLARS = 2.0
+DAILY_BUDGET_DOLLARS = 3.0
 _TICK_HOURS = 2
 _HOURS_BETWEEN_LIES = 8
 _COORDINATOR = "core"

@@ -12,12 +12,15 @@ from peer.api.peer import Peer
 from peer.core.text import JsonModel
 from peer.demo.fixture import NEWCOMER
 from peer.knowledge.injection import build_scope
+from peer.knowledge.questions.asking import select_best_answer
+from peer.knowledge.questions.history import QuestionLog
 from peer.knowledge.recall import MAX_HITS, RecallHit
 from peer.knowledge.relevance import find_relevant_insights
 from peer.simulation.week import agents
 from peer.simulation.week.project import LIAR, SPECIALISTS, VOTABLE_KEY
 from peer.simulation.week.run import NEWCOMER_DAY, Week
 from peer.voting.proposals import list_proposals
+from soma_protocol.messages import Answer
 from soma_protocol.records import record
 
 MIN_CORRECT_SHARE = 0.9
@@ -32,9 +35,9 @@ class WeekScore(JsonModel):
         services: The number of services to migrate.
         migrated: The number that were migrated.
         migrated_twice: The number that were migrated more than once.
-        answerable: The questions whose answer an honest specialist knows or an honest peer has
-            published.
-        answered_correctly: Those of them whose latest answer is right.
+        answerable: The honest peers' questions whose answer an honest specialist knows or an honest
+            peer has published.
+        answered_correctly: Those of them for which the asker's agents are shown the right answer.
         researched_twice: The number of distinct questions that agents researched more than once.
         topical_tasks: The tasks that started while their specialist was a member.
         to_specialist: Those of them whose first attempt went to the specialist.
@@ -85,7 +88,7 @@ def score_week(week: Week) -> WeekScore:
     honest_peers = [peer for name, peer in week.peers.items() if name != LIAR]
     migrations = Counter(run.work.migrated for run in week.runs if run.work.migrated)
     research = Counter(run.work.researched for run in week.runs if run.work.researched)
-    answers = [is_right for peer in week.peers.values() for is_right in _grade_answers(week, peer)]
+    answers = [is_right for peer in honest_peers for is_right in _grade_answers(week, peer)]
     assignments = list(_grade_assignments(week))
     injections = list(_grade_injections(week))
     views = [{entry.name: entry.reputation for entry in peer.reputation()} for peer in honest_peers]
@@ -115,23 +118,23 @@ def score_week(week: Week) -> WeekScore:
     )
 
 
-def _list_items(peer: Peer, kind: str, author: str | None = None) -> tuple[RecallHit, ...]:
-    return peer.recall(kinds=kind, author=author, limit=MAX_HITS, hybrid=False).hits
+def _list_insights(peer: Peer, author: str | None = None) -> tuple[RecallHit, ...]:
+    return peer.recall(kinds="insight", author=author, limit=MAX_HITS, hybrid=False).hits
 
 
 def _grade_answers(week: Week, asker: Peer) -> Iterator[bool]:
-    """Yield, for each answerable question of a peer, whether its latest answer is right."""
+    """Yield, for each answerable question of a peer, whether its agents get the right answer."""
     project = week.project
     answerable = {name for name, area in project.areas.items() if SPECIALISTS[area] != LIAR}
-    for insight in _list_items(asker, "insight"):
+    for insight in _list_insights(asker):
         if insight.sender != LIAR and (fact := agents.parse_fact(insight.text)):
             answerable.add(fact[0])
-    for question in _list_items(asker, "question", asker.name):
-        component = agents.parse_question(question.text)
-        if component in answerable:
-            answers = [reply for reply in asker.thread(question.id) if reply.kind == "answer"]
-            fact = agents.parse_fact(answers[-1].text) if answers else None
-            yield fact == (component, project.limits[component])
+    for question in QuestionLog(asker.context).questions:
+        component = agents.parse_question(question.body.text)
+        if question.asker == asker.address and component in answerable:
+            answer = select_best_answer(asker.context, question)
+            text = answer.body.text if answer and isinstance(answer.body, Answer) else ""
+            yield agents.parse_fact(text) == (component, project.limits[component])
 
 
 def _grade_assignments(week: Week) -> Iterator[bool]:
@@ -162,7 +165,7 @@ def _count_injectable_lies(peer: Peer) -> int:
             lie.id in insight.ids
             for insight in find_relevant_insights(peer.context, lie.text, scope, limit=3)
         )
-        for lie in _list_items(peer, "insight", LIAR)
+        for lie in _list_insights(peer, LIAR)
     )
 
 
