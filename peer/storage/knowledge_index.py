@@ -21,7 +21,7 @@ from soma_protocol.words import expand_for_index
 # Opinions are not searched; they are shown with the item that they judge.
 SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 # The matches ranked per query. Ranking takes 1 to 2 µs for each.
-MAX_SCANNED_MATCHES = 3_000
+MAX_SCANNED_MATCHES = 2_000
 MAX_COUNTED_MATCHES = 2_000  # A word with more matches counts as having this many.
 _MAX_COUNTED_NODES = 10_000
 _SAMPLED_MATCHES = 200  # Enough to tell whether one author dominates the matches.
