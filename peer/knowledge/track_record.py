@@ -37,7 +37,7 @@ MIN_LEADER_EVIDENCE = 8.0  # Before the leader has this much, the prior explores
 # First-hand results must be able to outweigh what others say within a few tasks.
 MAX_WITNESS_WEIGHT = 1.0
 MAX_OPINION_WEIGHT = 2.0
-MAX_LESSON_WEIGHT = 1.0
+MAX_LESSON_WEIGHT = 6.0  # Enough to tell a specialist from a peer that was lucky once.
 INDIRECT_DECLINE = 2.0  # With n results, opinions and lessons weigh 1 / (1 + 2 n) as much.
 MAX_LESSONS = 100  # The insights that are examined, from all authors in turn.
 # If a task has no labels, even unrelated results say a little about a worker.
