@@ -86,9 +86,7 @@ def test_task_server_offers_only_task_tools_within_token_budget(
     run_async(scenario)
 
 
-def test_finish_stores_result_files_and_lesson(
-    peer: PeerCli, use_attempt: Any
-) -> None:
+def test_finish_stores_result_files_and_lesson(peer: PeerCli, use_attempt: Any) -> None:
     task = start_task(peer, "core")
     use_attempt("core", task, "core")
     folder = Path(peer.get_peer_dir("core")) / "tasks" / task.id
