@@ -15,6 +15,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
+from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
@@ -29,6 +30,7 @@ MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 REVISION = "1110a243fdf4706b3f48f1d95db1a4f5529b4d41"
 FILES = ("model.safetensors", "tokenizer.json")
 INDEX_COMMAND = "peer knowledge index"
+_BLAS_THREADS_VARIABLE = "OPENBLAS_NUM_THREADS"
 _PACKAGES = ("numpy", "tokenizers", "safetensors", "huggingface_hub")
 _MAX_REASON_CHARS = 200
 
@@ -89,7 +91,23 @@ def load_model(model_dir: str) -> Embedder:
     """Load the embedding model from a directory, once per process."""
     from peer.knowledge.embedding.model import Embedder
 
+    _import_single_threaded_numpy()
     return Embedder(model_dir)
+
+
+def _import_single_threaded_numpy() -> None:
+    """Import numpy with one OpenBLAS thread, unless the user has chosen a number.
+
+    Its threads busy-wait for each other. When agents occupy the cores, that multiplies the CPU
+    time of this small model. OpenBLAS reads the variable once, and child processes must not get it.
+    """
+    if _BLAS_THREADS_VARIABLE in os.environ:
+        return
+    os.environ[_BLAS_THREADS_VARIABLE] = "1"
+    try:
+        import_module("numpy")
+    finally:
+        del os.environ[_BLAS_THREADS_VARIABLE]
 
 
 def make_missing_error(missing: list[str]) -> SomaError:
