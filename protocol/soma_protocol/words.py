@@ -82,7 +82,7 @@ def split_words(text: str, *, keep_stop_words: bool = False) -> list[Word]:
         text: Any text.
         keep_stop_words: Whether to return the stop words as well.
     """
-    words = []
+    words: list[Word] = []
     for token in _iter_tokens(text):
         if _is_cjk(token):
             pairs = (_list_pairs(token) or [token]) if keep_stop_words else _split_cjk(token)
