@@ -244,6 +244,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/web/highlight.py": {"highlight_snippets", "_find_lexer"},  # Caches of pure functions.
     "peer/knowledge/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
+    "peer/knowledge/questions/history.py": {"_analyze_question"},
     "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
     "peer/tasks/git.py": {"_read_version"},
     "peer/tasks/launcher.py": {"_started_workers"},
@@ -251,6 +252,7 @@ ALLOWED_GLOBAL_STATE = {
     "protocol/soma_protocol/cache.py": {"_active_caches"},
     "protocol/soma_protocol/signing.py": {"_load_public_key"},
     "protocol/soma_protocol/wire.py": {"_adapters", "_converters", "_validators"},
+    "protocol/soma_protocol/words.py": {"_compile_cjk_run"},
     "registry/soma_registry/interface.py": {"_import_blake2b", "split_path"},
     "registry/soma_registry/nats_connection.py": {"_get_event_loop", "get_connection"},
 }

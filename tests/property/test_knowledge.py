@@ -16,7 +16,6 @@ from peer.knowledge.digest import build_digest
 from peer.knowledge.graph import build_graph
 from peer.knowledge.provenance import Provenance
 from peer.storage import Home, create_home
-from peer.storage.knowledge_index import NodeFilter
 from soma_protocol import canonical
 from soma_protocol.knowledge import (
     Belief,
@@ -43,7 +42,6 @@ from soma_protocol.messages import (
 from soma_protocol.opinion import Opinion, discount_stance, fuse_opinions
 from soma_protocol.page import ALL
 from soma_protocol.reputation import beta_cdf, beta_quantile
-from soma_protocol.words import split_query
 from tests.support import homes
 from tests.support.strategies import scaled_examples
 
@@ -267,8 +265,7 @@ def test_search_still_ranks_well_supported_claim_first_despite_a_flood_of_lies(
         items += lies
         items += [say(author, Endorsement(), lie.id) for author in liars for lie in lies[:100]]
     home = make_home(items)
-    (row_id,) = home.knowledge_index.search_endorsed(["copper", "conduct"], NodeFilter(), 1)
-    assert home.knowledge.get_by_row_ids([row_id])[row_id].id == truth.id
+    assert homes.find_most_endorsed_match(home, "what does copper conduct?").id == truth.id
     if topics:
         assert Beliefs(home, ME, NOW).list_topic_insights(topics, 1)[0].node.id == truth.id
 
@@ -313,7 +310,7 @@ def test_search_matches_words_with_special_case_folding() -> None:
     """RECALL-3."""
     home = make_home([make_item("h0@lab", 1, Insight(text="die Straße nach ΣΊΣΥΦΟΣ"))])
     for text in ("Straße", "STRAßE", "straße", "Σίσυφος", "ΣΊΣΥΦΟΣ"):
-        assert home.knowledge_index.search(split_query(text), NodeFilter(), 5), text
+        assert homes.count_search_hits(home, text), text
 
 
 def test_knowledge_graph_omits_duplicate_links_and_links_without_a_target() -> None:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from peer.storage.approvals import ApprovalRecord
 from peer.storage.documents import StoredDocument
 from peer.storage.knowledge import KnowledgeNode, OpinionRecord
+from peer.storage.knowledge_index import NodeFilter
 from peer.storage.neighbours import Neighbour
 from peer.storage.relays import PendingForward
 from soma_protocol.governance.documents import DocumentHead
@@ -14,6 +15,7 @@ from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.knowledge import IncomingEdge
 from soma_protocol.mentoring import Mentorship
 from soma_protocol.messages import Item
+from soma_protocol.words import split_query
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
 
 
@@ -70,6 +72,18 @@ def count_indexed_matches(owner: ReadableHome, *words: str) -> int:
     sql = "SELECT count(*) FROM known_words WHERE known_words MATCH ?"
     [[count]] = _read_rows(owner, sql, " OR ".join(words))
     return int(count)
+
+
+def count_search_hits(owner: HomeOwner, text: str) -> int:
+    """Count the nodes that a full-text search for a text finds, up to 1,000."""
+    return len(_get_home(owner).knowledge_index.search(split_query(text), NodeFilter(), 1_000))
+
+
+def find_most_endorsed_match(owner: HomeOwner, text: str) -> KnowledgeNode:
+    """Return the most endorsed node that contains a word of a text."""
+    home = _get_home(owner)
+    (row_id,) = home.knowledge_index.search_endorsed(split_query(text), NodeFilter(), 1)
+    return home.knowledge.get_by_row_ids([row_id])[row_id]
 
 
 def age_knowledge(owner: HomeOwner, days: int) -> None:
