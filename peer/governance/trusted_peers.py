@@ -11,6 +11,7 @@ from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.storage import Home
+from soma_protocol import canonical
 from soma_protocol.governance.documents import STEWARD_ROLE, Member, Roster
 
 
@@ -93,6 +94,15 @@ def is_trusted_name(peer: Context, name: str) -> bool:
     return member is not None and any(
         is_trusted_peer(peer, peer.full_address(name), entry.key) for entry in member.keys
     )
+
+
+def is_asked_for_untrusted_peer(peer: Context, item_id: str) -> bool:
+    """Return whether an item is a question that its author forwarded for an untrusted asker."""
+    node = peer.home.knowledge.get(item_id)
+    if node is None or node.kind != "question":
+        return False
+    asker = canonical.decode(node.data).get("body", {}).get("asker")
+    return asker is not None and not is_trusted_name(peer, peer.short_name(asker))
 
 
 def is_member_in_good_standing(peer: Context, address: str, key: str | None) -> bool:

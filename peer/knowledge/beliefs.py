@@ -94,8 +94,16 @@ class Beliefs:
         """The home's age in days."""
         return self.home.state.age_days
 
-    def compute_beliefs(self, nodes: Iterable[KnowledgeNode]) -> dict[str, Belief]:
-        """Compute the belief in each claim from the opinions on it, keyed by claim id."""
+    def compute_beliefs(
+        self, nodes: Iterable[KnowledgeNode], *, credible_only: bool = False
+    ) -> dict[str, Belief]:
+        """Compute the belief in each claim from the opinions on it, keyed by claim id.
+
+        Args:
+            nodes: The claims.
+            credible_only: Whether to ignore the opinions of untrusted and discredited peers, as
+                every decision about an agent's prompt must.
+        """
         claims = list(nodes)
         if not claims:
             return {}
@@ -110,6 +118,12 @@ class Beliefs:
         beliefs = {}
         for node in claims:
             edges = edges_by_id.get(node.id, [])
+            if credible_only:
+                edges = [
+                    edge
+                    for edge in edges
+                    if edge.author == node.author or self.evidence.is_credible(edge.author)
+                ]
             trust: Callable[[str], float] = self.get_trust
             if bridges_by_id:
                 edges, trust = self._weigh_remote_opinions(

@@ -53,11 +53,8 @@ class Corrections:
             [node.id for hit in hits for node in hit.nodes]
         )
         replacements = {node.id: node for nodes in self._replacements.values() for node in nodes}
-        current = {
-            item_id: belief
-            for item_id, belief in beliefs.compute_beliefs(replacements.values()).items()
-            if belief.state == "current"
-        }
+        belief_by_id = beliefs.compute_beliefs(replacements.values(), credible_only=True)
+        current = {key: belief for key, belief in belief_by_id.items() if belief.state == "current"}
         self._current_ids = set(current)
         undisputed = [replacements[key] for key, belief in current.items() if not belief.contested]
         preferred = trustworthy(undisputed) if trustworthy and undisputed else []

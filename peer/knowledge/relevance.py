@@ -69,7 +69,7 @@ class RelevantInsight:
 
     Attributes:
         node: The stored item. Of several equal texts, it is the best supported one.
-        belief: The local peer's belief in it.
+        belief: The local peer's belief in it, from the opinions of credible peers.
         authors: The full addresses of all peers that published this text, the node's author first.
         ids: The ids of all items with this text, the node's id first.
         via: The full addresses of the bridges that forwarded it from another cluster.
@@ -280,6 +280,7 @@ def _find_correction(
 ) -> RelevantInsight | None:
     """Return the best supported, undisputed replacement of an insight or of its replacements."""
     knowledge = peer.home.knowledge
+    circle = ReputationScorer(peer.home, peer.address).circle
     ids = set(insight.ids)
     for _ in range(MAX_CORRECTION_DEPTH):
         edges_by_id = knowledge.get_incoming_links(ids, ("supersedes",))
@@ -289,6 +290,9 @@ def _find_correction(
             is_new_text = normalise_text(correction.text) != normalise_text(insight.text)
             if is_new_text and not correction.belief.contested:
                 return correction
+        # An outsider could otherwise tie the correction of its own insight to any other one.
+        ids = {node.id for node in replacements if circle.trusts(node.author)}
+        ids |= {node.id for node in filter_trustworthy(peer, replacements)}
     return None
 
 
@@ -299,7 +303,8 @@ def _select_usable(
     in_scope = [node for node in nodes if scope.includes(_get_body(node))]
     visible = filter_visible(peer, readers, filter_unmuted(peer.home, in_scope))
     trustworthy = filter_trustworthy(peer, visible) if visible else []
-    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(trustworthy)
+    view = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    beliefs = view.compute_beliefs(trustworthy, credible_only=True)
     current = [node for node in trustworthy if beliefs[node.id].state == "current"]
     current.sort(key=lambda node: (beliefs[node.id].rank, -node.timestamp_ms, node.id))
     copies_by_text: dict[str, list[KnowledgeNode]] = {}

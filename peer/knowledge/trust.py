@@ -56,7 +56,7 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         if peer.address in opinions and not opinions[peer.address].is_positive:
             return False
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
-        is_author_trusted = all(map(circle.trusts, _list_writers(claim)))
+        is_author_trusted = all(map(circle.trusts, list_writers(claim)))
         if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
             return False
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
@@ -70,7 +70,7 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
     return [claim for claim in claims if is_trustworthy(claim)]
 
 
-def _list_writers(claim: KnowledgeNode) -> list[str]:
+def list_writers(claim: KnowledgeNode) -> list[str]:
     """Return a claim's author, and the peers that could have dictated it to the author's agent."""
     body = canonical.decode(claim.data).get("body", {}) if claim.kind == "insight" else {}
     contributors = body.get("contributors")

@@ -15,7 +15,11 @@ from collections.abc import Collection, Container, Iterable
 from peer.core.caller import UNREGISTERED
 from peer.core.context import Context
 from peer.governance.muting import is_muted
-from peer.governance.trusted_peers import is_member_in_good_standing, is_trusted_peer
+from peer.governance.trusted_peers import (
+    is_asked_for_untrusted_peer,
+    is_member_in_good_standing,
+    is_trusted_peer,
+)
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.routing import route_messages
 from peer.storage import Home
@@ -91,6 +95,7 @@ def find_trusted_ids(peer: Context, messages: Collection[RoutedMessage]) -> set[
         message.id
         for message in messages
         if message.state == INTERNAL or (message.author, message.key) in trusted_signers
+        if message.kind != "question" or not is_asked_for_untrusted_peer(peer, message.id)
     }
 
 

@@ -131,8 +131,9 @@ class NodeFilter:
             "NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.n = edge.source"
             " WHERE edge.target = node.id AND edge.link IN ('retracts', 'supersedes')"
             " AND +later.author = node.author AND (edge.link = 'retracts' OR NOT EXISTS"
-            " (SELECT 1 FROM edge AS undo WHERE undo.target = later.id"
-            " AND undo.link = 'retracts')))"
+            " (SELECT 1 FROM edge AS undo JOIN node AS retraction ON retraction.n = undo.source"
+            " WHERE undo.target = later.id AND undo.link = 'retracts'"
+            " AND +retraction.author = later.author)))"
         )
 
     def _add(self, condition: str, *values: object) -> None:

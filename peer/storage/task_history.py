@@ -70,6 +70,11 @@ class TaskHistory:
             [(task.row_id, prefix) for prefix in prefixes],
         )
 
+    def list_shown_insights(self, task: Task) -> list[str]:
+        """Return the id prefixes of the insights that a task's agent has seen."""
+        sql = "SELECT insight FROM task_insight WHERE task = ? ORDER BY insight"
+        return [row[0] for row in self._db.read(sql, task.row_id)]
+
     def set_insight_verdict(self, task: Task, prefix: str, verdict: str) -> bool:
         """Store the agent's verdict on an insight, or return False if it has not seen that one."""
         sql = "UPDATE task_insight SET verdict = ? WHERE task = ? AND insight = ?"

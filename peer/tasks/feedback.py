@@ -13,6 +13,7 @@ from collections.abc import Iterable
 
 from peer.core.context import Context
 from peer.knowledge.feedback import record_feedback, split_ids
+from peer.knowledge.visibility import list_reply_readers
 from peer.reputation.scores import ReputationScorer
 from peer.storage.tasks import Task
 from soma_protocol.records import record
@@ -110,7 +111,7 @@ def _list_instructors(peer: Context, task: Task) -> set[str]:
     addresses = {address for entry in ancestry for address in (entry.submitter, entry.coordinator)}
     for entry in ancestry:
         if entry.options.question and (question := peer.home.knowledge.get(entry.options.question)):
-            addresses.add(question.author)
+            addresses |= list_reply_readers(question.item)
         if entry.options.proposal and (
             proposal := peer.home.votes.get_proposal(entry.options.proposal)
         ):

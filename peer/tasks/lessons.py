@@ -17,7 +17,9 @@ import hashlib
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
+from peer.knowledge.trust import filter_trustworthy, list_writers
 from peer.mail.publication import flush_feed, queue_publication, withdraw_insight
+from peer.reputation.scores import ReputationScorer
 from peer.storage.lessons import Lesson
 from peer.storage.tasks import Task
 from peer.tasks.readers import list_readers
@@ -68,6 +70,9 @@ def _publish_lesson(peer: Context, task: Task, lesson: Lesson) -> None:
         raise HumanNeededError(
             "too many peers have influenced it; publish it yourself with `peer share`"
         )
+    # One untrusted name has the effect of many, so a long search result never costs the lesson.
+    names = dict.fromkeys([*contributors, *_list_recalled_outsiders(peer, task)])
+    contributors = tuple(sorted([*names][: limits.contributors_max]))
     repository = identify_task_repository(peer, task)
     body = Insight(
         text=lesson.text,
@@ -95,6 +100,18 @@ def _find_squad(peer: Context, task: Task) -> str | None:
     """Return the squad to which a task, or the nearest task that added it, was submitted."""
     squads = (ancestor.options.squad for ancestor in peer.home.tasks.list_ancestry(task))
     return next(filter(None, squads), None)
+
+
+def _list_recalled_outsiders(peer: Context, task: Task) -> list[str]:
+    """Return the untrusted peers whose unendorsed text the tool `recall` showed to an agent."""
+    prefixes = peer.home.tasks.list_shown_insights(task)
+    nodes = [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
+    trustworthy_ids = {node.id for node in filter_trustworthy(peer, nodes)}
+    writers = {
+        writer for node in nodes if node.id not in trustworthy_ids for writer in list_writers(node)
+    }
+    circle = ReputationScorer(peer.home, peer.address).circle
+    return sorted(writer for writer in writers if not circle.trusts(writer))
 
 
 def _list_contributors(peer: Context, task: Task) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from peer.core.safe_call import call_safely
 from peer.governance import policy
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
+from peer.governance.secret_screening import mask_body_secrets
 from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.questions import history, routing
@@ -248,7 +249,7 @@ class _FollowUp:
         options = ItemOptions(
             re=re or question.id, thread=head.thread or question.id, depth=parent_depth + 1
         )
-        item = compose_item(peer, body, options).item
+        item = compose_item(peer, mask_body_secrets(body), options).item
         due_ms = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
         with peer.home.transaction():
             if decision.verdict == "notice":

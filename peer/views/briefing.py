@@ -19,7 +19,7 @@ from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.gossip.review import select_claims_to_review
 from peer.governance.authorization import get_authorization
-from peer.governance.trusted_peers import is_trusted_name
+from peer.governance.trusted_peers import is_asked_for_untrusted_peer, is_trusted_name
 from peer.knowledge import models
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.injection import build_scope
@@ -262,7 +262,9 @@ def _restrict_to_agent(
         return entry.id not in hidden_ids
 
     def redact(section: str, entry: BriefingEntry) -> BriefingEntry:
-        if section == "me" or not entry.sender or is_trusted_name(peer, entry.sender):
+        if section == "me" or not entry.sender:
+            return entry
+        if is_trusted_name(peer, entry.sender) and not is_asked_for_untrusted_peer(peer, entry.id):
             return entry
         line = entry.line if entry.id else f"{entry.line}, from {entry.sender}"
         return replace(entry, line=line, quote="")

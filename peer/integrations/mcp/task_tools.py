@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -31,7 +31,7 @@ from peer.integrations.mcp.runner import (
     ToolRunner,
     check_range,
 )
-from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
+from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
@@ -206,7 +206,7 @@ class AttemptTools:
         semantic = None if peer.context.settings.memory.semantic == "auto" else False
         request = Query(text=query, limit=MAX_HITS, private=is_brain, semantic=semantic)
         hits = search.run(request, ignore_progress, lambda answer: 0).hits
-        feedback.record_shown_insights(peer.context, self.task, [hit.id for hit in hits])
+        feedback.record_shown_insights(peer.context, self.task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:
             yield from format_search_hit(hit)
@@ -274,9 +274,19 @@ class _OwnerRecall:
         results = peer.recall(
             query, since=since or None, limit=check_range("limit", limit, 1, MAX_ITEMS)
         )
-        hit_ids = [hit.id for hit in results.hits]
+        hit_ids = _list_quoted_ids(results.hits)
         feedback.record_shown_insights(peer.context, self._tools.task, hit_ids)
         yield from server.format_recall(results)
+
+
+def _list_quoted_ids(hits: Iterable[RecallHit]) -> list[str]:
+    """Return the ids of search hits, and of the replacements and originals shown with them."""
+    return [
+        entry.id
+        for hit in hits
+        for entry in (hit, hit.successor, *hit.corrections, *hit.corrects)
+        if entry is not None
+    ]
 
 
 def share_insight(

@@ -69,7 +69,13 @@ def _select_insights(
     nodes = filter_trustworthy(peer, filter_visible(peer, (), filter_unmuted(peer.home, in_scope)))
     beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(nodes)
     # An insight with a proposed correction may only be shown together with it.
-    corrected = peer.home.knowledge.get_incoming_links(beliefs, ("supersedes",))
+    edges_by_id = peer.home.knowledge.get_incoming_links(beliefs, ("supersedes",))
+    replacement_ids = {edge.id for edges in edges_by_id.values() for edge in edges}
+    replacements = peer.home.knowledge.get_many(replacement_ids).values()
+    trusted_ids = {node.id for node in filter_trustworthy(peer, replacements)}
+    corrected = {
+        key for key, edges in edges_by_id.items() if any(edge.id in trusted_ids for edge in edges)
+    }
     current = [
         node for node in nodes if beliefs[node.id].state == "current" and node.id not in corrected
     ]

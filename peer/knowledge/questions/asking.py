@@ -11,13 +11,13 @@ from collections.abc import Iterable, Sequence
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.governance.trusted_peers import is_trusted_name
+from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.questions.history import (
     QuestionHistory,
     QuestionLog,
-    is_discredited,
     is_disputed,
+    is_reliable,
     list_researchers,
 )
 from peer.knowledge.questions.lookup import find_answering_insight
@@ -102,15 +102,11 @@ def repeat_researched_answer(peer: Context, equivalent: Sequence[QuestionHistory
             assert isinstance(answer.body, Answer)
             author = answer.head.author
             is_researched = author in researchers and answer.head.auto and not answer.body.claims
-            if is_researched and _is_reliable(peer, author) and not is_disputed(peer, [answer.id]):
+            if is_researched and is_reliable(peer, author) and not is_disputed(peer, [answer.id]):
                 source = f"\n({peer.short_name(author)}'s agent, in reply to {question.id[:8]})"
                 text = answer.body.text[: limits.text_chars_max // 4]
                 return Answer(text=text + source, claims=(answer.id,))
     return None
-
-
-def _is_reliable(peer: Context, address: str) -> bool:
-    return is_trusted_name(peer, peer.short_name(address)) and not is_discredited(peer, address)
 
 
 def store_own_answer(peer: Context, question_id: str, answer: Answer) -> None:
@@ -125,7 +121,7 @@ def store_own_answer(peer: Context, question_id: str, answer: Answer) -> None:
 def describe_own_questions(peer: Context, limit: int = 5) -> str:
     """Return a prompt section with the peer's latest published questions and their answers.
 
-    Only trusted peers, and those that were asked, are quoted. Returns "" if there is none.
+    Only trusted peers are quoted. Returns "" if there is none.
     """
     questions = [
         question
@@ -143,8 +139,8 @@ def describe_own_questions(peer: Context, limit: int = 5) -> str:
 def select_best_answer(peer: Context, question: QuestionHistory) -> Item | None:
     """Return the answer that the asker's agents are shown: the closing or latest reliable one."""
     closing = question.find_closing_answer()
-    candidates = [closing] if closing else question.answers[::-1]
-    return next((answer for answer in candidates if _may_show(peer, question, answer)), None)
+    candidates = [*filter(None, [closing]), *reversed(question.answers)]
+    return next((answer for answer in candidates if _may_show(peer, answer)), None)
 
 
 def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:
@@ -152,21 +148,23 @@ def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:
     if answer is None:
         return ["It has no reliable answer yet."]
     assert isinstance(answer.body, Answer)
-    label = "Answer" if question.find_closing_answer() else "Possible answer"
+    label = "Answer" if answer is question.find_closing_answer() else "Possible answer"
     return [
         f"{label} {answer.id[:8]} from {peer.short_name(answer.head.author)}:",
         quote_untrusted(one_line(answer.body.text, _MAX_SUMMARY_CHARS)),
     ]
 
 
-def _may_show(peer: Context, question: QuestionHistory, answer: Item) -> bool:
-    """Return whether an answer is reliable or was requested, and cites only trustworthy items."""
+def _may_show(peer: Context, answer: Item) -> bool:
+    """Return whether an answer is reliable, and cites only current and trustworthy items."""
     assert isinstance(answer.body, Answer)
-    author = answer.head.author
-    was_asked = any(assignment.researcher == author for assignment in question.assignments)
     cited = list(peer.home.knowledge.get_many(answer.body.claims).values())
+    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(
+        filter_trustworthy(peer, cited)
+    )
+    current_count = sum(belief.state == "current" for belief in beliefs.values())
     return (
-        (_is_reliable(peer, author) or (was_asked and not is_discredited(peer, author)))
+        is_reliable(peer, answer.head.author)
         and not is_disputed(peer, [answer.id])
-        and len(filter_trustworthy(peer, cited)) == len(answer.body.claims)
+        and current_count == len(answer.body.claims)
     )

@@ -2,7 +2,8 @@
 
 A question has two kinds of answers. A *quotation* is an automatic answer that cites an insight. It
 may miss the point, so it closes the question only once the asker endorses it. Any other answer was
-written for the question, by a person or an agent, and closes it unless the asker disputes it.
+written for the question, by a person or an agent, and closes it unless the asker disputes it. A
+published question is closed in that way only by a peer that is trusted or was asked.
 
 The research on a published question is public (ASKED-7). The asker assigns it to one peer at a
 time, first through `Question.first` and then through `Research` items, and that peer reports the
@@ -18,6 +19,7 @@ from functools import cached_property, lru_cache
 
 from peer.core.context import Context
 from peer.governance.squads import list_own_squads
+from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.relevance import extract_content_words
 from peer.knowledge.visibility import filter_by_squads
 from peer.reputation.scores import ReputationScorer
@@ -37,6 +39,9 @@ _MAX_TICK_INTERVAL_MS = 8 * HOUR_MS  # A peer cannot hold a question by announci
 MAX_QUESTIONS = 500  # The newest of each author are considered.
 _MAX_COMPARED_CHARS = 4_000
 _INTERROGATIVE = re.compile(r"\b(who|when|where|why|how|what|which)\b")
+# These stop words give a question its direction, as in "from JSON to YAML".
+_RELATION = re.compile(r"\b(from|to|into|than) (?=(?:(?:the|an?|our|my) )?(\w+))")
+_ORDER = re.compile(r"\b(?:before|after)\b")
 _NEGATION = re.compile(r"\b(?:not|never|cannot|without)\b|n['\u2019]t\b")
 
 
@@ -184,7 +189,17 @@ class QuestionHistory:
         endorsements = knowledge.get_many([edge.id for edge in opinions]).values()
         if any(node.row_id > self.node.row_id for node in endorsements):
             return True
-        return not self.is_quotation(answer) and not is_discredited(self._peer, answer.head.author)
+        author = answer.head.author
+        return (
+            not self.is_quotation(answer)
+            and (self._is_addressed_to(author) or is_trusted(self._peer, author))
+            and not is_discredited(self._peer, author)
+        )
+
+    def _is_addressed_to(self, address: str) -> bool:
+        """Return whether the asker chose a peer. A direct question may be forwarded to anybody."""
+        researchers = [assignment.researcher for assignment in self.assignments]
+        return not self.node.is_public or address in (self.asker, *self.body.first, *researchers)
 
     def is_quotation(self, answer: Item) -> bool:
         """Return whether an answer was looked up among insights, not written for this question."""
@@ -261,8 +276,8 @@ def find_closed_ids(peer: Context, nodes: Iterable[KnowledgeNode]) -> set[str]:
 def is_equivalent(first: Question, second: Question) -> bool:
     """Return whether two questions for one repository and squad have the same content words.
 
-    They still differ if only one is negated, or if one asks "who", for example, and the other
-    "when".
+    They still differ if only one is negated, if one asks "who", for example, and the other "when",
+    or if they have opposite directions.
     """
     first_words, first_interrogative = _analyze_question(first.text)
     second_words, second_interrogative = _analyze_question(second.text)
@@ -272,7 +287,19 @@ def is_equivalent(first: Question, second: Question) -> bool:
         (first.repository, first.squad) == (second.repository, second.squad)
         and first_words == second_words
         and len(interrogatives) <= 1
-        and (first.text == second.text or not is_truncated)
+        and (first.text == second.text or not (is_truncated or _is_reversed(first, second)))
+    )
+
+
+def _is_reversed(first: Question, second: Question) -> bool:
+    """Return whether a word such as "to" or "than" has a different object in two questions."""
+    first_objects, second_objects = (
+        dict(_RELATION.findall(question.text.lower())) for question in (first, second)
+    )
+    return any(
+        extract_content_words(word) != extract_content_words(second_objects[relation])
+        for relation, word in first_objects.items()
+        if second_objects.get(relation, word) != word
     )
 
 
@@ -285,6 +312,7 @@ def _analyze_question(text: str) -> tuple[frozenset[str], str]:
     )
     # Numbers distinguish questions even where they are too short to be searched for.
     words |= set(re.findall(r"\d+", lowered))
+    words |= set(_ORDER.findall(lowered))
     if _NEGATION.search(lowered):
         words |= {"not"}
     interrogative = _INTERROGATIVE.search(lowered)
@@ -292,8 +320,12 @@ def _analyze_question(text: str) -> tuple[frozenset[str], str]:
 
 
 def list_live_assignments(peer: Context, questions: Iterable[QuestionHistory]) -> list[Assignment]:
-    """Return the pending assignments whose researchers are not considered silent, oldest first."""
-    pending = filter(None, (question.pending_assignment for question in questions))
+    """Return the pending assignments whose researchers are not considered silent, oldest first.
+
+    Those of untrusted askers are left out, since renewing one could hold up a question for ever.
+    """
+    trusted = (question for question in questions if is_trusted(peer, question.asker))
+    pending = filter(None, (question.pending_assignment for question in trusted))
     live = [assignment for assignment in pending if not is_silent(peer, assignment)]
     return sorted(live, key=lambda assignment: (assignment.timestamp_ms, assignment.id))
 
@@ -326,7 +358,7 @@ def list_researchers(questions: Iterable[QuestionHistory], outcome: str) -> set[
 def list_answer_holders(
     peer: Context, question: QuestionHistory | None, equivalent: Iterable[QuestionHistory]
 ) -> set[str]:
-    """Return the other peers that can repeat their agent's answer to an equivalent question.
+    """Return the trusted peers that can repeat their agent's answer to an equivalent question.
 
     A peer that the asker has assigned and then passed over does not count, so a false report only
     delays the research.
@@ -340,10 +372,18 @@ def list_answer_holders(
     holders = list_researchers(equivalent, "answered") - {peer.address}
     holders -= {assignment.researcher for assignment in passed_over}
     return {
-        address
-        for address in holders
-        if not (_is_down(peer, address) or is_discredited(peer, address))
+        address for address in holders if is_reliable(peer, address) and not _is_down(peer, address)
     }
+
+
+def is_trusted(peer: Context, address: str) -> bool:
+    """Return whether the local peer trusts the peer with a full address."""
+    return is_trusted_name(peer, peer.short_name(address))
+
+
+def is_reliable(peer: Context, address: str) -> bool:
+    """Return whether a peer is trusted and not discredited."""
+    return is_trusted(peer, address) and not is_discredited(peer, address)
 
 
 def is_discredited(peer: Context, address: str) -> bool:
@@ -352,5 +392,12 @@ def is_discredited(peer: Context, address: str) -> bool:
 
 
 def is_disputed(peer: Context, answer_ids: Iterable[str]) -> bool:
-    """Return whether any of these answers was disputed, as far as the local peer knows."""
-    return bool(peer.home.knowledge.get_incoming_links(list(answer_ids), ("refutes",)))
+    """Return whether any of these answers was disputed by its recipient or by a reliable peer."""
+    knowledge = peer.home.knowledge
+    edges_by_id = knowledge.get_incoming_links(list(answer_ids), ("refutes",))
+    recipients = {node.id: node.audience for node in knowledge.get_many(edges_by_id).values()}
+    return any(
+        edge.author == recipients.get(answer_id) or is_reliable(peer, edge.author)
+        for answer_id, edges in edges_by_id.items()
+        for edge in edges
+    )

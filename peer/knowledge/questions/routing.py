@@ -1,5 +1,7 @@
 """Choose the peer that is most likely to be able to answer a question.
 
+Trusted peers come before the rest, whose answers the asker's brain is not shown.
+
 A peer that has researched an equivalent question comes first, because it only has to repeat its
 answer. The others are ranked by their record on the question's topics and on related questions, and
 by whether they have published insights that resemble the question. This module reads only the home.
@@ -19,6 +21,7 @@ from peer.knowledge.questions.history import (
     QuestionLog,
     is_discredited,
     is_silent,
+    is_trusted,
     list_answer_holders,
     list_researchers,
 )
@@ -120,6 +123,7 @@ def select_researcher(
         _rank_candidates(peer, question, candidates, log),
         key=lambda address: (
             counts[address],
+            address not in question.first and not is_trusted(peer, address),
             address not in holders,
             address not in question.first,
         ),
