@@ -144,9 +144,7 @@ class DemoScript:
         self._set_goal("quiet-nights", self._texts.nights_goal)
         self._tick_round(*INITIAL_PEERS)
         self._send("core", "all", Note(text="This week: find out how drives lose our files."))
-        insight_text = (
-            "SMB: an open file cannot be replaced; retry after 20 ms. Otherwise renames fail."
-        )
+        insight_text = "Renames of open files fail on SMB; retry after 20 ms."
         insight_id = self._send(
             "scout", "all", Insight(text=insight_text, topics=("drives",), confidence=900)
         )

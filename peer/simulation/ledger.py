@@ -100,9 +100,12 @@ class Ledger:
             self.record_sent(
                 Message(item_id, instance.name, to, kind, bool(auto), round_number, recipients)
             )
+        # An answer that a home finds for its own question arrives in no page: it is not received.
         rows = instance.home.db.read(
-            "SELECT n, id, author FROM item WHERE mine = 0 AND n > ? ORDER BY n",
+            "SELECT n, id, author FROM item WHERE mine = 0 AND n > ?"
+            " AND NOT (state = 'internal' AND stream IS NULL AND author = ?) ORDER BY n",
             instance.last_received_row_id,
+            instance.identity.address,
         )
         if rows:
             instance.last_received_row_id = rows[-1][0]

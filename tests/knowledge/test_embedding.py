@@ -198,5 +198,5 @@ def test_load_embedder_without_model_suggests_download_command(
 ) -> None:
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path))
     embedding.load_embedder.cache_clear()
-    with pytest.raises(SomaError, match=r"MiniLM.* -m peer\.knowledge\.embedding`"):
+    with pytest.raises(SomaError, match=r"MiniLM.*`peer knowledge index`"):
         embedding.load_embedder()
