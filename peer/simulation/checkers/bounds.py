@@ -394,7 +394,8 @@ class QuiescenceChecker(Checker):
         addresses = {other.identity.address for other in members}
         for state, author, count in instance.home.db.read(
             "SELECT state, author, count(*) FROM item WHERE mine = 0 AND state <> 'processed'"
-            " GROUP BY state, author"
+            " AND NOT (state = 'internal' AND author = ?) GROUP BY state, author",
+            instance.identity.address,  # A home's own answers need no processing.
         ):
             if author in addresses:
                 self.fail(
