@@ -67,8 +67,10 @@ class PeerBase:
         Without this, sending such an item unencrypted raises `SecretError`. It has no effect if the
         caller is an agent.
         """
+        from peer.tasks.environment import is_called_by_agent
+
         original = self.caller
-        self.caller = replace(original, allows_secrets=True)
+        self.caller = replace(original, allows_secrets=not is_called_by_agent())
         try:
             yield
         finally:

@@ -30,11 +30,32 @@ _URL_PASSWORD = (
     rf"://(?P<user>[^\s:/@]{{0,100}}):(?!(?:(?P=user)|{_PLACEHOLDER_PASSWORD})@)"
     r"(?![$%*.\[])(?P<secret>[^\s/@<>{}\"'`]{6,500})@(?!localhost\b|127\.0\.0\.1\b)\w"
 )
+# A token has a digit and a lower-case letter, unlike names such as `YOUR_API_TOKEN`.
+_MIXED_CHARACTERS = r"(?=[\w.~+/=-]{0,60}\d)(?=[\w.~+/=-]{0,60}[a-z])"
+_TOKEN_PREFIX_TEXT = """
+    ATATT3 HRKU- NRAK- PMAK- dp.pt. dp.st. figd_ fm2_ glc_ glsa_ lin_api_ lsv2_pt_ lsv2_sk_ nfp_
+    ntn_ nvapi- ops_eyJ pscale_pw_ pscale_tkn_ pul- r8_ rubygems_ sb_secret_ sbp_ sntrys_ sntryu_
+    sq0atp- sq0csp- xkeysib-
+"""
+_TOKEN_PREFIXES = tuple(_TOKEN_PREFIX_TEXT.split())
+_PREFIXED_TOKEN = (
+    _WORD_START
+    + f"(?:{'|'.join(map(re.escape, _TOKEN_PREFIXES))})"
+    # An identifier with such a prefix has no long run of letters and digits.
+    + r"(?=[\w+/=-]{0,60}\d)(?=[\w+/=-]{0,60}[A-Za-z0-9]{16})[\w+/=-]{22,}"
+)
 
 # Each entry has a description, literal markers of which a match contains one, and a pattern. If the
 # pattern has a group named `secret`, only that part is masked.
 _FORMATS: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("a private key", ("PRIVATE KEY",), _PRIVATE_KEY),
+    (
+        "a private key",
+        ("LS0tLS1CRUdJTi",),  # A PEM file in base64, as in a kubeconfig file, at each alignment.
+        r"LS0tLS1CRUdJTi[A-Za-z0-9+/]{0,24}"
+        r"(?:UFJJVkFURSBLRV|BSSVZBVEUgS0VZ|QUklWQVRFIEtFW)[A-Za-z0-9+/]{40,}=*",
+    ),
+    ("a private key", ("Private-Lines:",), r"Private-Lines: \d+\s+[A-Za-z0-9+/=\s]{40,}"),
     ("an age key", ("AGE-SECRET-KEY-1",), r"AGE-SECRET-KEY-1[0-9A-Z]{58}"),
     (
         "a GitHub token",
@@ -87,6 +108,21 @@ _FORMATS: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("a Shopify token", ("shpat_", "shpss_"), r"shp(?:at|ss)_[0-9a-fA-F]{32}"),
     ("a Vault token", ("hvs.",), r"hvs\.[A-Za-z0-9]{20}[\w-]{4,}"),
     ("a Tailscale key", ("tskey-",), r"tskey-[a-z]+-\w{6,20}-\w{20,}"),
+    ("a service's token", _TOKEN_PREFIXES, _PREFIXED_TOKEN),
+    ("a Databricks token", ("dapi",), rf"{_WORD_START}dapi[0-9a-f]{{32}}"),
+    ("a Terraform token", (".atlasv1.",), r"\.atlasv1\.(?P<secret>[\w=-]{60,})"),
+    ("an Azure secret", ("Q~",), r"[\w~.]{3}\dQ~[\w~.-]{31,}"),
+    (
+        "a signed URL",
+        ("sig=", "-Signature="),
+        r"[?&](?:sig|X-(?:Amz|Goog)-Signature)=(?P<secret>[A-Za-z0-9%+/=]{43,})",
+    ),
+    (
+        "an authorization header",
+        ("uthorization",),
+        r"(?i:authorization[\"']?: *[\"']?(?:bearer|basic|token)) +"
+        rf"(?P<secret>{_MIXED_CHARACTERS}[\w.~+/=-]{{24,}})",
+    ),
     ("a JSON Web Token", (".eyJ",), r"(?<![\w-])eyJ[\w-]{10,}\.eyJ[\w-]{10,}\.[\w-]{16,}"),
     ("a password in a URL", ("@",), _URL_PASSWORD),
 )

@@ -18,8 +18,11 @@ UNTRUSTED_NOTICE = (
 _UNESCAPED_MENTION = re.compile(r"(?<!\\)@")
 # An amount of money is left alone, unless it is the label of a link: `[$1](path)` selects a skill.
 _SKILL_MENTION = re.compile(r"\$(?!\d+(?![\w\]:-]))(\w+|[:-])")
-# C0 and C1 controls except the tab, and the Unicode controls that reorder text.
-_CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+# C0 and C1 controls except the tab, the Unicode controls that reorder text, and the tags and
+# variation selectors that spell text which a model can read but a reviewing person cannot see.
+_CONTROL_CHARACTER = re.compile(
+    r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\U000e0000-\U000e01ef]"
+)
 
 
 def quote_untrusted(text: str) -> str:

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import Literal
 
 from peer.core.context import Context
+from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.knowledge.beliefs import CLAIM_KINDS
 from peer.mail.send import Sent, send_items
@@ -98,7 +99,9 @@ def send_feedback(peer: Context, prefix: str, verdict: Verdict, reason: str = ""
     audience = ALL if claim.is_public else claim.author
     body: Endorsement | Dispute = Endorsement()
     if verdict == "wrong":
-        body = Dispute(because=one_line(reason, MAX_REASON_CHARS) or DEFAULT_REASON)
+        # A secret that is cut short would no longer be recognised.
+        because = one_line(mask_secrets(reason), MAX_REASON_CHARS)
+        body = Dispute(because=because or DEFAULT_REASON)
     thread = claim.item.head.thread or claim.id
     # The claim's own depth is ignored, or its author could use it to become immune to feedback.
     sent = send_items(peer, [audience], [body], re=claim.id, thread=thread, depth=1)

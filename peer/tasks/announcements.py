@@ -14,7 +14,7 @@ from __future__ import annotations
 from hashlib import sha256
 
 from peer.core.context import Context
-from peer.core.secret_formats import mask_secrets
+from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import one_line
 from peer.delivery import announced_tasks
 from peer.governance.authorization import get_authorization
@@ -96,7 +96,7 @@ def record_announcements(peer: Context) -> None:
             id=task.id,
             title=extract_title(task.text),
             state=_summarize_state(task),
-            labels=task.options.labels,
+            labels=tuple(label for label in task.options.labels if not find_secret(label)),
             repository=_digest_task_repository(peer, task),
             submitter=task.submitter or None,
         )

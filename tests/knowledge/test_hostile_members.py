@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from peer.core import settings
 from peer.core.caller import UNREGISTERED, Caller
+from peer.knowledge.injection import format_insights
+from peer.knowledge.markdown.commands import import_path
+from peer.knowledge.markdown.exporting import export_insights, read_exported_text
 from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.knowledge.relevance import Scope, find_relevant_insights
@@ -17,6 +22,7 @@ from peer.views.briefing import build_briefing
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
+from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research, Retraction
 from tests.support import homes
 from tests.support.lessons import finish_tasks
@@ -66,6 +72,30 @@ def test_outsiders_objection_does_not_suppress_an_answer(
     )
     publish(network, "eve", objection, claim)
     assert OLD_PORT in (ask_question(network.peers["ann"], QUESTION).answer or "")
+
+
+def test_invisible_text_and_file_mentions_reach_neither_prompt_nor_export(
+    network: Network, tmp_path: Path
+) -> None:
+    hidden = "".join(chr(0xE0000 + ord(char)) for char in PAYLOAD)
+    visible = f"{OLD_PORT} Ask ben@example.org or see @~/.ssh/config"
+    publish(network, "ben", Insight(text=f"{visible}\n{hidden}"))
+    ann = network.peers["ann"]
+    [name] = export_insights(ann, str(tmp_path), include_untrusted=False).files
+    exported = (tmp_path / name).read_text(encoding="utf-8")
+    for text in (format_insights(find_relevant_insights(ann, QUESTION, Scope())), exported):
+        assert OLD_PORT in text
+        assert " @" not in text
+        assert set(hidden).isdisjoint(text)
+    assert read_exported_text(exported).startswith(visible)
+
+
+def test_agents_process_cannot_import_through_the_python_api(
+    network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PEER_AGENT", network.peers["ann"].address)
+    with pytest.raises(HumanNeededError):
+        import_path(network.peers["ann"], str(tmp_path), None, follow=True, is_dry_run=False)
 
 
 def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from pathlib import Path
 
 import pytest
 
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.secret_formats import MASK, find_secret, mask_secrets
+from peer.knowledge.feedback import MAX_REASON_CHARS, send_feedback
 from peer.mail.attachments import AttachmentSource
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import (
@@ -48,6 +50,14 @@ SECRETS = (
     f"postgres://app:{FILLER[:12]}@db.example.org/shop",
     f"{KEY_HEADER}\n{FILLER}\n{FILLER}\n-----END OPENSSH PRIVATE KEY-----",
     f"{KEY_HEADER}\\n{FILLER}",
+    *(
+        b64encode(f"-----BEGIN {kind}PRIVATE {'KEY'}-----\n{FILLER}".encode()).decode()
+        for kind in ("", "RSA ", "EC ", "OPENSSH ")
+    ),
+    *(prefix + FILLER[:40] for prefix in ("lin_api_", "glsa_", "sbp_", "dp.pt.", "ATATT3")),
+    "dapi" + FILLER[:32].lower(),
+    "Authorization: Bearer " + FILLER[:32],
+    "https://example.org/backup?sv=1&sig=" + FILLER[:46],
 )
 
 
@@ -75,6 +85,9 @@ def test_known_format_is_found_and_masked(secret: str) -> None:
         "postgres://postgres:postgres@db:5432 or redis://:letmein@localhost",
         "twilio://AccountSid:AuthToken@FromPhoneNo",
         "git@example.org:team/shop.git, https://example.org:8080/@ann",
+        "Authorization: Bearer YOUR_API_TOKEN_FROM_THE_DASHBOARD_2",
+        "ntn_satellite_link_budget_v2_report, r8_register_is_saved_before_call_64",
+        b64encode(f"-----BEGIN CERTIFICATE-----\n{FILLER}".encode()).decode(),
         "call hf_hub_download, and set npm_config_registry",
     ],
 )
@@ -107,6 +120,16 @@ def test_item_with_a_secret_is_refused_without_repeating_it(body: Body) -> None:
     assert FILLER[:8] not in str(caught.value)
     network.tick("core")
     assert network.list_files("peers/core/outbox/feed") == []
+
+
+def test_secret_at_the_end_of_a_long_feedback_reason_is_masked() -> None:
+    """SECRET-1: the reason is shortened in the middle of the token."""
+    network = make_network()
+    claim = network.send("scout", ALL, Insight(text="it works")).ids[0]
+    network.tick("core")
+    send_feedback(network.peers["core"], claim, "wrong", "." * (MAX_REASON_CHARS - 31) + TOKEN)
+    assert is_in_folder(network, MASK)
+    assert not is_in_folder(network, TOKEN[:12])
 
 
 def test_direct_message_may_contain_a_secret_only_if_it_is_encrypted() -> None:

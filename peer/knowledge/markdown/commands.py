@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 
 from peer.core.context import Context
+from peer.core.settings import AGENT_MARKERS
 from peer.core.text import JsonModel
 from peer.delivery import key_state
 from peer.governance.refresh import read_local_documents
@@ -138,7 +139,7 @@ def unfollow_path(peer: Context, path: str, *, retract: bool) -> ImportResult:
 
 
 def _require_user(peer: Context) -> None:
-    if peer.caller.session_id is not None:
+    if peer.caller.session_id is not None or any(map(os.environ.get, AGENT_MARKERS)):
         raise HumanNeededError("an agent may not import files; ask your user to do it")
 
 
