@@ -40,6 +40,7 @@ MAX_ENDORSED_MATCHES = 5
 MAX_SEMANTIC_CANDIDATES = 10
 MAX_EMBEDDINGS_PER_CALL = 200  # About four seconds of work.
 MAX_CORRECTION_DEPTH = 5  # Corrections can be revised and corrected in turn.
+MAX_REPLACED_INSIGHTS = 5  # At each step of a chain of corrections.
 MAX_SUPPORTED_CANDIDATES = 100
 
 
@@ -267,12 +268,45 @@ def _build_results(
     replaced_ids = knowledge.get_incoming_links(
         [item_id for insight in insights for item_id in insight.ids], ("supersedes",)
     ).keys()
-    return [
-        replace(insight, correction=_find_correction(peer, insight, scope, readers))
-        if replaced_ids & set(insight.ids)
-        else insight
-        for insight in insights
-    ]
+    revisions = _map_earlier_texts(peer, insights)
+    results = []
+    for insight in insights:
+        correction = None
+        if replaced_ids & set(insight.ids):
+            correction = _find_correction(peer, insight, scope, readers)
+        revision = revisions.get(normalise_text(insight.text))
+        if correction is None and revision and _is_outdated_copy(insight, revision):
+            correction = revision
+        results.append(replace(insight, correction=correction) if correction else insight)
+    return results
+
+
+def _map_earlier_texts(
+    peer: Context, insights: Sequence[RelevantInsight]
+) -> dict[str, RelevantInsight]:
+    """Return the undisputed insights by the normalised texts that they have replaced.
+
+    Several peers often import the same file. When one of them publishes a change, the copies of the
+    others are out of date too, although nothing supersedes them.
+    """
+    revisions: dict[str, RelevantInsight] = {}
+    for insight in insights:
+        ids = () if insight.belief.contested else _get_body(insight.node).supersedes
+        for _ in range(MAX_CORRECTION_DEPTH):
+            if not ids:
+                break
+            nodes = peer.home.knowledge.get_many(ids[:MAX_REPLACED_INSIGHTS]).values()
+            bodies = [_get_body(node) for node in nodes if node.kind == Insight.kind]
+            for body in bodies:
+                revisions.setdefault(normalise_text(body.text), insight)
+            ids = tuple(item_id for body in bodies for item_id in body.supersedes)
+    return revisions
+
+
+def _is_outdated_copy(insight: RelevantInsight, revision: RelevantInsight) -> bool:
+    """Return whether a revision of the same text is newer than an insight, and shares its scope."""
+    is_newer = revision.node.timestamp_ms > insight.node.timestamp_ms
+    return is_newer and (revision.repository, revision.squad) == (insight.repository, insight.squad)
 
 
 def _find_correction(

@@ -195,6 +195,20 @@ def test_corrected_insight_is_one_result_with_its_latest_correction(network: Net
             assert result.correction.id == new_id
 
 
+def test_revision_also_corrects_other_peers_earlier_copies(network: Network) -> None:
+    """RELEVANCE-2."""
+    old_id = share(network, "ann", OLD_PORT)
+    copy_id = share(network, "bob", OLD_PORT)
+    interim_id = share(network, "ann", "It has moved.", supersedes=(old_id,))
+    new_id = share(network, "ann", NEW_PORT, supersedes=(interim_id,))
+    for as_answer in (False, True):
+        (result,) = find(network, PORT_QUESTION, as_answer=as_answer)
+        assert (result.id, result.correction and result.correction.id) == (copy_id, new_id)
+
+    share(network, "cyd", OLD_PORT)  # A later statement may be a deliberate return.
+    assert not any(result.correction for result in find(network, PORT_QUESTION))
+
+
 def test_closest_meaning_is_the_answer_only_with_a_clear_lead() -> None:
     def build(word: str, cosine: float) -> gate.Candidate:
         return gate.Candidate(Match(0.0, 0.0, 0.0, frozenset([word]), is_negated=False), cosine)
