@@ -115,6 +115,8 @@ def test_claude_memory_applies_to_the_repository_of_its_project(
     memory = "---\nname: Ports\ndescription: Test ports\ntype: project\ntags: [CI]\n---\nUse 8081."
     write_file(project / "memory" / "ports.md", memory)
     write_file(project / "memory" / "MEMORY.md", "# Memory\n- [Ports](ports.md) — test ports\n")
+    write_file(project / "memory" / "role.md", "---\ntype: user\n---\nPrivate.")
+    write_file(project / "memory" / "age.md", "---\nmetadata:\n  type: user\n---\nPrivate.")
     write_file(project / "session" / "tool-results" / "page.md", "Private.")
     write_file(tmp_path / ".claude" / "plans" / "plan.md", "Private.")
     write_file(projects / "-gone" / "memory" / "old.md", "For an unknown repository.")

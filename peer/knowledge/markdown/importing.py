@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from functools import cache
@@ -116,6 +117,8 @@ class PathImport:
                 text = files.read_markdown_file(file)
                 is_memory_index = os.path.basename(file) == "MEMORY.md"
                 document = parse_document(text, is_memory_index=is_memory_index)
+                if file != self._path and _is_user_profile(file, document):
+                    continue
                 self._add_document(file, document, select_options(file, options))
                 self._files.append(file)
             except UsageError as error:
@@ -273,6 +276,13 @@ def select_options(path: str, options: dict[str, ImportOptions]) -> ImportOption
     """Return the options of the nearest imported path that contains a path, or the defaults."""
     roots = [root for root in options if files.is_within(path, root)]
     return options[max(roots, key=len)] if roots else ImportOptions()
+
+
+def _is_user_profile(file: str, document: Document) -> bool:
+    """Return whether a file is a Claude Code memory about the user rather than about the work."""
+    nested_type = re.search(r"\btype: (\S+)", document.fields.get("metadata", ""))
+    memory_type = nested_type[1] if nested_type else document.fields.get("type")
+    return memory_type == "user" and bool(files.find_claude_project(file))
 
 
 def _identify_directory(directory: str) -> str | None:
