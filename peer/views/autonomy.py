@@ -14,6 +14,7 @@ from peer.scheduling.install import find_tick_runner
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import autonomy_budget, brain, confinement, queue
+from peer.tasks.auto_vote import parse_vote
 from peer.tasks.engine_status import list_installed_engines
 from peer.tasks.user_repository import UserRepository
 from peer.voting.electorate import get_votable_keys
@@ -33,6 +34,7 @@ class AutonomousRun(JsonModel):
         kind: `plan`, `goal`, `answer` or `vote`.
         text: The task's description.
         outcome: The start of its result, or the reason for its state. Both texts are untrusted.
+            For a finished vote, it is `yes`, `no` or `abstain`.
         worker: The peer that made its latest attempt, or "" if there was none.
         at: The time at which it was added.
         cost: Its cost within the period, in dollars.
@@ -123,11 +125,18 @@ def _list_runs(peer: Context, since_ms: int) -> Iterator[AutonomousRun]:
             kind=_classify_task(task),
             state=task.state,
             text=task.text,
-            outcome=one_line(task.reason or task.result or "", 300),
+            outcome=_describe_outcome(task),
             worker=peer.short_name(attempts[-1].worker or peer.address) if attempts else "",
             at=format_timestamp(task.added_at),
             cost=costs.get(task.row_id, 0) / _MICRO_USD_PER_DOLLAR,
         )
+
+
+def _describe_outcome(task: Task) -> str:
+    """Return a task's result or reason. For a vote, it is the choice that the result counts as."""
+    if task.options.proposal and task.state == "done":
+        return parse_vote(task.result or "")
+    return one_line(task.reason or task.result or "", 300)
 
 
 def _classify_task(task: Task) -> str:

@@ -9,7 +9,9 @@ import pytest
 from peer.tasks import auto_vote, permissions
 from peer.tasks.autonomy import disable_autonomy
 from peer.tasks.confinement import is_trusted
+from peer.views.autonomy import describe_autonomy
 from peer.voting.proposals import find_round_blocker, list_proposals, publish_proposal
+from soma_protocol import DAY_MS
 from tests.support import homes
 from tests.support.autonomy import NAMES, AutonomousTeam
 from tests.support.network import FIVE_PEERS
@@ -61,6 +63,8 @@ def test_abstention_or_unclear_result_casts_no_ballot_and_is_not_repeated(
     team.run_rounds(2, hours=24)
     assert [run.peer for run in team.runs] == ["core"]
     assert homes.list_written(team.peers["core"], "vote") == []
+    runs = describe_autonomy(team.peers["core"], 7 * DAY_MS).runs
+    assert [run.outcome for run in runs if run.kind == "vote"] == ["abstain"]
 
 
 def test_rival_proposals_end_with_one_agreed_value_and_one_run_per_peer(

@@ -140,6 +140,8 @@ def _format_runs(runs: Sequence[AutonomousRun], since: str) -> Iterator[str]:
 
 
 def _summarize(run: AutonomousRun) -> str:
-    """Return a planning cycle's decision, or another task's description."""
+    """Return a planning cycle's decision, or another task's description after its ballot."""
     text = run.outcome if run.kind == "plan" and run.outcome else run.text
+    if run.kind == "vote" and run.state == "done":
+        text = f"{run.outcome}: {text}"
     return output.sanitize_line(one_line(text, _SUMMARY_CHARS))
