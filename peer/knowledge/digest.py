@@ -15,11 +15,13 @@ from peer.core.text import JsonModel
 from peer.governance.muting import filter_unmuted
 from peer.knowledge import models
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, Beliefs
+from peer.knowledge.ranking import normalise_text
 from peer.storage.knowledge import KnowledgeEdge, KnowledgeNode
 from soma_protocol import DAY_MS
 from soma_protocol.knowledge import Belief
-from soma_protocol.messages import Answer, Insight, Question
+from soma_protocol.messages import Answer, Insight, Question, Research, load_stored_item
 from soma_protocol.records import record
+from soma_protocol.relay import LOCAL_TOPIC
 
 MAX_SECTION_ENTRIES = 5
 MAX_TOPICS = 20
@@ -234,9 +236,19 @@ def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -
         for question_id, incoming in store.get_incoming_links(questions).items()
         if any(edge.link == "answers" for edge in incoming)
     }
+    answered.update(item_id for item_id in questions if _is_reported_answered(beliefs, item_id))
+    # `local` limits where an item travels, and every lesson has it. It is not a subject.
+    hidden_topics = {LOCAL_TOPIC}.difference(topics)
     return _Activity(
         nodes=nodes,
-        topics={node.id: topics_by_row_id.get(node.row_id, []) for node in nodes.values()},
+        topics={
+            node.id: [
+                topic
+                for topic in topics_by_row_id.get(node.row_id, [])
+                if topic not in hidden_topics
+            ]
+            for node in nodes.values()
+        },
         new_ids=frozenset(node.id for node in new_nodes),
         disputed_ids=frozenset(_collect_targets(edges, ("refutes", "supersedes"))),
         withdrawn_ids=frozenset(_collect_targets(edges, ("supersedes", "retracts"))),
@@ -247,6 +259,26 @@ def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -
         answered_ids=frozenset(answered),
         skipped_count=max(store.count(after, newest) - MAX_SCANNED_ITEMS, 0),
     )
+
+
+def _is_reported_answered(beliefs: Beliefs, question_id: str) -> bool:
+    """Return whether the research on a question has ended with an answer to its asker."""
+    bodies = [
+        load_stored_item(message.data, understood=True).body
+        for message in beliefs.home.messages.list_thread(question_id)
+        if message.kind == Research.kind and message.has_content and message.understood
+    ]
+    steps = [body.step for body in bodies if isinstance(body, Research)]
+    return bool(steps) and steps[-1] in ("answered", "closed")
+
+
+def _drop_repeated_texts(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Keep the first of the insights that have the same text."""
+    nodes_by_text: dict[str, KnowledgeNode] = {}
+    for node in nodes:
+        assert isinstance(node.item.body, Insight)
+        nodes_by_text.setdefault(normalise_text(node.item.body.text), node)
+    return list(nodes_by_text.values())
 
 
 def _collect_targets(edges: Iterable[KnowledgeEdge], link_types: Collection[str]) -> set[str]:
@@ -286,7 +318,7 @@ def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> To
         or (activity.beliefs[node.id].state == "expired")
     ]
     questions = [node for node in nodes if node.kind == Question.kind]
-    new = [node for node in valid if node.id in activity.new_ids]
+    new = _drop_repeated_texts(node for node in valid if node.id in activity.new_ids)
     contested = [
         node
         for node in valid

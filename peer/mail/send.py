@@ -413,6 +413,7 @@ class Sent:
         waiting: The ids of the items that await approval.
         first: The peers that a question was addressed to first; see `Peer.ask`.
         answer: The answer to a question that the asker's own home has, which is untrusted text.
+        answer_id: The id of that answer, by which it can be endorsed or disputed.
         warnings: Hints that a session, or an address in another cluster, may be mistyped.
         addresses: The entries of `to`, each followed by `/SESSION` if it names a session.
         repository: The repository to which an insight applies, or None for all; see `Peer.share`.
@@ -428,6 +429,7 @@ class Sent:
     warnings: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
     answer: str | None = None
+    answer_id: str | None = None
     repository: str | None = None
     squad: str | None = None
 

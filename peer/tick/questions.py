@@ -77,7 +77,11 @@ class _FollowUp:
             if question.is_recent and question.body.asker is None:
                 self._advance_own_question(question)
                 self._dismiss_useless_quotations(question)
-        elif self._may_answer(question):
+            return
+        # With an agent, reading a question would cancel the research that a dispute may assign.
+        if not self._has_agent and question.is_recent and question.node.is_public:
+            self._dismiss_settled_question(question)
+        if self._may_answer(question):
             if self._has_agent:
                 self._report_answer(question)
             if question.is_recent and self._has_news:
@@ -149,6 +153,15 @@ class _FollowUp:
                 with home.transaction(durable=False):
                     home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
             seen.add(quotation.body.claims)
+
+    def _dismiss_settled_question(self, question: QuestionHistory) -> None:
+        """Mark another peer's published question as read once it needs no answer any more."""
+        home = self._peer.home
+        if question.is_settled_for_asker:
+            message = home.messages.get(question.id)
+            if message.read_at is None:
+                with home.transaction(durable=False):
+                    home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
 
     def _store_own_answer(self, question: QuestionHistory, answer: Answer) -> None:
         with self._peer.home.transaction():

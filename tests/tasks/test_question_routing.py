@@ -6,6 +6,8 @@ import pytest
 
 from peer.core import settings
 from peer.core.context import Context
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.digest import build_digest
 from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.questions.history import is_equivalent
 from peer.mail.replies import resolve_opinion_target
@@ -97,7 +99,7 @@ def test_question_is_answered_at_once_from_own_home_and_only_once() -> None:
     sent = ask_question(team.network.peers["ann"], QUESTION)
     assert INSIGHT.text in (sent.answer or "")
     team.run(2)
-    assert team.list_texts("ann", sent.ids[0]) == [sent.answer]
+    assert team.list_answers("ann", sent.ids[0]) == {sent.answer_id: sent.answer}
 
 
 @pytest.mark.parametrize("audience", ["all", "abe"])
@@ -284,3 +286,27 @@ def test_questions_that_ask_for_different_things_are_not_equivalent(
 ) -> None:
     """ASKED-10."""
     assert not is_equivalent(Question(text=first), Question(text=second))
+
+
+def test_bystander_sees_a_researched_question_as_answered() -> None:
+    team = Team(bob=RUST)
+    question_id = team.ask("ann")
+    bystander = team.network.peers["abe"]
+    team.network.tick("abe")
+    assert bystander.home.messages.get(question_id).read_at is None
+    team.run()
+    assert bystander.home.messages.get(question_id).read_at is not None
+    assert not team.is_open("abe", question_id)
+    beliefs = Beliefs(bystander.home, bystander.address, bystander.clock.wall_ms())
+    (topic,) = build_digest(beliefs).topics
+    assert [entry.id for entry in topic.answered.entries] == [question_id]
+
+
+def test_digest_lists_a_repeated_lesson_once_and_has_no_topic_local() -> None:
+    team = Team()
+    for name in ("ann", "abe"):
+        team.network.send(name, "all", Insight(text=RUST, topics=("local", "valves")))
+    team.run(1)
+    peer = team.network.peers["abe"]
+    (topic,) = build_digest(Beliefs(peer.home, peer.address, peer.clock.wall_ms())).topics
+    assert (topic.topic, len(topic.new.entries)) == ("valves", 1)

@@ -40,12 +40,17 @@ def command(
     valid_topics = validate_topics(topics)
     names = [parse_peer(name) for name in first] or None
     sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names, squad=squad)
-    output.print_sent(invocation, sent, first=list(sent.first), answer=sent.answer)
+    output.print_sent(
+        invocation, sent, first=list(sent.first), answer=sent.answer, answer_id=sent.answer_id
+    )
     if not invocation.json:
         if sent.answer is not None:
             output.print_note("this peer already has a possible answer:")
             for line in format_quoted_text(sent.answer):
                 output.print_note(line)
+        if sent.answer_id is not None:
+            short_id = sent.answer_id[: output.ID_CHARS]
+            output.print_note(f"if it is right: `peer knowledge endorse {short_id}`")
         asked = (
             f"asked first: {', '.join(map(output.sanitize_line, sent.first))}; "
             if sent.first

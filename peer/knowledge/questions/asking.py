@@ -62,7 +62,7 @@ def ask_question(
         squad: One of the asker's squads, if only its members should get the question.
 
     Returns:
-        The result of publishing, with the fields `first` and `answer`.
+        The result of publishing, with the fields `first`, `answer` and `answer_id`.
 
     Raises:
         UsageError: An argument is invalid.
@@ -84,13 +84,15 @@ def ask_question(
         answer = quote_insight(claim)
 
     sent = send_items(peer, [ALL], [replace(question, known=answer.claims[0] if answer else None)])
+    answer_id = None
     if answer is not None:
         with peer.home.transaction():
-            store_own_answer(peer, sent.ids[0], answer)
+            answer_id = store_own_answer(peer, sent.ids[0], answer)
     return replace(
         sent,
         first=tuple(map(peer.short_name, question.first)),
         answer=answer.text if answer else None,
+        answer_id=answer_id,
     )
 
 
@@ -109,13 +111,14 @@ def repeat_researched_answer(peer: Context, equivalent: Sequence[QuestionHistory
     return None
 
 
-def store_own_answer(peer: Context, question_id: str, answer: Answer) -> None:
-    """Put an answer that this home has found for its own question into its inbox.
+def store_own_answer(peer: Context, question_id: str, answer: Answer) -> str:
+    """Put an answer that this home has found for its own question into its inbox; return its id.
 
     Must be called inside a transaction.
     """
     item = compose_item(peer, answer, ItemOptions(re=question_id, thread=question_id, depth=1)).item
     peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms(), is_internal=True)
+    return item.id
 
 
 def describe_own_questions(peer: Context, limit: int = 5) -> str:

@@ -157,6 +157,16 @@ class QuestionHistory:
         steps = [step.step for _, item, step in self._steps if self._is_by_asker(item)]
         return steps[-1:] == ["closed"] or self.is_retracted
 
+    @property
+    def is_settled_for_asker(self) -> bool:
+        """Whether another peer's question is closed, or its last researcher reports an answer.
+
+        Answers go to the asker alone, so this is all that the other peers learn.
+        """
+        outcome = self.assignments[-1].outcome if self.assignments else ""
+        is_foreign = self.asker != self._peer.address
+        return self.is_declared_closed or (is_foreign and outcome == "answered")
+
     @cached_property
     def is_retracted(self) -> bool:
         """Whether the asker has retracted the question."""
@@ -264,12 +274,12 @@ class QuestionLog:
 
 
 def find_closed_ids(peer: Context, nodes: Iterable[KnowledgeNode]) -> set[str]:
-    """Return the ids of the questions that are retracted or have a closing answer in this home."""
+    """Return the ids of the questions that are retracted or known to be answered."""
     questions = (QuestionHistory(peer, node) for node in nodes)
     return {
         question.id
         for question in questions
-        if question.is_declared_closed or question.find_closing_answer()
+        if question.is_settled_for_asker or question.find_closing_answer()
     }
 
 
