@@ -284,7 +284,7 @@ def _build_results(
 def _map_earlier_texts(
     peer: Context, insights: Sequence[RelevantInsight]
 ) -> dict[str, RelevantInsight]:
-    """Return the undisputed insights by the normalised texts that they have replaced.
+    """Return the undisputed insights by the normalised texts of their authors' earlier versions.
 
     Several peers often import the same file. When one of them publishes a change, the copies of the
     others are out of date too, although nothing supersedes them.
@@ -296,7 +296,8 @@ def _map_earlier_texts(
             if not ids:
                 break
             nodes = peer.home.knowledge.get_many(ids[:MAX_REPLACED_INSIGHTS]).values()
-            bodies = [_get_body(node) for node in nodes if node.kind == Insight.kind]
+            own_nodes = [node for node in nodes if node.author in insight.authors]
+            bodies = [_get_body(node) for node in own_nodes if node.kind == Insight.kind]
             for body in bodies:
                 revisions.setdefault(normalise_text(body.text), insight)
             ids = tuple(item_id for body in bodies for item_id in body.supersedes)
