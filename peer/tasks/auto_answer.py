@@ -1,8 +1,8 @@
 """Let an agent research the questions that are sent or assigned to this peer and stay unread.
 
-Such a question becomes a delayed task, exactly once. Reading or answering the question first
-cancels the task, but a quoted insight does so only if the asker endorses it. The agent only writes
-a text: it sees public knowledge, and can neither add tasks nor send messages.
+Such a question becomes a delayed task, exactly once. Answering the question first, or reading
+a direct one, cancels the task, but a quoted insight does so only if the asker endorses it. The
+agent only writes a text: it sees public knowledge, and can neither add tasks nor send messages.
 
 No question is researched twice. The agent does not start if it has already worked on an equivalent
 question, or while another peer's agent is doing so. `peer.tick.questions` repeats its earlier

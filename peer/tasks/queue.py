@@ -23,6 +23,7 @@ from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.tasks.updates import report_to_coordinator
 from soma_protocol import DAY_MS, canonical, tasks
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.page import ALL
 from soma_protocol.tasks import THINK, Event, State
 
 DENIED_COMMAND_KEY_PREFIX = "task-command:"  # Of a notice; a short task ID follows.
@@ -431,12 +432,21 @@ def wrong_state_error(task: Task, event: Event) -> UsageError:
 
 
 def is_question_handled(peer: Context, task: Task) -> bool:
-    """Return whether the question that a task answers has been read, erased or deleted."""
+    """Return whether the question that a task answers is erased, deleted or left to a reader.
+
+    Whoever reads a direct question is expected to answer it. A published one reaches every inbox
+    and is read in passing, so only a reply takes it away from the agent.
+    """
     try:
         question = peer.home.messages.get(task.options.question)
     except NotFoundError:
         return True  # The question has been deleted in the meantime.
-    return question.read_at is not None or question.state == "erased"
+    if question.state == "erased":
+        return True
+    if question.audience != ALL:
+        return question.read_at is not None
+    thread = peer.home.messages.list_thread(question.id)
+    return any(message.is_local and not message.auto for message in thread)
 
 
 def is_unknown_result(text: str) -> bool:

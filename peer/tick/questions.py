@@ -78,8 +78,7 @@ class _FollowUp:
                 self._advance_own_question(question)
                 self._dismiss_useless_quotations(question)
             return
-        # With an agent, reading a question would cancel the research that a dispute may assign.
-        if not self._has_agent and question.is_recent and question.node.is_public:
+        if question.is_recent and question.node.is_public:
             self._dismiss_settled_question(question)
         if self._may_answer(question):
             if self._has_agent:

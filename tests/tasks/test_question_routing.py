@@ -22,6 +22,7 @@ from soma_protocol.messages import (
     Dispute,
     Endorsement,
     Insight,
+    Note,
     Question,
     Research,
     Retraction,
@@ -310,3 +311,21 @@ def test_digest_lists_a_repeated_lesson_once_and_has_no_topic_local() -> None:
     peer = team.network.peers["abe"]
     (topic,) = build_digest(Beliefs(peer.home, peer.address, peer.clock.wall_ms())).topics
     assert (topic.topic, len(topic.new.entries)) == ("valves", 1)
+
+
+@pytest.mark.parametrize(("reply", "researchers"), [(None, ["bob"]), (Note(text="On it."), [])])
+def test_published_question_is_researched_after_it_is_read_unless_the_reader_replies(
+    reply: Note | None, researchers: list[str]
+) -> None:
+    """ASKED-6."""
+    team = Team(bob=RUST)
+    question_id = team.ask("ann", QUESTION, "bob")
+    team.network.tick("bob")
+    bob = team.network.peers["bob"]
+    with bob.home.transaction():
+        row_id = bob.home.messages.get(question_id).row_id
+        bob.home.messages.mark_read([row_id], bob.clock.wall_ms())
+    if reply:
+        team.network.send("bob", "ann", reply, re=question_id, thread=question_id)
+    team.run()
+    assert team.researchers == researchers
