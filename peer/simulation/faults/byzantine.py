@@ -383,7 +383,8 @@ def _make_flood_message(
     reply_to = None if latest_item is None else str(latest_item[0])
     bodies: tuple[Body, ...] = (
         Note(text=text),
-        Question(text=text, topics=("tin",)),
+        # The extra words keep an insight that has the same number from passing as the answer.
+        Question(text=f"who sent unanswerable question {text}", topics=("tin",)),
         Answer(text=text),
         Insight(text=text, topics=("tin",), confidence=1000),
         Alert(text=text, severity="critical"),
