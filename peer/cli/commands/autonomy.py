@@ -61,7 +61,7 @@ def turn_on(invocation: Invocation, budget: float | None, repo: str | None, no_r
     if repo and no_repo:
         raise UsageError("--repo and --no-repo contradict each other; remove one")
     status = invocation.open_peer().enable_autonomy(budget=budget, repo="" if no_repo else repo)
-    output.print_committed(invocation, status, lambda: _format_status(status))
+    output.print_committed(invocation, status, lambda: format_autonomy_status(status))
 
 
 @command.command(
@@ -93,7 +93,9 @@ def show_autonomy(invocation: Invocation, since: str) -> None:
     """
     status = invocation.open_peer().autonomy(hours=parse_age_ms(since) / HOUR_MS)
     output.print_result(
-        invocation, status, lambda: [*_format_status(status), *_format_runs(status.runs, since)]
+        invocation,
+        status,
+        lambda: [*format_autonomy_status(status), *_format_runs(status.runs, since)],
     )
 
 
@@ -101,7 +103,7 @@ def _format_cost(dollars: float) -> str:
     return format_dollars(to_micro_usd(dollars))
 
 
-def _format_status(status: AutonomyStatus) -> Iterator[str]:
+def format_autonomy_status(status: AutonomyStatus) -> Iterator[str]:
     """Yield the switch, the budget, the scope of the work and the unmet requirements."""
     if not status.enabled:
         yield f"Autonomy is off for {status.peer}; turn it on with `peer autonomy on`"

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from functools import cache
 from typing import Any
 
 import click
 
 from peer.cli.arguments import parse_peer
+from peer.cli.autonomy_offer import AutonomyOffer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.cli.signing import open_signing, passphrase_option
 from peer.core import keys
-from peer.core.autonomy import ENABLED_AT_KEY
 from peer.formatting import output
 from peer.integrations.agents.catalog import AGENTS, AgentProgram, get_agent
 from peer.integrations.agents.connect import ConnectResult, connect_agent, disconnect_agent
@@ -31,7 +30,7 @@ from peer.integrations.agents.install import build_placeholders
 from peer.platform.shell import join_command
 from peer.scheduling.install import describe_cron, install_default_schedule, remove_schedule
 from peer.stewards.signing import SigningSession
-from peer.storage import open_home_in, paths
+from peer.storage import paths
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 Json = dict[str, Any]
@@ -75,25 +74,30 @@ def command(
     This installs a plugin with tools, hooks and instructions, and schedules a sync every five
     minutes. In a home with a steward's key each agent gets its own peer; after `peer join`, all
     agents share the machine's peer. A connected agent cannot run steward commands. Use `cron` for a
-    peer without an agent CLI.
+    peer without an agent CLI. At a terminal, it also asks whether to turn autonomy on.
     """
     if print_config:
         _print_mcp_config(invocation)
         return
     # All agents share one signing session, because it holds the signing lock.
     get_signing = cache(lambda: open_signing(_without_name(invocation), passphrase_file))
+    offer = AutonomyOffer(invocation)
     results = list[Json]()
     errors = list[SomaError]()
     if agent == _SCHEDULER:
         results.append(
-            _connect_scheduler(invocation, every, get_signing, remove=remove, dry_run=dry_run)
+            _connect_scheduler(
+                invocation, every, get_signing, offer, remove=remove, dry_run=dry_run
+            )
         )
     for program in _select_programs(agent, remove=remove):
         try:
             results.append(
                 _disconnect_program(invocation, program, dry_run=dry_run)
                 if remove
-                else _connect_program(invocation, program, every, get_signing, dry_run=dry_run)
+                else _connect_program(
+                    invocation, program, every, get_signing, offer, dry_run=dry_run
+                )
             )
         except SomaError as error:  # One program's broken settings do not hold up the others.
             errors.append(error)
@@ -101,6 +105,7 @@ def command(
         if not remove:
             _warn_about_unencrypted_keys(invocation)
         output.print_committed(invocation, results, lambda: _format_results(results))
+        offer.ask_user()
     for message in dict.fromkeys(map(str, errors)):
         if message != str(errors[0]):
             output.print_note(f"peer: {output.sanitize_line(message)}")
@@ -126,6 +131,7 @@ def _connect_program(
     agent: AgentProgram,
     every: str | None,
     get_signing: Callable[[], SigningSession],
+    offer: AutonomyOffer,
     *,
     dry_run: bool,
 ) -> Json:
@@ -135,24 +141,12 @@ def _connect_program(
     cron = None if dry_run else schedule_and_tick(invocation, result.identity, every)
     summary = _summarize_result(agent, result, dry_run=dry_run)
     if not dry_run:
-        summary["notes"] += _offer_autonomy(invocation, result.identity)
+        summary["notes"] += offer.add_peer(result.identity)
     return summary | {
         "every": cron,
         "created": result.is_created,
         "replaced": result.replaced,
     }
-
-
-def _offer_autonomy(invocation: Invocation, identity: paths.Identity) -> list[str]:
-    """Return a note with the command that turns autonomy on, unless it is on."""
-    with closing(open_home_in(get_peer_folder(invocation, identity))) as home:
-        if home.state.get_int(ENABLED_AT_KEY):
-            return []
-    name = get_display_name(invocation, identity)
-    return [
-        "to let it answer, pursue goals and vote on its own, for up to $5 a day: "
-        f"`peer autonomy on --budget 5 --as {name}`"
-    ]
 
 
 def _disconnect_program(invocation: Invocation, agent: AgentProgram, *, dry_run: bool) -> Json:
@@ -165,6 +159,7 @@ def _connect_scheduler(
     invocation: Invocation,
     every: str | None,
     get_signing: Callable[[], SigningSession],
+    offer: AutonomyOffer,
     *,
     remove: bool,
     dry_run: bool,
@@ -190,7 +185,7 @@ def _connect_scheduler(
             fields["every"], fields["notes"] = install_default_schedule(
                 invocation.home, get_peer_folder(invocation, identity), identity, every
             )
-            fields["notes"] = [*fields["notes"], *_offer_autonomy(invocation, identity)]
+            fields["notes"] = [*fields["notes"], *offer.add_peer(identity)]
     name = get_display_name(invocation, identity)
     return {"agent": _SCHEDULER, "peer": name, "dry_run": dry_run, "files": []} | fields
 
