@@ -28,6 +28,7 @@ from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
     from peer.core.context import Context
+    from peer.storage import Home
     from soma_protocol.governance.documents import Member, Roster
 
 # Remote stewards can invent any number of clusters. Those that the local roster links are exempt.
@@ -46,16 +47,50 @@ def get_remote_roster(peer: Context, cluster: str) -> Roster | None:
     return _verify_chain(peer, cluster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster))
 
 
+class ForwardedAuthors:
+    """Checks the authors of forwarded items against the rosters of their own clusters (LINK-20).
+
+    A bridge can sign an item with a key of its own and name any author. Each cluster's roster is
+    verified once, so an instance must not outlive one query.
+    """
+
+    def __init__(self, home: Home, local_roster: Roster | None, now_ms: int) -> None:
+        self._home = home
+        self._local_roster = local_roster
+        self._now_ms = now_ms
+        self._rosters: dict[str, Roster | None] = {}
+
+    def is_valid_signer(self, author: str, key: str) -> bool:
+        """Return whether the stewards of another cluster list a key for one of its members."""
+        name, _, cluster = author.partition("@")
+        if cluster not in self._rosters:
+            data = self._home.state.get_bytes(MEMBERS_PREFIX + cluster)
+            self._rosters[cluster] = _verify_roster(self._local_roster, cluster, data, self._now_ms)
+        roster = self._rosters[cluster]
+        member = None if roster is None else roster.get_member(name)
+        return member is not None and member.get_key_state(key) in ("active", "retired")
+
+    def is_unverified(self, item_id: str, author: str) -> bool:
+        """Return whether an item was forwarded, and its author rests on the bridge's word alone."""
+        key = self._home.knowledge.get_forwarded_keys([item_id]).get(item_id)
+        return key is not None and not self.is_valid_signer(author, key)
+
+
 def _verify_chain(peer: Context, cluster: str, data: bytes | None) -> Roster | None:
+    return _verify_roster(get_authorization(peer).roster, cluster, data, peer.clock.wall_ms())
+
+
+def _verify_roster(
+    local_roster: Roster | None, cluster: str, data: bytes | None, now_ms: int
+) -> Roster | None:
     """Verify a roster chain and return its roster with revocations applied, or None if invalid."""
     # Deferred: most clusters have no links, and an idle tick should not load this module.
     from soma_protocol.governance.remote_roster import verify_roster_chain
 
-    local_roster = get_authorization(peer).roster
     if local_roster is None or data is None:
         return None
     try:
-        roster, trust = verify_roster_chain(data, cluster, local_roster, peer.clock.wall_ms())
+        roster, trust = verify_roster_chain(data, cluster, local_roster, now_ms)
     except RuleError:
         return None
     return apply_revocations(trust, roster)

@@ -47,6 +47,7 @@ class TrustCircle:
             address: The full address of the home's peer.
             roster: The effective roster of its cluster, if there is one.
         """
+        self.roster = roster
         self._address = address
         cluster = address.partition("@")[2]
         self._members = {

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property
 
+from peer.governance.remote_members import ForwardedAuthors
 from peer.reputation.scores import ReputationScorer
 from peer.storage import Home
 from peer.storage.knowledge import KnowledgeNode
@@ -93,6 +94,11 @@ class Beliefs:
     def day(self) -> int:
         """The home's age in days."""
         return self.home.state.age_days
+
+    @cached_property
+    def forwarded_authors(self) -> ForwardedAuthors:
+        """The check for the authors of forwarded items."""
+        return ForwardedAuthors(self.home, self.evidence.circle.roster, self.now_ms)
 
     def compute_beliefs(
         self, nodes: Iterable[KnowledgeNode], *, credible_only: bool = False

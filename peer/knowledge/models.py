@@ -35,6 +35,8 @@ class KnowledgeItem(JsonModel):
         trust: The local trust in the author, from 0 to 1.
         private: Whether it arrived as a direct message.
         via: The bridges that forwarded it from another cluster.
+        unverified: Whether it was forwarded, and its key is not in the roster of its author's
+            cluster. A bridge may then have invented the author.
     """
 
     id: str
@@ -52,6 +54,7 @@ class KnowledgeItem(JsonModel):
     trust: float
     private: bool
     via: tuple[str, ...]
+    unverified: bool
 
 
 def build_item_fields(
@@ -67,6 +70,7 @@ def build_item_fields(
     """
     body = node.item.body
     confidence = getattr(body, "confidence", None)
+    bridges = _list_bridges(beliefs, node.id)
     return {
         "id": node.id,
         "sender": shorten_address(beliefs, node.author),
@@ -82,9 +86,9 @@ def build_item_fields(
         "disputes": len(belief.doubters),
         "trust": round(beliefs.get_trust(node.author), 3),
         "private": not node.is_public,
-        "via": tuple(
-            shorten_address(beliefs, bridge) for bridge in _list_bridges(beliefs, node.id)
-        ),
+        "via": tuple(shorten_address(beliefs, bridge) for bridge in bridges),
+        "unverified": bool(bridges)
+        and beliefs.forwarded_authors.is_unverified(node.id, node.author),
     }
 
 

@@ -76,6 +76,7 @@ def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str
         "disputes": 0,
         "private": True,
         "via": (),
+        "unverified": False,
         "score": 0.0,
         "re": None,
         "words": tuple(words),

@@ -1,4 +1,4 @@
-"""Decide which claims may reach an agent without anybody asking for them (TRUST-1).
+"""Decide which claims may reach an agent that did not ask for them (TRUST-1).
 
 `filter_trustworthy` is the only such check. The rules, in order:
 
@@ -23,7 +23,7 @@ from collections.abc import Iterable
 
 from peer.core.context import Context
 from peer.governance.muting import is_muted
-from peer.governance.remote_members import get_remote_member
+from peer.governance.remote_members import ForwardedAuthors
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge import KnowledgeNode, OpinionRecord
 from soma_protocol import canonical
@@ -45,6 +45,7 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
     keys = peer.home.knowledge.get_signing_keys(claim_ids)
     forwarded_keys = peer.home.knowledge.get_forwarded_keys(claim_ids)
     circle = scorer.circle
+    remote_authors = ForwardedAuthors(peer.home, circle.roster, peer.clock.wall_ms())
     rejected_authors = {
         author
         for author in {claim.author for claim in claims}
@@ -62,7 +63,7 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
             return False
         if claim.id in forwarded_keys:
-            is_verified = _is_remote_key(peer, claim.author, forwarded_keys[claim.id])
+            is_verified = remote_authors.is_valid_signer(claim.author, forwarded_keys[claim.id])
         else:
             is_verified = circle.is_valid_signer(claim.author, keys.get(claim.id))
         return is_verified and claim.author not in rejected_authors
@@ -76,9 +77,3 @@ def list_writers(claim: KnowledgeNode) -> list[str]:
     contributors = body.get("contributors")
     # Older versions stored this field without validating it.
     return [claim.author, *map(str, contributors if isinstance(contributors, list) else ())]
-
-
-def _is_remote_key(peer: Context, author: str, key: str) -> bool:
-    """Return whether the stewards of another cluster list a key for one of its members."""
-    member = get_remote_member(peer, author)
-    return member is not None and member.get_key_state(key) in ("active", "retired")

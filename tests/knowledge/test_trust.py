@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer import Peer
 from peer.core import settings
 from peer.core.context import Context
 from peer.governance.muting import set_muted
@@ -76,14 +77,19 @@ def test_insight_signed_with_a_compromised_key_is_not_trustworthy() -> None:
 def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
     has_pinned_roots: bool,
 ) -> None:
-    """TRUST-1."""
+    """TRUST-1, LINK-20."""
     lab, eu = networks = make_linked_clusters("lab", "eu", roots=has_pinned_roots)
     [claim] = publish(eu, "ada")
     run_all_rounds(networks, 6)
     assert not is_trustworthy(lab.peers["core"], claim)
     lab.send("ada", "all", Endorsement(), re=claim)
     run_all_rounds(networks, 1)
-    assert is_trustworthy(lab.peers["core"], claim) == has_pinned_roots
+    core = lab.peers["core"]
+    assert is_trustworthy(core, claim) == has_pinned_roots
+    reader = Peer("", core.identity, context=core)
+    [hit] = reader.recall("fact", kinds="insight", hybrid=False).hits
+    assert hit.unverified != has_pinned_roots
+    assert reader.read(claim).more["unverified"] != has_pinned_roots
 
 
 def test_one_dispute_hides_an_insight_from_the_disputer_and_two_from_everybody() -> None:
