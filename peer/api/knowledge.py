@@ -40,6 +40,7 @@ class KnowledgeApi(PeerBase):
         hybrid: bool | None = None,
         embed_all: bool = False,
         private: bool = True,
+        all_squads: bool = False,
         progress: Callable[[int, int, str], None] = _ignore_progress,
         size: SizeFunction | None = None,
     ) -> RecallResult:
@@ -63,6 +64,8 @@ class KnowledgeApi(PeerBase):
             embed_all: Compute all missing embeddings before searching.
             private: Also search the results and failures of tasks and the brain's decisions. They
                 are never shown to a session that another peer has woken.
+            all_squads: Also search the items of squads that this peer is not in. Do not set it
+                for an agent.
             progress: Called during long work with the completed count, the total and a label.
             size: Measures a result in bytes for `budget`. Defaults to the size of its JSON.
 
@@ -99,7 +102,7 @@ class KnowledgeApi(PeerBase):
             self.home,
             self.address,
             SystemClock().wall_ms(),
-            squads=squads,
+            squads=None if all_squads else squads,
             # Few searches find a correction, and the others need not open the context.
             trustworthy=lambda nodes: filter_trustworthy(self.context, nodes),
         )

@@ -407,6 +407,7 @@ class KnowledgeSearch:
         cosine = (matches.cosines or {}).get(hit.node.row_id)
         body = hit.node.item.body
         authors = dict.fromkeys(node.author for node in hit.nodes)
+        squads = self._home.knowledge.find_squads([hit.node.id]).get(hit.node.id, ())
         return RecallHit(
             **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
             score=round(hit.score, 5),
@@ -416,7 +417,7 @@ class KnowledgeSearch:
             truncated=False,
             authors=tuple(models.shorten_address(self._beliefs, author) for author in authors),
             repository=body.repository if isinstance(body, Insight) else None,
-            squad=body.squad if isinstance(body, Insight) else None,
+            squad=min(squads, default=None),
             successor=corrections.describe_successor(hit),
             corrections=corrections.describe_corrections(hit),
             corrects=corrections.describe_originals(hit),

@@ -78,8 +78,13 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
     ]
 
     def count_views(name: str) -> int:
-        return sum("Zebra" in kay(*view, "--as", name, "--json").stdout for view in views)
+        agent = {"PEER_AGENT": name}
+        return sum(
+            "Zebra" in kay(*view, "--as", name, "--json", env=agent).stdout for view in views
+        )
 
+    hits = kay(*views[0], "--as", "librarian", "--json").json["hits"]
+    assert [hit["squad"] for hit in hits] == ["dev", "dev"], "a person's search labels them"
     assert count_views("librarian") == 0
     kay("knowledge", "export", "exported", "--as", "librarian")
     assert not [file for file in kay.base.glob("exported/*.md") if "Zebra" in file.read_text()]

@@ -16,6 +16,7 @@ from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.messages import format_search_hit, print_muted_hint
 from peer.knowledge.recall import RecallResult
+from peer.tasks.environment import is_called_by_agent
 
 DEFAULT_RESTART_TOKENS = 2_000
 DEFAULT_LIMIT = 20
@@ -100,6 +101,7 @@ def command(
             hybrid=False if words_only else hybrid or None,
             embed_all=embed_all,
             private=not os.environ.get("PEER_TASK"),  # Other peers may read the task's result.
+            all_squads=not is_called_by_agent(),
             progress=lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
             size=_measure_json_bytes if invocation.json else _measure_text_bytes,
         )
