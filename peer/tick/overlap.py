@@ -27,6 +27,7 @@ from soma_protocol.tasks import THINK, infer_method
 _STATE_PHRASES = {
     "queued": "has queued a similar task",
     "running": "is running a similar task",
+    "done": "has completed a similar task within the last day",
     "announced": "has announced similar work",
 }
 
@@ -43,6 +44,8 @@ def find_overlaps_before_submission(
 ) -> dict[str, list[AnnouncedWork]]:
     """Return the overlapping work for each new agent task that has any.
 
+    That includes the tasks that were completed within the last day.
+
     Args:
         peer: The submitting peer.
         requests: Each task's text, method ("" to infer it) and options, under any key.
@@ -58,10 +61,12 @@ def find_overlaps_before_submission(
     fetch_presence(peer)
     overlaps = {}
     for name, (text, options) in agent_requests.items():
-        matches = find_overlapping_work(peer, text)
+        matches = find_overlapping_work(peer, text, include_finished=True)
         if matches and options.repo:  # Identifying a repository may run git.
             repository = identify_repository(options.repo)
-            matches = find_overlapping_work(peer, text, repository=repository)
+            matches = find_overlapping_work(
+                peer, text, repository=repository, include_finished=True
+            )
         if parent is not None:
             matches = _select_for_agent(peer, parent, matches)
         if matches:

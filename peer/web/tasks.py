@@ -16,6 +16,7 @@ from peer.storage.task_options import TaskOptions
 from peer.tasks.assignee import holds_attempt
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import LOG
+from peer.tick.overlap import find_overlaps_before_submission
 from peer.views.models import Neighbour, Task
 from peer.web import charts, filters, merging, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
@@ -250,8 +251,22 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         command = f"peer do --squad {options.squad} TEXT"
     elif uses_agent(context, infer_method(text)):
         runner = select_engine.predict_engine(context, options)
-    task = peer.do(text, options=options, key=f"web:{form['form']}" if "form" in form else None)
+    key = f"web:{form['form']}" if "form" in form else None
+    if "allow_overlap" not in form and (key is None or peer.home.tasks.get_by_key(key) is None):
+        _refuse_overlap(peer, text, options)
+    task = peer.do(text, options=options, key=key)
     return FormResult(f"/tasks/{task.id}", f"{runner} will run the task.", command)
+
+
+def _refuse_overlap(peer: Peer, text: str, options: TaskOptions) -> None:
+    """Raise UsageError if a new task resembles another peer's work."""
+    overlaps = find_overlaps_before_submission(peer.context, {text: (text, "", options)})
+    if overlaps:
+        work = overlaps[text][0]
+        raise UsageError(
+            f"this task may overlap the work of {work.peer} ({work.id[:8]}, {work.state}): "
+            f'{work.text!r}; to submit it anyway, go back and select "Allow overlap" under Options'
+        )
 
 
 def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:

@@ -12,7 +12,7 @@ from peer.storage.task_options import TaskOptions
 from peer.tasks import commands, submit
 from peer.tasks.overlap import find_overlapping_work, measure_overlap
 from peer.tasks.team_work import list_active_work
-from peer.tick.overlap import publish_announcements
+from peer.tick.overlap import find_overlaps_before_submission, publish_announcements
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder
 from tests.support import homes
@@ -27,6 +27,7 @@ from tests.support.task_network import (
     run_ready_tasks,
     start_task,
 )
+from tests.support.web_client import WebClient
 
 MIGRATION = "Migrate the billing database to Postgres"
 
@@ -165,6 +166,30 @@ def test_submitter_and_agent_are_told_of_overlap(scout_and_task_id: tuple[PeerCl
     assert task_id in scout("do", "--no-repo", "--wait", "--plan", str(plan)).stderr
     work = {row["name"]: row["work"] for row in scout("peers", "--json").json}
     assert [entry["text"] for entry in work["core"]] == [MIGRATION]
+
+
+def test_dashboard_adds_an_overlapping_task_only_if_allowed(
+    scout_and_task_id: tuple[PeerCli, str],
+) -> None:
+    scout, task_id = scout_and_task_id
+    dashboard = WebClient(scout, "scout").log_in()
+    assert task_id in dashboard.post("/do", 400, form="1", text=MIGRATION)
+    assert scout("tasks", "--all", "--json").json == []
+    dashboard.post("/do", form="1", text=MIGRATION, allow_overlap="on")
+    [task] = scout("tasks", "--all", "--json").json
+    scout("task", "watch", task["id"])
+
+
+def test_submitter_is_told_of_work_that_was_just_completed(
+    scout_and_task_id: tuple[PeerCli, str],
+) -> None:
+    scout, _ = scout_and_task_id
+    text = "Translate the checkout page into Danish"
+    task_id = scout("do", "--no-repo", "--wait", "--json", text).json["id"]
+    scout("tick")
+    with open_peer_context(scout, "core") as core:
+        overlaps = find_overlaps_before_submission(core, {"": (text, "", TaskOptions())})
+    assert [(work.id, work.state) for work in overlaps[""]] == [(task_id, "done")]
 
 
 def test_agent_adds_an_overlapping_task_only_by_repeating_its_call(
