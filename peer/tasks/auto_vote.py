@@ -19,8 +19,8 @@ from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
-from peer.knowledge.injection import format_insights
-from peer.knowledge.relevance import Scope, find_relevant_insights
+from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
+from peer.knowledge.relevance import find_relevant_insights
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import brain, queue, submit
@@ -167,7 +167,9 @@ def describe_vote(peer: Context, task: Task) -> Iterator[str]:
     yield brain.format_goals(peer)
     if peer.settings.memory.inject == "yes":
         text = f"{proposal.key} {proposal.value} {reason}"
-        insights = find_relevant_insights(peer, text, Scope(any_repository=True), limit=3)
+        insights = find_relevant_insights(
+            peer, text, build_scope(peer, None, any_repository=True), limit=MAX_INSIGHTS
+        )
         yield from filter(None, [format_insights(insights)])
     yield (
         "The tool `recall` searches this peer's knowledge. The first line of your result must be "

@@ -16,10 +16,10 @@ from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads, list_squad_members
 from peer.governance.trusted_peers import is_trusted_name
-from peer.knowledge.injection import format_insights
+from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
 from peer.knowledge.mentoring.starter import describe_starter_digest
 from peer.knowledge.questions.asking import describe_own_questions
-from peer.knowledge.relevance import RelevantInsight, Scope, find_relevant_insights
+from peer.knowledge.relevance import RelevantInsight, find_relevant_insights
 from peer.mail.mailbox import Mailbox
 from peer.sessions.repository import identify_repository
 from peer.storage.tasks import Task
@@ -41,7 +41,6 @@ from peer.voting.proposals import list_proposals
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
 
-_MAX_INSIGHTS = 3
 _MAX_QUERIES = 10
 _MAX_WORK_LINES = 30
 _MAX_PROPOSAL_LINES = 10
@@ -135,16 +134,16 @@ def _select_insights(peer: Context, triggers: str) -> list[RelevantInsight]:
         return []
     path = get_autonomy_repository(peer) if is_autonomous(peer) else ""
     repository = identify_repository(path) if path else None
-    scope = Scope(repository, list_own_squads(peer), any_repository=repository is None)
+    scope = build_scope(peer, repository, any_repository=repository is None)
     # Only the triggers with a colon have a text: those of tasks and of stewards' messages.
     trigger_texts = filter(
         None, (line.partition(": ")[2] for line in _list_triggers(peer, triggers))
     )
     insights: dict[str, RelevantInsight] = {}
     for text in [*load_goals(peer).values(), *trigger_texts][:_MAX_QUERIES]:
-        for insight in find_relevant_insights(peer, text, scope, limit=_MAX_INSIGHTS):
+        for insight in find_relevant_insights(peer, text, scope, limit=MAX_INSIGHTS):
             insights.setdefault(insight.id, insight)
-    return [*insights.values()][:_MAX_INSIGHTS]
+    return [*insights.values()][:MAX_INSIGHTS]
 
 
 def _list_other_work(peer: Context) -> list[str]:
