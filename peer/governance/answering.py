@@ -1,4 +1,4 @@
-"""Decide whether a peer lets an agent answer other peers' questions. Every tick asks this."""
+"""Decide whether a peer lets an agent answer other peers' questions."""
 
 from __future__ import annotations
 

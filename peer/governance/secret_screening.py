@@ -2,7 +2,7 @@
 
 Everything in the shared folder that is not encrypted can be read by all members and by the folder's
 host. An item that a user or an agent writes is refused, so that it can be rewritten. An automatic
-item has nobody to rewrite it, and is sent with its secrets masked.
+item cannot be rewritten, so it is sent with its secrets masked.
 
 Only the local peer's own words are screened. Relays, votes and certificates repeat signed content
 that is already public, and task messages carry the user's code and commands unchanged.

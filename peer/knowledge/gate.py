@@ -1,4 +1,4 @@
-"""Decide whether an insight matches a query well enough to be shown unasked.
+"""Decide whether an insight matches a query well enough to be shown automatically.
 
 An *answer* must cover most of the question and clearly beat the runner-up, because a wrong answer
 is worse than none. With the embedding model, closeness in meaning takes the place of coverage.
@@ -134,5 +134,5 @@ def _select_by_words(candidates: Sequence[Candidate]) -> int | None:
 
 
 def _list_rivals(best: Candidate, candidates: Sequence[Candidate]) -> list[Candidate]:
-    """Return the candidates that say something else than the best one."""
+    """Return the candidates whose statement differs from the best one's."""
     return [candidate for candidate in candidates if not candidate.match.agrees_with(best.match)]

@@ -102,7 +102,9 @@ class TaskResultStore:
             "SELECT task, worker, key, outcome, labels, keywords, day FROM task_result ORDER BY n"
         )
         return [
-            TaskResult(task_id, worker, key, outcome, _split(labels), _split(keywords), day)
+            TaskResult(
+                task_id, worker, key, outcome, _parse_lines(labels), _parse_lines(keywords), day
+            )
             for task_id, worker, key, outcome, labels, keywords, day in rows
         ]
 
@@ -119,5 +121,5 @@ def _is_evidence(task: Task) -> bool:
     return task.method != THINK and not (task.options.review_of or task.options.is_reply)
 
 
-def _split(lines: str) -> frozenset[str]:
+def _parse_lines(lines: str) -> frozenset[str]:
     return frozenset(lines.splitlines())

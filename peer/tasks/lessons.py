@@ -59,7 +59,9 @@ def settle_lessons(peer: Context) -> list[str]:
                 peer.home.lessons.delete(lesson)
                 problems.append(f"the lesson of task {task.id[:8]} was dropped: {error}")
             except SomaError as error:
-                problems.append(f"the lesson of task {task.id[:8]} has to wait: {error}")
+                problems.append(
+                    f"the lesson of task {task.id[:8]} will be published later: {error}"
+                )
                 break
     return problems
 

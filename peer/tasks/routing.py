@@ -51,7 +51,7 @@ def choose_member(peer: Context, task: Task, free_slots: Mapping[str, int]) -> W
     best, *others = rank_by_record(peer, addresses, derive_task_topics(task), task.text, seed=seed)
     reason = ""
     if best.is_exploration:
-        reason = "given a chance, as the member least tried on such tasks"
+        reason = "the least experience with such tasks, so it gets a chance"
     elif best.score > others[-1].score:
         reason = f"the best record on such tasks ({best.good:.1f} good, {best.bad:.1f} bad)"
         if round(best.good + best.bad, 1) == 0:

@@ -17,7 +17,9 @@ from peer.formatting import output
 from peer.knowledge.markdown.commands import ImportSummary
 from peer.knowledge.markdown.exporting import ExportResult
 from peer.knowledge.markdown.importing import ImportResult
+from peer.platform.shell import join_command
 from peer.platform.terminal import is_terminal
+from peer.storage.paths import expand_user_path
 from soma_protocol.errors import SomaError
 
 _MAX_LISTED = 20
@@ -67,7 +69,10 @@ def import_files(
     result = peer.import_knowledge(path, follow=follow, dry_run=dry_run, **scope)
     output.print_result(invocation, result, lambda: _format_import(result, is_dry_run=dry_run))
     if result.following and not dry_run and not invocation.json:
-        output.print_note("ticks publish later changes; stop with `peer knowledge unfollow PATH`")
+        command = join_command(
+            ["peer", "knowledge", "unfollow", os.path.abspath(expand_user_path(path))]
+        )
+        output.print_note(f"ticks publish later changes; stop with `{command}`")
     _check_complete(result)
 
 

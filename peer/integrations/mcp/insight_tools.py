@@ -23,7 +23,9 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
     short_id = claim.id[:ID_CHARS]
     if verdict == "retract":
         if claim.author != peer.context.address:
-            raise UsageError(f"{short_id} is another peer's; use the verdict `wrong` instead")
+            raise UsageError(
+                f"{short_id} was written by another peer; use the verdict `wrong` instead"
+            )
         check_may_withdraw(peer)
         outcome = peer.retract(claim.id, reason=reason)
         state = outcome.state if isinstance(outcome, Sent) else "cancelled"
