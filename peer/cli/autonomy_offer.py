@@ -11,7 +11,7 @@ from contextlib import closing
 import click
 
 from peer.api.autonomy import AutonomyApi
-from peer.cli.commands.autonomy import format_autonomy_status
+from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.invocation import Invocation
 from peer.core.autonomy import get_daily_budget, is_autonomous
 from peer.formatting import output

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 import click
 
 from peer.cli.arguments import parse_age_ms
+from peer.cli.autonomy_status import format_autonomy_status, format_cost
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_count, one_line
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
-from peer.tasks.budgets import format_dollars, to_micro_usd
-from peer.views.autonomy import AutonomousRun, AutonomyStatus
+from peer.views.autonomy import AutonomousRun
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 
@@ -99,31 +99,6 @@ def show_autonomy(invocation: Invocation, since: str) -> None:
     )
 
 
-def _format_cost(dollars: float) -> str:
-    return format_dollars(to_micro_usd(dollars))
-
-
-def format_autonomy_status(status: AutonomyStatus) -> Iterator[str]:
-    """Yield the switch, the budget, the scope of the work and the unmet requirements."""
-    if not status.enabled:
-        yield f"Autonomy is off for {status.peer}; turn it on with `peer autonomy on`"
-        return
-    yield f"Autonomy is on for {output.bold(status.peer)}"
-    reserved = f", {_format_cost(status.reserved)} reserved" if status.reserved else ""
-    yield (
-        f"  budget  {_format_cost(status.budget)} a day; {_format_cost(status.spent)} spent in the "
-        f"last 24 hours{reserved}"
-    )
-    yield f"  goals   {', '.join(status.goals) or 'none'}"
-    no_repository = "none; add one with `peer autonomy on --repo DIR`"
-    yield f"  repo    {output.sanitize_line(status.repository or no_repository)}"
-    yield f"  squads  {', '.join(status.squads) or 'none, so its tasks run on this machine'}"
-    yield f"  votes   {', '.join(status.votable) or 'none; the charter has no votable key'}"
-    for requirement in status.missing:
-        yield f"  ! {output.sanitize_line(requirement.text)}"
-        yield f"    → {requirement.remedy}"
-
-
 def _format_runs(runs: Sequence[AutonomousRun], since: str) -> Iterator[str]:
     """Yield a table of the latest tasks, and the total of all."""
     yield ""
@@ -131,11 +106,11 @@ def _format_runs(runs: Sequence[AutonomousRun], since: str) -> Iterator[str]:
         yield f"Nothing ran in the last {since}"
         return
     rows = [
-        (run.id[: output.ID_CHARS], run.kind, run.state, _format_cost(run.cost), _summarize(run))
+        (run.id[: output.ID_CHARS], run.kind, run.state, format_cost(run.cost), _summarize(run))
         for run in runs[-_MAX_LISTED_RUNS:]
     ]
     yield from output.format_table(("ID", "KIND", "STATE", "COST", "SUBJECT"), rows)
-    total = _format_cost(sum(run.cost for run in runs))
+    total = format_cost(sum(run.cost for run in runs))
     shown = f"; the latest {len(rows)} are listed" if len(rows) < len(runs) else ""
     yield f"{format_count(len(runs), 'task', 'tasks')} in the last {since} cost {total}{shown}"
     yield f"Task details: `peer task show {runs[-1].id[: output.ID_CHARS]}`"
