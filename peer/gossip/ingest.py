@@ -5,9 +5,8 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.gossip.forward import get_forwarding_budget
 from peer.governance.authorization import get_authorization
-from peer.governance.remote_members import fetch_remote_roster
+from peer.governance.remote_members import fetch_missing_roster
 from peer.storage import ingest
-from peer.storage.remote_peers import MEMBERS_PREFIX
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Answer, Item, Relay
@@ -41,9 +40,8 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     forwarded_count = peer.home.relays.count_forwarded(sender, source, day - 7) + len(items)
     if forwarded_count > get_forwarding_budget(authorization, source, days=INGEST_BUDGET_DAYS):
         raise RuleError("LINK-12", f"bridge {sender} exceeded its forwarding budget for {source}")
-    origin = cluster_of(page.header.author)
-    if items and peer.home.state.get_bytes(MEMBERS_PREFIX + origin) is None:
-        fetch_remote_roster(peer, origin, sender)  # It verifies the author (TRUST-1).
+    if items:
+        fetch_missing_roster(peer, cluster_of(page.header.author), sender)
     ids = [item.id for item in items]
     stored = peer.home.knowledge.get_many(ids)
     seen_ids = peer.home.relays.filter_seen(ids)

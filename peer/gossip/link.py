@@ -10,6 +10,7 @@ from typing import NamedTuple
 from peer.core.context import Context, open_peer
 from peer.governance import policy
 from peer.governance.authorization import get_authorization
+from peer.governance.remote_members import fetch_missing_roster
 from peer.storage import ingest
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.paths import get_home_root, list_identities
@@ -17,7 +18,7 @@ from peer.storage.relays import ItemSource
 from soma_protocol import canonical, limits
 from soma_protocol.messages import Body, Item, ItemHead, build_item, item_hash
 from soma_protocol.page import ALL
-from soma_protocol.relay import build_relay
+from soma_protocol.relay import build_relay, cluster_of
 
 
 class RelayBundle(NamedTuple):
@@ -120,6 +121,8 @@ class Link:
             home.relays.record_forwarded(ids, key, relay.id, bridge, self.source, day)
             for item in items:
                 ingest.ingest_knowledge(self.peer, item, ALL)
+            if items:  # The bridge verifies the author like any other member (LINK-20).
+                fetch_missing_roster(self.peer, cluster_of(items[0].head.author), bridge)
 
 
 @contextmanager

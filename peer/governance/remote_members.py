@@ -2,7 +2,7 @@
 
 A bridge publishes, in its own folder, the roster of the linked cluster and of every cluster from
 which it has forwarded mail (`peer.gossip.routing`). A peer fetches a roster when it first receives
-mail from that cluster, and once a day after that.
+mail or knowledge from that cluster, and once a day after that.
 
 A roster is published as a chain of signed documents (`soma_protocol.governance.remote_roster`), so
 the bridge need not be trusted. Stored chains are never deleted, because an older chain, or one
@@ -107,6 +107,12 @@ def refresh_remote_rosters(peer: Context) -> None:
             with peer.home.transaction(durable=False):
                 state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{bridge} {state.age_days}")
             fetch_remote_roster(peer, cluster, bridge)
+
+
+def fetch_missing_roster(peer: Context, cluster: str, bridge: str) -> None:
+    """Fetch the roster that verifies the authors of forwarded items, unless it is stored."""
+    if peer.home.state.get_bytes(MEMBERS_PREFIX + cluster) is None:
+        fetch_remote_roster(peer, cluster, bridge)
 
 
 def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:

@@ -54,6 +54,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     lab("tick", "--as", "gate")
     (hit,) = lab("recall", "valves", "--as", "gate", "--json").json["hits"]
     assert (hit["id"], hit["from"], hit["via"]) == (insight_id, "pia@plant", ["gate"])
+    assert not hit["unverified"], "the bridge itself can verify the author"
     assert "pia@plant via gate" in lab("read", insight_id, "--as", "gate").stdout
     assert "pia@plant → gate" in lab("trace", insight_id, "--as", "gate").stdout
     (forwarded,) = lab("why", insight_id, "--as", "lab", "--json").json["forwarded"]
