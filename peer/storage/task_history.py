@@ -210,16 +210,17 @@ class TaskHistory:
         )
         return rows[0][0], rows[0][1]
 
-    def sum_autonomous_cost(self, since_ms: int) -> dict[int, int]:
-        """Return the micro-USD of the local peer's autonomous tasks since a time, by row id.
+    def sum_autonomous_cost(self, since_ms: int, until_ms: int) -> dict[int, int]:
+        """Return the micro-USD of the local peer's autonomous tasks in a period, by row id.
 
-        A session counts in full if it started or ended since then, on whichever peer it ran.
+        A session counts in full if it started or ended in the period, on whichever peer it ran.
         """
         rows = self._db.read(
             "SELECT task.n, sum(micros) FROM session JOIN task ON task.n = session.task"
-            " WHERE (began >= ?1 OR ended >= ?1) AND submitter = ''"
+            " WHERE (began >= ?1 OR ended >= ?1) AND began <= ?2 AND submitter = ''"
             " AND json_extract(options, '$.autonomous') GROUP BY task.n",
             since_ms,
+            until_ms,
         )
         return {row[0]: row[1] for row in rows}
 

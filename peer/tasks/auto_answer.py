@@ -9,7 +9,7 @@ question, or while another peer's agent is doing so. `peer.tick.questions` repea
 answer instead.
 
 The rate limits and policy for automatic replies apply. In addition, `answer.daily` limits the
-number of questions per day.
+number of questions per day. Untrusted peers together get half of them, and muted peers none.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from collections.abc import Sequence
 from peer.core.autonomy import is_autonomous
 from peer.core.context import Context
 from peer.governance import policy
+from peer.governance.muting import is_muted
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
 from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.questions import history
@@ -31,9 +32,10 @@ from peer.tasks.queue import ALREADY_READ, is_question_handled, is_unknown_resul
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Answer, Item, Question
-from soma_protocol.tasks import AGENT
+from soma_protocol.tasks import AGENT, FINISHED_STATES
 
 QUESTION_KEY_PREFIX = "question:"
+_LABEL = "question"
 _RECHECK_MS = 10 * 60_000  # While an equivalent question is being researched.
 
 
@@ -44,17 +46,17 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
         None if the task was added or is not needed, otherwise the reason why it was not added.
     """
     assert isinstance(item.body, Question)
+    if is_muted(peer.home, item.head.author):
+        return None
     log = QuestionLog(peer)
     question = log.find(item.id)
-    if question and _is_already_researched(peer, question, log.list_equivalent(item.body)):
+    equivalent = log.list_equivalent(item.body, item.head.author)
+    if question and _is_already_researched(peer, question, equivalent):
         return None
     now_ms = peer.clock.wall_ms()
     settings = peer.settings.answer
     text = item.body.text
-    if peer.home.tasks.count_by_key_prefix(QUESTION_KEY_PREFIX, now_ms - DAY_MS) >= settings.daily:
-        reason = (
-            f"the limit of {settings.daily} automatically answered questions per day was reached"
-        )
+    if reason := _find_reached_limit(peer, item.head.author):
         remedy = (
             "answer the remaining questions from `peer inbox`, or raise the setting answer.daily"
         )
@@ -76,7 +78,7 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
         options = TaskOptions(
             engine=settings.with_,
             question=item.id,
-            labels=("question",),
+            labels=(_LABEL,),
             autonomous=is_autonomous(peer),
         )
         peer.home.tasks.add(
@@ -92,6 +94,25 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
         )
         if needs_approval:
             permissions.request_run_approval(peer, peer.home.tasks.get(task_id), run_decision)
+    return None
+
+
+def _find_reached_limit(peer: Context, asker: str) -> str | None:
+    """Describe the daily limit that keeps the agent from answering a peer, or return None."""
+    store = peer.home.tasks
+    limit = peer.settings.answer.daily
+    since_ms = peer.clock.wall_ms() - DAY_MS
+    if store.count_by_key_prefix(QUESTION_KEY_PREFIX, since_ms) >= limit:
+        return f"the limit of {limit} automatically answered questions per day was reached"
+    if history.is_trusted(peer, asker):
+        return None
+    states = [state for state in (*queue.OPEN_STATES, *FINISHED_STATES) if state != "cancelled"]
+    count = sum(
+        task.added_at >= since_ms and autonomy_budget.is_for_untrusted_peer(peer, task)
+        for task in store.list_by_state(states, _LABEL, limit)
+    )
+    if 2 * count >= limit:
+        return f"untrusted peers have used their half of the {limit} automatic answers per day"
     return None
 
 
@@ -203,7 +224,7 @@ def is_researched_elsewhere(
     assignment = question.pending_assignment
     if assignment is None:
         return False
-    live = history.list_live_assignments(peer, equivalent)
+    live = history.list_live_assignments(peer, question, equivalent)
     is_behind = bool(live) and live[0].id != assignment.id
     return is_behind or bool(history.list_answer_holders(peer, question, equivalent))
 
@@ -214,6 +235,8 @@ def _explain_obsolete_task(
     """Return the reason why the local agent should no longer research a question, or None."""
     if question.is_declared_closed or question.find_closing_answer():
         return "the question has been answered or retracted"
+    if is_muted(peer.home, question.asker):
+        return "the asker has been muted"
     if _is_already_researched(peer, question, equivalent):
         return "an equivalent question has already been researched"
     if question.assignments and question.assignments[-1].researcher != peer.address:
@@ -231,7 +254,7 @@ def admit_answer_task(peer: Context, task: Task) -> bool:
     obsolete_reason = ALREADY_READ if is_question_handled(peer, task) else None
     log = QuestionLog(peer)
     if obsolete_reason is None and (question := log.find(task.options.question)):
-        equivalent = log.list_equivalent(question.body)
+        equivalent = log.list_equivalent(question.body, question.asker)
         obsolete_reason = _explain_obsolete_task(peer, question, equivalent)
         if obsolete_reason is None and is_researched_elsewhere(peer, question, equivalent):
             until_ms = peer.clock.wall_ms() + _RECHECK_MS

@@ -21,6 +21,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 
 _TURNED_OFF = "autonomy was turned off"
+_BUDGET_REASONS = (budgets.DAILY_BUDGET_EXHAUSTED, budgets.UNTRUSTED_SHARE_EXHAUSTED)
 
 
 def enable_autonomy(
@@ -57,7 +58,7 @@ def enable_autonomy(
     with peer.home.transaction():
         peer.home.state.put_all(values)
         for task in peer.home.tasks.list_by_state(("waiting",)):
-            if task.reason == budgets.DAILY_BUDGET_EXHAUSTED:  # The budget may be larger now.
+            if task.reason in _BUDGET_REASONS:  # The budget may be larger now.
                 peer.home.task_sync.update(task.row_id, not_before=0)
         peer.home.tasks.promote_due(now_ms)
 

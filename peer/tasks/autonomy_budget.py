@@ -14,8 +14,10 @@ from typing import NamedTuple
 
 from peer.core.autonomy import get_daily_budget
 from peer.core.context import Context
+from peer.governance.trusted_peers import is_trusted_name
 from peer.storage.tasks import Task
 from soma_protocol import DAY_MS
+from soma_protocol.errors import NotFoundError
 
 # These rates apply to engines that report no cost.
 MIN_RUN_COST = 100_000
@@ -24,6 +26,7 @@ _CENT = 10_000
 _MS_PER_CENT = 12_000  # Five cents a minute.
 
 _GOAL_PERCENT = 80  # The rest of the budget is kept for answers and votes.
+_UNTRUSTED_PERCENT = 25  # For the questions and proposals of all untrusted peers together.
 _PORTIONS_PER_DAY = 4
 _MIN_PORTION = 500_000
 
@@ -53,7 +56,46 @@ def compute_spending(peer: Context, *, excluded: Task | None = None) -> Spending
         is_running = (task.state, task.attempt) == ("running", reservation.attempt)
         if task.is_autonomous and (is_running or reservation.reserved_at_ms >= since_ms):
             reserved += reservation.micro_usd
-    return Spending(sum(store.sum_autonomous_cost(since_ms).values()), reserved)
+    return Spending(sum(sum_costs(peer, since_ms).values()), reserved)
+
+
+def sum_costs(peer: Context, since_ms: int) -> dict[int, int]:
+    """Return the cost of each autonomous task since a time, by row id.
+
+    A session more than a day in the future ran under a wrong clock, and would count for years.
+    """
+    return peer.home.tasks.sum_autonomous_cost(since_ms, peer.clock.wall_ms() + DAY_MS)
+
+
+def is_for_untrusted_peer(peer: Context, task: Task) -> bool:
+    """Return whether a task replies to a question or proposal whose author is not trusted."""
+    if not task.options.is_reply:
+        return False
+    try:
+        author = peer.home.messages.get(task.options.question or task.options.proposal).author
+    except NotFoundError:
+        return True
+    return not is_trusted_name(peer, peer.short_name(author))
+
+
+def compute_available_for_untrusted(peer: Context, task: Task) -> int:
+    """Return how much of the untrusted peers' share is left for a new attempt at a task."""
+    store = peer.home.tasks
+    costs = sum_costs(peer, peer.clock.wall_ms() - DAY_MS)
+    for other in store.list_running():
+        if other.is_autonomous and other.id != task.id:
+            costs[other.row_id] = max(costs.get(other.row_id, 0), other.options.portion)
+    used = sum(
+        cost
+        for row_id, cost in costs.items()
+        if is_for_untrusted_peer(peer, store.get_by_row_id(row_id))
+    )
+    return _compute_usable_rest(get_daily_budget(peer) * _UNTRUSTED_PERCENT // 100, used)
+
+
+def _compute_usable_rest(limit: int, used: int) -> int:
+    """Return the rest of a limit, or 0 if it is too small for an agent to start."""
+    return limit - used if limit - used >= min(MIN_RUN_COST, limit // 4) else 0
 
 
 def compute_available(peer: Context, spending: Spending, *, is_for_goal: bool) -> int:
@@ -67,8 +109,7 @@ def compute_available(peer: Context, spending: Spending, *, is_for_goal: bool) -
     limit = get_daily_budget(peer)
     if is_for_goal:
         limit -= limit * (100 - _GOAL_PERCENT) // 100
-    available = limit - spending.spent - spending.reserved
-    return available if available >= min(MIN_RUN_COST, limit // 4) else 0
+    return _compute_usable_rest(limit, spending.spent + spending.reserved)
 
 
 def can_pursue_goals(peer: Context) -> bool:

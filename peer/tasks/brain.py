@@ -88,6 +88,18 @@ def load_goals(peer: Context) -> dict[str, str]:
     return goals
 
 
+def may_brain_recall(peer: Context, task_id: str) -> bool:
+    """Return whether the brain may read the private record of a task.
+
+    It could repeat a private task in public, and could be steered by a text that another peer
+    wrote. Neither can be ruled out for a deleted task.
+    """
+    if not peer.home.tasks.exists(task_id):
+        return False
+    task = peer.home.tasks.get(task_id)
+    return not (task.submitter or task.options.is_reply or task.options.no_lesson)
+
+
 def hash_value(value: object) -> str:
     """Return a short hash of a JSON value."""
     return sha256(canonical.encode(value)).hexdigest()[:16]

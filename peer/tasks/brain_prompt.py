@@ -156,6 +156,7 @@ def _list_other_work(peer: Context) -> list[str]:
         f"your user, {task.state}: {one_line(task.text, 120)}"
         for task in peer.home.tasks.list_by_state(queue.OPEN_STATES, limit=_MAX_WORK_LINES)
         if not (task.submitter or task.cause or task.options.is_reply or task.method == THINK)
+        and not task.options.no_lesson  # The brain could repeat a private task's text in public.
     ]
     return [*lines[:_MAX_WORK_LINES], *own_lines]
 

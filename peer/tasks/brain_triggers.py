@@ -156,6 +156,8 @@ def _is_result_of_interest(peer: Context, task: Task) -> bool:
     """Return whether the user's task has ended, or the autonomous brain's has ended or stalled."""
     if task.submitter or task.options.is_reply or task.method in ("report", THINK):
         return False
+    if task.options.no_lesson:  # The brain could repeat a private task's text in public.
+        return False
     if task.state == "cancelled" and not task.reason.startswith(brain.OVERLAP):
         return False
     if permissions.is_brain_task(peer, task):

@@ -34,6 +34,7 @@ MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
 _MONEY = RESOURCES.index("money")
 DAILY_BUDGET_EXHAUSTED = "the daily budget of autonomy is spent or reserved"
+UNTRUSTED_SHARE_EXHAUSTED = "the share of the daily budget for untrusted peers is spent or reserved"
 _RESERVED_RETRY_MS = 2 * 60_000
 
 
@@ -307,6 +308,13 @@ def _list_autonomy_budgets(peer: Context, task: Task) -> Iterator[Budget]:
     daily = get_daily_budget(peer)
     reason = f"the task has cost a whole day's budget ({format_dollars(daily)})"
     yield Budget("money", daily - cost, reason, refills=False)
+    if task.options.is_reply:  # Its author could talk the agent into working all day.
+        portion = autonomy_budget.get_usual_portion(peer)
+        reason = f"an answer or a vote may cost at most {format_dollars(portion)}"
+        yield Budget("money", portion - cost, reason, refills=False)
+    if autonomy_budget.is_for_untrusted_peer(peer, task):
+        available = autonomy_budget.compute_available_for_untrusted(peer, task)
+        yield Budget("money", available, UNTRUSTED_SHARE_EXHAUSTED, refills=True)
     spending = autonomy_budget.compute_spending(peer, excluded=task)
     is_for_goal = not task.options.is_reply
     is_only_reserved = autonomy_budget.compute_available(

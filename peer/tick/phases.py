@@ -47,8 +47,9 @@ from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
 from peer.storage.key_value import MEMBERS_SOURCE_PREFIX
+from peer.tick.question_schedule import is_follow_up_due
 from peer.tick.retention import apply_retention, withdraw_compromised_pages
-from soma_protocol import canonical, limits
+from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, describe_halts
 from soma_protocol.messages import Note
@@ -357,8 +358,7 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
 
 
 def _follow_up_questions(peer: Context) -> list[str]:
-    first_day = peer.home.state.age_days - limits.question_open_days
-    if not statistics.has_question_since(peer.home.db, first_day):
+    if not is_follow_up_due(peer):
         return []
     from peer.tick.questions import follow_up_questions
 

@@ -6,7 +6,8 @@ answerer repeats its agent's earlier answers, starts the research that is assign
 the outcome.
 
 Every step is derived from stored items. A step that is interrupted, or that a rate limit, a budget
-or the charter prevents, is therefore tried again by the next tick.
+or the charter prevents, is therefore tried again by a later tick. `question_schedule` skips the
+ticks in which no step can have become possible.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from peer.core.safe_call import call_safely
 from peer.governance import policy
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
+from peer.governance.muting import is_muted
 from peer.governance.secret_screening import mask_body_secrets
 from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.handlers import quote_insight
@@ -29,19 +31,25 @@ from peer.knowledge.visibility import is_external, list_reply_readers
 from peer.mail.send import ItemOptions, compose_item
 from peer.storage import ingest
 from peer.tasks import auto_answer
+from peer.tick import question_schedule
 from peer.tick.effects import MAX_AUTO_DEPTH
+from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundClaim, Received, is_direct_question
 from soma_protocol.messages import Answer, Body, Insight, Note, Research
 from soma_protocol.page import ALL
 
 MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.
 MAX_FOREIGN_LOOKUPS = 30  # Per tick.
+# One asker's questions must not use up the limit that all automatic publications share.
+MAX_HOURLY_REPORTS_PER_ASKER = policy.MAX_AUTO_SENDS_PER_HOUR // 2
+_RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a step.
 _SEARCHED_KEY = "questions_searched"  # The newest knowledge that open questions were checked with.
 _UNKNOWN_TEXT = "My agent does not know the answer. `peer ask` tries the other peers."
 
 
 def follow_up_questions(peer: Context) -> list[str]:
     """Take the next step for each recent question, and return the problems to report."""
+    inputs = question_schedule.summarize_inputs(peer)
     knowledge = peer.home.knowledge
     searched_row_id = peer.home.state.get_int(_SEARCHED_KEY)
     newest_row_id = knowledge.get_newest_row_id()
@@ -54,9 +62,10 @@ def follow_up_questions(peer: Context) -> list[str]:
         outcome = call_safely(follow_up.advance, question)
         if isinstance(outcome, Exception):
             problems.append(f"cannot follow up on question {question.id[:8]}: {outcome!r}")
-    if has_news:
-        with peer.home.transaction(durable=False):
-            peer.home.state.put(_SEARCHED_KEY, newest_row_id)
+    wait_ms = 0 if problems else follow_up.compute_wait_ms()
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(_SEARCHED_KEY, newest_row_id)
+        question_schedule.record_follow_up(peer, inputs, wait_ms)
     return problems
 
 
@@ -68,7 +77,20 @@ class _FollowUp:
         self._has_news = has_news
         self._has_agent = has_answering_agent(peer)
         self._remaining_lookups = MAX_FOREIGN_LOOKUPS
+        self._report_counts: dict[str, int] = {}
+        self._is_blocked = False
         self.log = QuestionLog(peer)
+
+    def compute_wait_ms(self) -> int:
+        """Return how long no further step can become possible through the passing of time alone."""
+        waits_ms = [
+            left_ms
+            for question in self.log.questions
+            if question.is_recent
+            for assignment in question.assignments
+            if (left_ms := history.compute_time_left(self._peer, assignment)) > 0
+        ]
+        return min([_RETRY_MS if self._is_blocked else DAY_MS, *waits_ms])
 
     def advance(self, question: QuestionHistory) -> None:
         """Take the next step for one question."""
@@ -90,7 +112,10 @@ class _FollowUp:
 
     def _advance_own_question(self, question: QuestionHistory) -> None:
         peer = self._peer
-        if question.is_retracted or peer.home.messages.find_withheld({question.id}):
+        if question.is_retracted:
+            return
+        if peer.home.messages.find_withheld({question.id}):
+            self._is_blocked = True
             return
         if closing := question.find_closing_answer():
             assignment = question.pending_assignment
@@ -99,7 +124,7 @@ class _FollowUp:
             if assignment and not (is_researched and closing.head.author == assignment.researcher):
                 self._send(question, ALL, Research(step="closed"))
             return
-        equivalent = self.log.list_equivalent(question.body)
+        equivalent = self.log.list_equivalent(question.body, question.asker)
         answer = repeat_researched_answer(peer, equivalent) if question.node.is_public else None
         if answer is not None and question.list_cited_ids().isdisjoint(answer.claims):
             self._store_own_answer(question, answer)
@@ -118,7 +143,7 @@ class _FollowUp:
     ) -> bool:
         """Return whether an answer may still come from this or an equivalent question's agent."""
         peer = self._peer
-        if history.list_live_assignments(peer, equivalent):
+        if history.list_live_assignments(peer, question, equivalent):
             return True
         if not question.assignments or question.assignments[-1].outcome != "answered":
             return False
@@ -176,6 +201,7 @@ class _FollowUp:
             (not item.head.auto or is_direct_question(Received(item, question.node.audience)))
             and item.head.depth < MAX_AUTO_DEPTH
             and not authorization.is_mailbox
+            and not is_muted(peer.home, question.asker)
             and (is_external(peer, question.asker) or authorization.admits(question.asker))
         )
 
@@ -206,7 +232,7 @@ class _FollowUp:
             return
         if auto_answer.list_agent_answers(peer, question) or question.is_declared_closed:
             return
-        equivalent = self.log.list_equivalent(question.body)
+        equivalent = self.log.list_equivalent(question.body, question.asker)
         assignment = question.pending_assignment
         is_assigned = assignment is not None and assignment.researcher == peer.address
         if answer := auto_answer.find_reusable_answer(peer, question, equivalent):
@@ -229,7 +255,7 @@ class _FollowUp:
         """Publish that this peer's agent has answered a question, or that it was disputed."""
         answers = auto_answer.list_agent_answers(self._peer, question)
         if answers and question.node.is_public:
-            equivalent = self.log.list_equivalent(question.body)
+            equivalent = self.log.list_equivalent(question.body, question.asker)
             is_void = auto_answer.is_answer_disputed(self._peer, answers[-1], equivalent)
             self._report(question, "withdrawn" if is_void else "answered")
 
@@ -237,8 +263,23 @@ class _FollowUp:
         """Publish the outcome of this peer's latest assignment, if it has one and it changed."""
         address = self._peer.address
         own = [entry for entry in question.assignments if entry.researcher == address]
-        if own and own[-1].outcome != outcome:
-            self._send(question, ALL, Research(step=outcome), re=own[-1].id)
+        if not own or own[-1].outcome == outcome:
+            return
+        if self._count_recent_reports(question.asker) >= MAX_HOURLY_REPORTS_PER_ASKER:
+            self._is_blocked = True
+        elif self._send(question, ALL, Research(step=outcome), re=own[-1].id):
+            self._report_counts[question.asker] += 1
+
+    def _count_recent_reports(self, asker: str) -> int:
+        """Count this peer's reports of the last hour on one asker's questions."""
+        if asker not in self._report_counts:
+            since_ms = self._peer.clock.wall_ms() - HOUR_MS
+            self._report_counts[asker] = sum(
+                question.count_own_steps(since_ms)
+                for question in self.log.questions
+                if question.asker == asker
+            )
+        return self._report_counts[asker]
 
     def _send(
         self, question: QuestionHistory, audience: str, body: Body, re: str | None = None
@@ -250,11 +291,11 @@ class _FollowUp:
         """
         peer = self._peer
         decision = policy.evaluate_policy(peer, [body.kind], audience)
-        if (
-            decision.verdict not in ("free", "notice")
-            or not policy.is_within_auto_send_limit(peer, audience)
-            or policy.find_exceeded_budget(peer, decision.effect, 1)
-        ):
+        if decision.verdict not in ("free", "notice"):
+            return False
+        is_within_limit = policy.is_within_auto_send_limit(peer, audience)
+        if not is_within_limit or policy.find_exceeded_budget(peer, decision.effect, 1):
+            self._is_blocked = True
             return False
         head = question.node.item.head
         parent_depth = head.depth if re in (None, question.id) else head.depth + 1

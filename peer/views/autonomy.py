@@ -114,7 +114,7 @@ def describe_autonomy(peer: Context, period_ms: int = DAY_MS) -> AutonomyStatus:
 
 def _list_runs(peer: Context, since_ms: int) -> Iterator[AutonomousRun]:
     store = peer.home.tasks
-    costs = store.sum_autonomous_cost(since_ms)
+    costs = autonomy_budget.sum_costs(peer, since_ms)
     for task in reversed(store.list_by_state((*queue.OPEN_STATES, *FINISHED_STATES))):
         is_recent = task.since_ms >= since_ms or task.row_id in costs or not task.is_finished
         if not is_recent or not task.is_autonomous:

@@ -75,3 +75,15 @@ def test_engine_that_reports_no_cost_uses_up_the_budget(cli: PeerCli) -> None:
     assert [(run["kind"], run["cost"]) for run in status["runs"]] == [("plan", 0.1)] * 2
     assert status["spent"] == 0.2
     assert status["runs"][0]["id"][:8] in cli("autonomy", "show").stdout
+
+
+def test_idle_tick_loads_neither_pydantic_nor_the_open_questions(cli: PeerCli) -> None:
+    cli("ask", "Why do the valves fail?", "--as", "scout")
+    cli("autonomy", "on")
+    cli("config", "set", "answer.daily", "0")
+    cli.tick_all(4)
+    cli("tick")  # It reads the other peers' last heartbeats.
+    cli.warm = False
+    imports = cli("tick", env={"PYTHONPROFILEIMPORTTIME": "1"}).stderr
+    assert "pydantic" not in imports
+    assert "peer.tick.questions" not in imports

@@ -6,18 +6,21 @@ import pytest
 
 from peer.core import settings
 from peer.core.context import Context
+from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.digest import build_digest
 from peer.knowledge.questions.asking import ask_question, describe_own_questions
-from peer.knowledge.questions.history import is_equivalent
+from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.mail.replies import resolve_opinion_target
 from peer.storage.tasks import Task
 from peer.tasks.autonomy import enable_autonomy
+from peer.tick import questions
 from peer.views.briefing import build_briefing
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import canonical
 from soma_protocol.messages import (
+    Answer,
     Body,
     Dispute,
     Endorsement,
@@ -176,7 +179,7 @@ def test_question_moves_on_after_silence_and_the_late_agent_does_not_start() -> 
     team = Team(bob="Too late.", cat=RUST)
     team.stalled.add("bob")
     question_id = team.ask("ann", QUESTION, "bob")
-    team.run(8)
+    team.run(36)  # Three ticks of the default schedule.
     assert team.researchers == []
     team.run(1)
     team.stalled.clear()
@@ -329,3 +332,99 @@ def test_published_question_is_researched_after_it_is_read_unless_the_reader_rep
         team.network.send("bob", "ann", reply, re=question_id, thread=question_id)
     team.run()
     assert team.researchers == researchers
+
+
+def put_in_squad(team: Team, *names: str) -> None:
+    """Make the named peers trust only each other."""
+    team.network.roles = dict.fromkeys(names, ("squad/dev",))
+    team.network.sign_roster(team.network.members())
+    team.run(2)
+
+
+@pytest.mark.parametrize("decoy", ["abe", "nobody"])
+def test_renewed_assignments_of_an_equivalent_question_do_not_block_research(decoy: str) -> None:
+    """ASKED-10."""
+    team = Team(bob=RUST)
+    address = f"{decoy}@{CLUSTER}"
+    decoy_id = team.network.send("abe", "all", Question(text=REWORDED, first=(address,))).ids[0]
+    team.run(1)
+    question_id = team.ask("ann", QUESTION, "bob")
+    for _ in range(3):
+        step = Research(step="assign", peer=address)
+        team.network.send("abe", "all", step, re=decoy_id, thread=decoy_id)
+        team.run(2)
+    assert team.list_texts("ann", question_id) == [RUST]
+
+
+def test_asker_cannot_attract_questions_by_reporting_its_own_research() -> None:
+    """ASKED-7."""
+    team = Team(bob=RUST)
+    decoy = Question(text=REWORDED, first=(f"abe@{CLUSTER}",))
+    decoy_id = team.network.send("abe", "all", decoy).ids[0]
+    team.network.send("abe", "all", Research(step="answered"), re=decoy_id, thread=decoy_id)
+    team.network.tick("abe")
+    team.network.tick("ann")
+    assert ask_question(team.network.peers["ann"], QUESTION).first == ("bob",)
+
+
+@pytest.mark.parametrize("audience", ["all", "ann", "bob"])
+def test_unrequested_answer_of_an_untrusted_peer_does_not_stop_research(audience: str) -> None:
+    """ASKED-9."""
+    team = Team(bob=RUST)
+    put_in_squad(team, "ann", "bob")
+    question_id = team.ask("ann")
+    team.run(1)
+    team.network.send("abe", audience, Answer(text="Gremlins."), re=question_id, thread=question_id)
+    team.run()
+    prompt = describe_own_questions(team.network.peers["ann"])
+    assert (RUST in prompt, "Gremlins" in prompt) == (True, False)
+
+
+def test_brain_is_not_shown_the_answer_of_an_untrusted_researcher() -> None:
+    team = Team(bob=RUST)
+    put_in_squad(team, "abe", "ann")
+    question_id = team.ask("ann")
+    team.run()
+    assert team.list_texts("ann", question_id) == [RUST]
+    assert RUST not in describe_own_questions(team.network.peers["ann"])
+
+
+@pytest.mark.parametrize("result", ["UNKNOWN", "Gremlins."])
+def test_research_for_an_untrusted_asker_is_not_reused_for_others(result: str) -> None:
+    """ASKED-10."""
+    team = Team(bob=result)
+    put_in_squad(team, "ann", "bob")
+    team.ask("abe", REWORDED, "bob")
+    team.run()
+    team.results["bob"] = RUST
+    question_id = team.ask("ann")
+    team.run()
+    assert team.list_texts("ann", question_id) == [RUST]
+
+
+def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
+    """ASKED-7."""
+    team = Team(bob=RUST, cat=RUST)
+    values: dict[str, str | int] = {"answer.with": "claude", "answer.daily": 0}
+    team.network.peers["bob"].settings = settings.build_settings(values)
+    for number in range(MAX_AUTO_SENDS_PER_HOUR):
+        question = Question(text=f"Where is shard {number}?", first=(f"bob@{CLUSTER}",))
+        team.network.send("abe", "all", question)
+    team.network.tick("abe")
+    team.network.tick("bob")
+    question_id = team.ask("ann", QUESTION, "bob")
+    for name in ("ann", "bob", "ann"):
+        team.network.tick(name)
+    question_history = QuestionLog(team.network.peers["ann"]).find(question_id)
+    assert question_history is not None
+    assert question_history.assignments[0].outcome == "busy"
+
+
+def test_tick_with_nothing_new_reads_no_question(monkeypatch: pytest.MonkeyPatch) -> None:
+    team = Team(bob=RUST)
+    team.ask("ann")
+    team.run(6)
+    follow_ups: list[Context] = []
+    monkeypatch.setattr(questions, "QuestionLog", follow_ups.append)
+    team.run(2)
+    assert follow_ups == []

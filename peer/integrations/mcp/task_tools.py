@@ -35,9 +35,11 @@ from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_prog
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
+from peer.storage.private_records import RECORD_KINDS
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import confinement, feedback, submit
+from peer.tasks.brain import may_brain_recall
 from peer.tasks.commands import submit_command
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE
@@ -206,6 +208,11 @@ class AttemptTools:
         semantic = None if peer.context.settings.memory.semantic == "auto" else False
         request = Query(text=query, limit=MAX_HITS, private=is_brain, semantic=semantic)
         hits = search.run(request, ignore_progress, lambda answer: 0).hits
+        hits = tuple(
+            hit
+            for hit in hits
+            if hit.kind not in RECORD_KINDS or may_brain_recall(peer.context, hit.id)
+        )
         feedback.record_shown_insights(peer.context, self.task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:

@@ -75,7 +75,7 @@ def ask_question(
         topics = add_local_topic(question.topics)
         question = replace(question, squad=check_own_squad(peer, squad), topics=topics)
     log = QuestionLog(peer)
-    answer = repeat_researched_answer(peer, log.list_equivalent(question))
+    answer = repeat_researched_answer(peer, log.list_equivalent(question, peer.address))
     if first is not None:
         question = replace(question, first=resolve_responders(peer, first, question.squad))
     elif answer is None:

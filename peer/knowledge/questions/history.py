@@ -8,12 +8,14 @@ published question is closed in that way only by a peer that is trusted or was a
 The research on a published question is public (ASKED-7). The asker assigns it to one peer at a
 time, first through `Question.first` and then through `Research` items, and that peer reports the
 outcome. Every peer can therefore tell who is researching what, and equivalent questions share one
-piece of research without any peer coordinating them.
+piece of research without any peer coordinating them. Only a trusted asker's research is shared,
+because the asker chooses the wording and the researcher, and limits what that agent may see.
 """
 
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable
 from functools import cached_property, lru_cache
 
@@ -37,6 +39,8 @@ SILENCE_MS = 4 * HOUR_MS  # The least time that a researcher has to report.
 _SILENT_TICKS = 3
 _MAX_TICK_INTERVAL_MS = 8 * HOUR_MS  # A peer cannot hold a question by announcing a longer one.
 MAX_QUESTIONS = 500  # The newest of each author are considered.
+MAX_ASSIGNMENTS = 8  # Per question. Further ones are ignored.
+_MAX_AWAITED_ASSIGNMENTS = 2  # Unreported ones of one asker, for which other askers wait.
 _MAX_COMPARED_CHARS = 4_000
 _INTERROGATIVE = re.compile(r"\b(who|when|where|why|how|what|which)\b")
 # These stop words give a question its direction, as in "from JSON to YAML".
@@ -64,13 +68,28 @@ class Assignment:
     outcome: str
 
 
+class _Thread:
+    """The items of one conversation, indexed because it can contain hundreds of questions."""
+
+    def __init__(self, peer: Context, item_id: str) -> None:
+        self.items: dict[str, tuple[StoredMessage, Item]] = {}
+        self.replies: dict[str | None, list[tuple[StoredMessage, Item]]] = defaultdict(list)
+        for message in peer.home.messages.list_thread(item_id):
+            if message.has_content and message.understood:
+                item = load_stored_item(message.data, understood=True)
+                self.items[item.id] = (message, item)
+                self.replies[item.head.re].append((message, item))
+
+
 class QuestionHistory:
     """A stored question with its answers and research. Each part is loaded once, on first use."""
 
-    def __init__(self, peer: Context, node: KnowledgeNode) -> None:
+    def __init__(self, peer: Context, node: KnowledgeNode, threads: dict[str, _Thread]) -> None:
+        """Wrap a question. `threads` caches conversations by item id, for several questions."""
         body = node.item.body
         assert isinstance(body, Question)
         self._peer = peer
+        self._threads = threads
         self.node = node
         self.id = node.id
         self.asker = node.author
@@ -78,6 +97,7 @@ class QuestionHistory:
 
     def reload(self) -> None:
         """Discard the loaded parts, after an item was added to the question's thread."""
+        self._threads.pop(self.id, None)
         for name in ("_thread", "_steps", "answers", "assignments"):
             vars(self).pop(name, None)
 
@@ -88,11 +108,23 @@ class QuestionHistory:
 
     @cached_property
     def _thread(self) -> list[tuple[StoredMessage, Item]]:
-        return [
-            (message, load_stored_item(message.data, understood=True))
-            for message in self._peer.home.messages.list_thread(self.id)
-            if message.has_content and message.understood
-        ]
+        """The question, the replies to it, and the reports on its assignments."""
+        thread = self._threads.get(self.id)
+        if thread is None:
+            thread = _Thread(self._peer, self.id)
+            self._threads.update(dict.fromkeys(thread.items, thread))
+        entries = [thread.items[self.id]] if self.id in thread.items else []
+        for message, item in thread.replies[self.id]:
+            entries.append((message, item))
+            if isinstance(item.body, Research):
+                entries += thread.replies[item.id]
+        return entries
+
+    def count_own_steps(self, since_ms: int) -> int:
+        """Count the research items that the local peer has published since a time."""
+        return sum(
+            message.is_local and message.stored_at > since_ms for message, _, _ in self._steps
+        )
 
     @property
     def has_own_note(self) -> bool:
@@ -121,7 +153,7 @@ class QuestionHistory:
 
     @cached_property
     def assignments(self) -> list[Assignment]:
-        """The asker's assignments, oldest first. A direct question has none."""
+        """The asker's assignments to other peers, oldest first. A direct question has none."""
         requests = [
             (message, item, self.body.first[0])
             for message, item in self._thread
@@ -145,7 +177,8 @@ class QuestionHistory:
                 message.stored_at,
                 outcomes.get((item.id, researcher), ""),
             )
-            for message, item, researcher in requests
+            for message, item, researcher in requests[:MAX_ASSIGNMENTS]
+            if researcher != self.asker
         ]
 
     def _is_by_asker(self, item: Item) -> bool:
@@ -235,10 +268,11 @@ class QuestionLog:
 
     def __init__(self, peer: Context) -> None:
         self._peer = peer
+        self._threads: dict[str, _Thread] = {}
         first_day = peer.home.state.age_days - REUSE_DAYS
         nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
         self.questions = [
-            QuestionHistory(peer, node)
+            QuestionHistory(peer, node, self._threads)
             for node in reversed(filter_by_squads(peer.home, list_own_squads(peer), nodes))
             if node.received_day >= first_day
         ]
@@ -248,22 +282,34 @@ class QuestionLog:
         if question := next((entry for entry in self.questions if entry.id == question_id), None):
             return question
         node = self._peer.home.knowledge.get(question_id)
-        return QuestionHistory(self._peer, node) if node and node.kind == Question.kind else None
+        is_question = node is not None and node.kind == Question.kind
+        return QuestionHistory(self._peer, node, self._threads) if node and is_question else None
 
-    def list_equivalent(self, question: Question) -> list[QuestionHistory]:
-        """Return the questions that ask the same as a question, including itself, oldest first."""
+    def list_equivalent(self, question: Question, asker: str) -> list[QuestionHistory]:
+        """Return the equivalent questions of its asker and of trusted peers, oldest first."""
         candidates = self._questions_by_words.get(_analyze_question(question.text)[0], ())
-        return [other for other in candidates if is_equivalent(question, other.body)]
+        return [
+            other
+            for other in candidates
+            if (other.asker == asker or other.asker in self._trusted_askers)
+            and is_equivalent(question, other.body)
+        ]
 
     def list_related(self, question: Question) -> list[QuestionHistory]:
-        """Return the questions that share a topic, or two content words, with a question."""
+        """Return trusted peers' questions that share a topic, or two content words, with one."""
         words, _ = _analyze_question(question.text)
         return [
             other
             for other in self.questions
+            if other.asker in self._trusted_askers
             if (set(question.topics) - {LOCAL_TOPIC}).intersection(other.body.topics)
             or len(words & _analyze_question(other.body.text)[0]) > 1
         ]
+
+    @cached_property
+    def _trusted_askers(self) -> set[str]:
+        askers = {question.asker for question in self.questions}
+        return {asker for asker in askers if is_trusted(self._peer, asker)}
 
     @cached_property
     def _questions_by_words(self) -> dict[frozenset[str], list[QuestionHistory]]:
@@ -275,7 +321,8 @@ class QuestionLog:
 
 def find_closed_ids(peer: Context, nodes: Iterable[KnowledgeNode]) -> set[str]:
     """Return the ids of the questions that are retracted or known to be answered."""
-    questions = (QuestionHistory(peer, node) for node in nodes)
+    threads: dict[str, _Thread] = {}
+    questions = (QuestionHistory(peer, node, threads) for node in nodes)
     return {
         question.id
         for question in questions
@@ -329,25 +376,40 @@ def _analyze_question(text: str) -> tuple[frozenset[str], str]:
     return words, interrogative[1] if interrogative else ""
 
 
-def list_live_assignments(peer: Context, questions: Iterable[QuestionHistory]) -> list[Assignment]:
-    """Return the pending assignments whose researchers are not considered silent, oldest first.
+def list_live_assignments(
+    peer: Context, question: QuestionHistory, equivalent: Iterable[QuestionHistory]
+) -> list[Assignment]:
+    """Return the pending assignments for which a question waits, oldest first.
 
-    Those of untrusted askers are left out, since renewing one could hold up a question for ever.
+    Their researchers are not considered silent. Of another asker's assignments that have no report,
+    only the first few count, so that it cannot block the question by renewing them.
     """
-    trusted = (question for question in questions if is_trusted(peer, question.asker))
-    pending = filter(None, (question.pending_assignment for question in trusted))
-    live = [assignment for assignment in pending if not is_silent(peer, assignment)]
+    live = []
+    unreported: dict[str, list[Assignment]] = defaultdict(list)
+    for other in equivalent:
+        unreported[other.asker] += [entry for entry in other.assignments if not entry.outcome]
+        pending = other.pending_assignment
+        is_awaited = (
+            other.asker == question.asker
+            or pending in unreported[other.asker][:_MAX_AWAITED_ASSIGNMENTS]
+        )
+        if pending and is_awaited and not is_silent(peer, pending):
+            live.append(pending)
     return sorted(live, key=lambda assignment: (assignment.timestamp_ms, assignment.id))
 
 
 def is_silent(peer: Context, assignment: Assignment) -> bool:
     """Return whether a researcher has had its time to report, or appears to be down."""
+    return compute_time_left(peer, assignment) <= 0 or _is_down(peer, assignment.researcher)
+
+
+def compute_time_left(peer: Context, assignment: Assignment) -> int:
+    """Return the milliseconds that a researcher has left to report; negative if it is overdue."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(assignment.researcher))
     interval_ms = min(neighbour.next_ms if neighbour else peer.next_beat_ms, _MAX_TICK_INTERVAL_MS)
     silence_ms = max(SILENCE_MS, _SILENT_TICKS * interval_ms)
     # The absolute value ends the wait after the clock was set back, too.
-    is_overdue = abs(peer.clock.wall_ms() - assignment.stored_ms) >= silence_ms
-    return is_overdue or _is_down(peer, assignment.researcher)
+    return silence_ms - abs(peer.clock.wall_ms() - assignment.stored_ms)
 
 
 def _is_down(peer: Context, address: str) -> bool:

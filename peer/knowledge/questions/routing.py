@@ -17,6 +17,7 @@ from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.squads import list_squads_of
 from peer.knowledge.beliefs import RECENT_DAYS, Beliefs
 from peer.knowledge.questions.history import (
+    MAX_ASSIGNMENTS,
     QuestionHistory,
     QuestionLog,
     is_discredited,
@@ -39,7 +40,6 @@ from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
 from soma_protocol.words import split_query
 
-MAX_ASSIGNMENTS = 8  # Per question.
 MAX_SILENCES_PER_PEER = 2  # A silent peer is asked once more, and a busy one repeatedly.
 MAX_SIMILAR_INSIGHTS = 5
 # The author of the most similar insight gains this much on a record's score, which is 0 to 1.
@@ -88,7 +88,7 @@ def select_researcher(
         history: Its history, or None if it has not been published yet.
         log: The questions in the asker's home.
     """
-    equivalent = log.list_equivalent(question)
+    equivalent = log.list_equivalent(question, peer.address)
     assignments = history.assignments if history else []
     if len(assignments) >= MAX_ASSIGNMENTS:
         return None

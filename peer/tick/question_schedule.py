@@ -1,0 +1,55 @@
+"""Decide whether a tick has to follow up on questions, without loading any of them.
+
+A follow-up reads the thread of every recent question. It is repeated only when one of its inputs
+has changed or a deadline has passed, so an idle tick costs the same however many there are.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from peer.core.autonomy import get_enabled_at_ms
+from peer.core.context import Context
+from peer.storage import statistics
+from soma_protocol import limits
+
+_STATE_KEY = "questions_followed_up"  # The last follow-up's inputs, time and waiting period.
+_INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
+
+
+def is_follow_up_due(peer: Context) -> bool:
+    """Return whether there is a recent question for which a step may have become possible."""
+    first_day = peer.home.state.age_days - limits.question_open_days
+    if not statistics.has_question_since(peer.home.db, first_day):
+        return False
+    inputs, at_ms, wait_ms = (peer.home.state.get_text(_STATE_KEY) or "- 0 0").split()
+    is_waiting = 0 <= peer.clock.wall_ms() - int(at_ms) < int(wait_ms)
+    return not is_waiting or inputs != summarize_inputs(peer)
+
+
+def summarize_inputs(peer: Context) -> str:
+    """Return a hash of everything but the time on which the next steps depend."""
+    db = peer.home.db
+    inputs = (
+        statistics.get_last_item_row_id(db),
+        statistics.summarize_knowledge(db),
+        statistics.summarize_question_tasks(db),
+        sorted(
+            (name, neighbour.state, neighbour.work, neighbour.next_ms // _INTERVAL_STEP_MS)
+            for name, neighbour in peer.home.neighbours.all().items()
+        ),
+        get_enabled_at_ms(peer),
+        peer.settings.answer.with_,
+    )
+    return sha256(repr(inputs).encode()).hexdigest()[:32]
+
+
+def record_follow_up(peer: Context, inputs: str, wait_ms: int) -> None:
+    """Record a complete follow-up. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        inputs: The result of `summarize_inputs` from before the follow-up.
+        wait_ms: The time after which another one is due even if nothing has changed.
+    """
+    peer.home.state.put(_STATE_KEY, f"{inputs} {peer.clock.wall_ms()} {wait_ms}")
