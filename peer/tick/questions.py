@@ -181,11 +181,15 @@ class _FollowUp:
     def _dismiss_settled_question(self, question: QuestionHistory) -> None:
         """Mark another peer's published question as read once it needs no answer any more."""
         home = self._peer.home
-        if question.is_settled_for_asker:
-            message = home.messages.get(question.id)
-            if message.read_at is None:
-                with home.transaction(durable=False):
-                    home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
+        message = home.messages.get(question.id)
+        if message.read_at is not None:
+            return
+        is_repeated = not question.assignments and history.list_researchers(
+            self.log.list_equivalent(question.body), "answered"
+        )
+        if is_repeated or question.is_settled_for_asker:
+            with home.transaction(durable=False):
+                home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
 
     def _store_own_answer(self, question: QuestionHistory, answer: Answer) -> None:
         with self._peer.home.transaction():

@@ -305,6 +305,10 @@ def test_bystander_sees_a_researched_question_as_answered() -> None:
     (topic,) = build_digest(beliefs).topics
     assert [entry.id for entry in topic.answered.entries] == [question_id]
 
+    repeated_id = team.ask("ann", REWORDED)
+    team.run(1)
+    assert bystander.home.messages.get(repeated_id).read_at is not None
+
 
 def test_digest_lists_a_repeated_lesson_once_and_has_no_topic_local() -> None:
     team = Team()
