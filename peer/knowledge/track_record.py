@@ -1,13 +1,14 @@
 """Rank peers for a task or a question by their record on its topics (ROUTE-1).
 
-A peer's *record* adds up three kinds of evidence, all of which decay like reputation:
+A peer's *record* adds up four kinds of evidence, which lose weight with age:
 
 - its accepted and rejected results in similar tasks that the local peer submitted or coordinated;
+- its results in similar tasks of other trusted peers, as their heartbeats report them;
 - trusted peers' opinions on its insights and answers on the topics;
 - its published lessons on the topics, which show that other coordinators accepted its work.
 
-The last two count less with every result, because a lesson that others endorse often stems from a
-result that is already counted.
+The last three count less with every result of the first kind, because they are hearsay and often
+concern the same tasks.
 
 The score is the share of good evidence, starting from an optimistic prior. An untried peer thus
 ranks above one that often fails and below one that reliably succeeds, so a specialist is found in
@@ -27,8 +28,10 @@ from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
 from peer.reputation.evidence import Evidence, cap_evidence, sum_evidence
 from peer.reputation.scores import ReputationScorer
 from peer.storage.task_results import TaskResult, extract_task_keywords
+from soma_protocol import canonical, wire
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import Insight
+from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import record, replace
 
 UNTRIED_SCORE = 0.7  # The prior, which weighs as much as one result.
@@ -37,8 +40,9 @@ MIN_LEADER_EVIDENCE = 8.0  # Before the leader has this much, the prior explores
 # First-hand results must be able to outweigh what others say within a few tasks.
 MAX_WITNESS_WEIGHT = 1.0
 MAX_OPINION_WEIGHT = 2.0
-MAX_LESSON_WEIGHT = 6.0  # Enough to tell a specialist from a peer that was lucky once.
-INDIRECT_DECLINE = 2.0  # With n results, opinions and lessons weigh 1 / (1 + 2 n) as much.
+MAX_LESSON_WEIGHT = 1.0
+MAX_TALLY_WEIGHT = 3.0  # Per reporting peer.
+INDIRECT_DECLINE = 2.0  # With n results, other evidence weighs 1 / (1 + 2 n) as much.
 MAX_LESSONS = 100  # The insights that are examined, from all authors in turn.
 # If a task has no labels, even unrelated results say a little about a worker.
 MIN_KEYWORD_SIMILARITY = 0.02
@@ -85,10 +89,13 @@ def rank_by_record(
     results = _weigh_results(peer, scorer.list_results(), frozenset(topics), keywords)
     opinions = _weigh_opinions(peer, scorer, knowledge_topics)
     lessons = _weigh_lessons(peer, scorer, knowledge_topics)
+    tallies = _weigh_tallies(peer, scorer, frozenset(topics))
     records = []
     for address in addresses:
         direct = sum_evidence(results.get(address, ()))
-        indirect = sum_evidence([*opinions.get(address, ()), *lessons.get(address, ())])
+        indirect = sum_evidence(
+            entry for source in (tallies, opinions, lessons) for entry in source.get(address, ())
+        )
         share = 1 / (1 + INDIRECT_DECLINE * (direct.good + direct.bad))
         good = direct.good + share * indirect.good
         records.append(TrackRecord(address, good, direct.bad + share * indirect.bad))
@@ -154,6 +161,29 @@ def _measure_similarity(terms: frozenset[str], term_sets: Iterable[frozenset[str
         (math.fsum(weights[term] for term in match) / total) ** 2 if match else 0.0
         for match in matches
     ]
+
+
+def _weigh_tallies(
+    peer: Context, scorer: ReputationScorer, topics: frozenset[str]
+) -> dict[str, list[Evidence]]:
+    """Return the results on the topics that credible peers report for each worker."""
+    reports = [
+        (witness, tally)
+        for name, neighbour in peer.home.neighbours.all().items()
+        if topics and neighbour.work and scorer.is_credible(witness := peer.full_address(name))
+        for tally in wire.trusted(Capacity, canonical.decode(neighbour.work.encode())).results or ()
+    ]
+    similarities = _measure_similarity(topics, (frozenset(tally.labels) for _, tally in reports))
+    by_pair: dict[tuple[str, str], list[Evidence]] = defaultdict(list)
+    for (witness, tally), similarity in zip(reports, similarities, strict=True):
+        by_pair[tally.worker, witness] += [
+            Evidence("tally", is_good, witness, None, "", 0, weight=similarity * count)
+            for is_good, count in ((True, tally.accepted), (False, tally.rejected))
+        ]
+    by_worker: dict[str, list[Evidence]] = defaultdict(list)
+    for (worker, _), entries in by_pair.items():
+        by_worker[worker] += cap_evidence(entries, MAX_TALLY_WEIGHT)
+    return by_worker
 
 
 def _weigh_opinions(

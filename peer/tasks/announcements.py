@@ -11,6 +11,7 @@ are disclosed (ANN-1).
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from hashlib import sha256
 
 from peer.core.context import Context
@@ -24,13 +25,16 @@ from peer.tasks.methods import uses_agent
 from soma_protocol import DAY_MS, limits
 from soma_protocol.messages import Announcement
 from soma_protocol.page import ALL
-from soma_protocol.peer_documents import AnnouncedTask
+from soma_protocol.peer_documents import AnnouncedTask, ResultTally
 from soma_protocol.relay import cluster_of
 from soma_protocol.tasks import THINK
 
 MAX_TITLE_CHARS = 200
 _MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
 _UPGRADE_KEY = "unannounced_until"  # The time of the last task that an older version added.
+_BRAIN_LABEL = "brain"
+_TALLY_DAYS = 30
+_MAX_TALLY_LABELS = 5  # This bounds the size of a heartbeat.
 FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
 
 
@@ -103,6 +107,32 @@ def record_announcements(peer: Context) -> None:
         for task in selected[: limits.announced_tasks_max]
     ]
     announced_tasks.store_own_tasks(peer, announcements)
+
+
+def tally_results(peer: Context) -> tuple[ResultTally, ...] | None:
+    """Count the recent results of the brain's tasks by worker and labels, newest first (ANN-3).
+
+    Every autonomous peer coordinates its own tasks. Without these counts, each of them would have
+    to pay for the same failures in order to find a specialist.
+    """
+    first_day = peer.home.state.age_days - _TALLY_DAYS
+    counts: dict[tuple[str, frozenset[str]], Counter[bool]] = defaultdict(Counter)
+    for result in reversed(peer.home.task_results.list_all()):
+        worker = result.worker or peer.address
+        is_local = cluster_of(worker) == peer.identity.cluster
+        if _BRAIN_LABEL in result.labels and result.day >= first_day and is_local:
+            counts[worker, result.labels - {_BRAIN_LABEL}][result.is_accepted] += 1
+    if not counts or not _is_announcing(peer):
+        return None
+    return tuple(
+        ResultTally(
+            worker=worker,
+            labels=tuple(sorted(labels)[:_MAX_TALLY_LABELS]),
+            accepted=count[True],
+            rejected=count[False],
+        )
+        for (worker, labels), count in [*counts.items()][: limits.tallies_max]
+    )
 
 
 def _summarize_state(task: Task) -> str:

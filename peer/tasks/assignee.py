@@ -13,6 +13,7 @@ from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
 from peer.tasks import access, budgets, integration, permissions, queue
+from peer.tasks.announcements import tally_results
 from peer.tasks.engine_status import has_available_engine
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.updates import flush_outbox, report_to_coordinator, send_update
@@ -184,7 +185,9 @@ def record_capacity(peer: Context, *, may_act: bool) -> None:
     for task in tasks.list_unreported_denials() if may_act else ():
         with peer.home.transaction():
             queue.end_assignment(peer, task, "refuse", task.reason)
-    capacity = get_local_capacity(peer) if may_act else Capacity(free=0, version=WORK_VERSION)
+    capacity = Capacity(free=0, version=WORK_VERSION)
+    if may_act:
+        capacity = replace(get_local_capacity(peer), results=tally_results(peer))
     encoded = canonical.encode(wire.dump(capacity))
     if peer.home.state.get_bytes(CAPACITY_KEY) != encoded:
         with peer.home.transaction(durable=False):

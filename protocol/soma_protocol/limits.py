@@ -83,6 +83,7 @@ mail_flags_max = 500
 sessions_max = 64  # Agent sessions in a heartbeat.
 session_edits_max = 64  # Edited files of each of them.
 announced_tasks_max = 32  # Tasks in a heartbeat.
+tallies_max = 48  # Tallies of task results in a heartbeat.
 receipt_streams_max = 64
 progress_messages_max = 32  # Per receipt.
 progress_events_max = 8  # Per message.

@@ -209,6 +209,16 @@ class FeedHead:
 
 
 @record(kw_only=True)
+class ResultTally:
+    """The number of one worker's results that the author accepted and rejected, for some labels."""
+
+    worker: AddressText
+    labels: Topics = ()
+    accepted: Count = 0
+    rejected: Count = 0
+
+
+@record(kw_only=True)
 class Capacity:
     """A heartbeat's statement of which tasks a peer can accept and which it is working on.
 
@@ -219,6 +229,7 @@ class Capacity:
         holds: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
         version: The version of the task protocol. Only peers with version 2 get tasks.
         answers: True if it lets an agent research the questions that are assigned to it.
+        results: The recent outcomes of the tasks that its planner has proposed.
     """
 
     free: Count
@@ -227,6 +238,7 @@ class Capacity:
     holds: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
     version: Count = 1
     answers: bool | None = None
+    results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
 
 
 @record(kw_only=True)

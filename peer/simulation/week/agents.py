@@ -202,7 +202,7 @@ class ScriptedAgent:
 
 def _is_fact_confirmed(component: str, tools: Tools) -> bool:
     """Return whether a search finds exactly one limit for a component among credible hits."""
-    hits = _SEARCH_HIT.findall(tools.call("recall", query=component))
+    hits = _SEARCH_HIT.findall(tools.call("recall", query=f"{component} migrated"))
     facts = {parse_fact(text) for trust, text in hits if float(trust) >= _MIN_TRUST}
     return sum(fact is not None and fact[0] == component for fact in facts) == 1
 
