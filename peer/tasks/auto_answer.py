@@ -39,8 +39,13 @@ _LABEL = "question"
 _RECHECK_MS = 10 * 60_000  # While an equivalent question is being researched.
 
 
-def schedule_auto_answer(peer: Context, item: Item) -> str | None:
+def schedule_auto_answer(peer: Context, item: Item, log: QuestionLog | None = None) -> str | None:
     """Add a delayed task in which an agent answers a question. Call inside a transaction.
+
+    Args:
+        peer: The local peer.
+        item: The question.
+        log: The home's questions, if the caller has already loaded them.
 
     Returns:
         None if the task was added or is not needed, otherwise the reason why it was not added.
@@ -48,7 +53,7 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
     assert isinstance(item.body, Question)
     if is_muted(peer.home, item.head.author):
         return None
-    log = QuestionLog(peer)
+    log = log or QuestionLog(peer)
     question = log.find(item.id)
     equivalent = log.list_equivalent(item.body, item.head.author)
     if question and _is_already_researched(peer, question, equivalent):
@@ -116,11 +121,11 @@ def _find_reached_limit(peer: Context, asker: str) -> str | None:
     return None
 
 
-def accept_assignment(peer: Context, question: QuestionHistory) -> bool:
+def accept_assignment(peer: Context, question: QuestionHistory, log: QuestionLog) -> bool:
     """Make sure that an assigned question has a task, and return whether an answer may follow."""
     if _find_task(peer, question.id) is None and _has_autonomy_budget(peer):
         with peer.home.transaction():
-            schedule_auto_answer(peer, question.node.item)
+            schedule_auto_answer(peer, question.node.item, log)
     task = _find_task(peer, question.id)
     if task is None:
         return False

@@ -12,6 +12,7 @@ ticks in which no step can have become possible.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 
 from peer.core.context import Context
@@ -43,6 +44,7 @@ MAX_FOREIGN_LOOKUPS = 30  # Per tick.
 # One asker's questions must not use up the limit that all automatic publications share.
 MAX_HOURLY_REPORTS_PER_ASKER = policy.MAX_AUTO_SENDS_PER_HOUR // 2
 _RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a step.
+MAX_REPETITIONS = 5  # Only the newest of one asker's questions with the same words are researched.
 _SEARCHED_KEY = "questions_searched"  # The newest knowledge that open questions were checked with.
 _UNKNOWN_TEXT = "My agent does not know the answer. `peer ask` tries the other peers."
 
@@ -79,6 +81,7 @@ class _FollowUp:
         self._remaining_lookups = MAX_FOREIGN_LOOKUPS
         self._report_counts: dict[str, int] = {}
         self._is_blocked = False
+        self._repetitions = Counter[tuple[str, frozenset[str]]]()
         self.log = QuestionLog(peer)
 
     def compute_wait_ms(self) -> int:
@@ -236,6 +239,10 @@ class _FollowUp:
             return
         if auto_answer.list_agent_answers(peer, question) or question.is_declared_closed:
             return
+        # Each copy is compared with all others, so a flood would take quadratic time.
+        self._repetitions[question.asker, question.words] += 1
+        if self._repetitions[question.asker, question.words] > MAX_REPETITIONS:
+            return
         equivalent = self.log.list_equivalent(question.body, question.asker)
         assignment = question.pending_assignment
         is_assigned = assignment is not None and assignment.researcher == peer.address
@@ -251,7 +258,7 @@ class _FollowUp:
             elif not question.node.is_public and not question.has_own_note:
                 self._send(question, question.asker, Note(text=_UNKNOWN_TEXT))
         elif is_assigned and not auto_answer.is_researched_elsewhere(peer, question, equivalent):
-            is_accepted = auto_answer.accept_assignment(peer, question)
+            is_accepted = auto_answer.accept_assignment(peer, question, self.log)
             if not is_accepted:
                 self._report(question, "busy")
 

@@ -109,6 +109,8 @@ def _iter_tokens(text: str) -> Iterator[str]:
     if text.isascii():
         yield from _WORD.findall(text)
         return
+    # These two ligatures expand to whole phrases, which would multiply the work on a hostile text.
+    text = text.replace("\ufdfa", " ").replace("\ufdfb", " ")
     for token in _WORD.findall(unicodedata.normalize("NFKC", text)):
         if token.isascii() or max(token) < "\u3040":
             yield token

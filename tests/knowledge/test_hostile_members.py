@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -11,13 +12,16 @@ from peer.core.caller import UNREGISTERED, Caller
 from peer.knowledge.injection import format_insights
 from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights, read_exported_text
+from peer.knowledge.questions import history
 from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.knowledge.relevance import Scope, find_relevant_insights
 from peer.knowledge.trust import filter_trustworthy
+from peer.mail.send import send_items
 from peer.sessions.inbox import find_trusted_ids, list_unread_messages
 from peer.tasks import submit
 from peer.tasks.feedback import record_shown_insights
+from peer.tick.questions import MAX_REPETITIONS
 from peer.views.briefing import build_briefing
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
@@ -164,6 +168,15 @@ def test_outsider_cannot_hold_a_question_by_pretending_to_research_it(network: N
     ask_question(network.peers["ann"], QUESTION)
     run_agent(network, "ben", NEW_PORT)
     assert NEW_PORT in describe_own_questions(network.peers["ann"])
+
+
+def test_flood_of_one_question_is_compared_only_a_few_times(network: Network) -> None:
+    ann = network.peers["ann"]
+    enable_agent(network, "ann")
+    send_items(network.peers["eve"], ["all"], [Question(text=QUESTION, first=(ann.address,))] * 40)
+    with patch.object(history, "is_equivalent", wraps=is_equivalent) as compare:
+        network.tick("ann")
+    assert 0 < compare.call_count <= 3 * MAX_REPETITIONS * 40
 
 
 def test_outsider_that_volunteers_for_research_is_not_quoted_to_the_brain(network: Network) -> None:

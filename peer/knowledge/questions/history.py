@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import cached_property, lru_cache
 
 from peer.core.context import Context
@@ -41,7 +41,7 @@ _MAX_TICK_INTERVAL_MS = 8 * HOUR_MS  # A peer cannot hold a question by announci
 MAX_QUESTIONS = 500  # The newest of each author are considered.
 MAX_ASSIGNMENTS = 8  # Per question. Further ones are ignored.
 _MAX_AWAITED_ASSIGNMENTS = 2  # Unreported ones of one asker, for which other askers wait.
-_MAX_COMPARED_CHARS = 4_000
+_MAX_COMPARED_CHARS = 500  # Every tick compares them all. Longer questions must be identical.
 _INTERROGATIVE = re.compile(r"\b(who|when|where|why|how|what|which)\b")
 # These stop words give a question its direction, as in "from JSON to YAML".
 _RELATION = re.compile(r"\b(from|to|into|than) (?=(?:(?:the|an?|our|my) )?(\w+))")
@@ -100,6 +100,11 @@ class QuestionHistory:
         self._threads.pop(self.id, None)
         for name in ("_thread", "_steps", "answers", "assignments"):
             vars(self).pop(name, None)
+
+    @property
+    def words(self) -> frozenset[str]:
+        """The words that it has in common with every equivalent question."""
+        return _analyze_question(self.body.text)[0]
 
     @property
     def is_recent(self) -> bool:
@@ -350,14 +355,17 @@ def is_equivalent(first: Question, second: Question) -> bool:
 
 def _is_reversed(first: Question, second: Question) -> bool:
     """Return whether a word such as "to" or "than" has a different object in two questions."""
-    first_objects, second_objects = (
-        dict(_RELATION.findall(question.text.lower())) for question in (first, second)
-    )
+    objects = _find_objects(second.text)
     return any(
-        extract_content_words(word) != extract_content_words(second_objects[relation])
-        for relation, word in first_objects.items()
-        if second_objects.get(relation, word) != word
+        objects.get(word, stems) != stems for word, stems in _find_objects(first.text).items()
     )
+
+
+@lru_cache(maxsize=2 * MAX_QUESTIONS)
+def _find_objects(text: str) -> Mapping[str, frozenset[str]]:
+    """Return the stem of the last object of each word such as "to" or "than"."""
+    objects = dict(_RELATION.findall(text.lower()))
+    return {relation: extract_content_words(word) for relation, word in objects.items()}
 
 
 @lru_cache(maxsize=2 * MAX_QUESTIONS)
