@@ -188,7 +188,7 @@ class _FollowUp:
         if message.read_at is not None:
             return
         is_repeated = not question.assignments and history.list_researchers(
-            self.log.list_equivalent(question.body), "answered"
+            self.log.list_equivalent(question.body, question.asker), "answered"
         )
         if is_repeated or question.is_settled_for_asker:
             with home.transaction(durable=False):
