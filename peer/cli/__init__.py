@@ -143,7 +143,10 @@ SUBCOMMANDS = {
         "accept allow answer cancel diff done drain fail fetch merge move rebase retry return show"
         " stop tail take tell watch"
     ),
-    "knowledge": "digest dispute endorse experts graph list mentor retract",
+    "knowledge": (
+        "digest dispute endorse experts export graph import imports index list mentor retract"
+        " unfollow"
+    ),
     "autonomy": "off on show",
     "vote": "cast list propose",
     "goal": "add list retire",
