@@ -24,7 +24,9 @@ from tests.support.strategies import sample_cases
 
 
 def _list_answers(network: Network, name: str) -> list[str]:
-    return [message.kind for message in network.messages(name) if message.kind == "answer"]
+    """Return the answers that a peer received, without those that it found in its own home."""
+    received = [message for message in network.messages(name) if not message.is_internal]
+    return [message.kind for message in received if message.kind == "answer"]
 
 
 def _make_network_with_question() -> Network:

@@ -257,8 +257,8 @@ def test_peer_does_not_run_its_report_generator_for_another_peers_task() -> None
     assert run_ready_tasks(network.peers["scout"]) == []
 
 
-def test_task_sent_to_a_peer_carries_earlier_results_public_insights_and_long_notes() -> None:
-    """TEAM-13, TEAM-22: all of it is quoted as untrusted."""
+def test_task_sent_to_a_peer_carries_earlier_results_and_long_notes_but_no_insights() -> None:
+    """TEAM-13, TEAM-22: notes are quoted as untrusted, and the worker adds the insights."""
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
     scout = network.peers["scout"]
@@ -276,8 +276,8 @@ def test_task_sent_to_a_peer_carries_earlier_results_public_insights_and_long_no
     [received] = homes.list_received_tasks(scout)
     notes = homes.list_task_notes(scout, received)
     note_text = "".join(task_notes.format_note(scout, received, note) for note in notes)
-    for part in ("| the valves stick in frost", "| mind the seal"):
-        assert part in note_text
+    assert "| mind the seal" in note_text
+    assert "frost" not in note_text
     assert "secret" not in note_text
     assert collect_context_files(scout, received) == {
         f"result-{first.id[:8]}": "Task: echo look\n\ndone"

@@ -49,8 +49,10 @@ def test_remote_worker_adds_only_insights_that_the_readers_of_the_result_may_see
     share(squad.coordinator, "HERE", repository="example.org/shop")
     share(worker, "ELSEWHERE", repository="example.org/firmware")
     share(worker, "PRIVATE", squad="ops")
+    direct = build_insight("Upgrading the payment webhook needs DIRECT.", (), 0.5)
+    send_items(squad.coordinator, [worker.address], [direct])
     retract_item(worker, share(worker, "RETRACTED"), "")
     squad.run_night(squad.submit(f'echo {TASK}; printf %s "${{1}}" > {squad.shop.prompts}'))
     prompt = squad.shop.prompts.read_text()
     assert "needs HERE" in prompt
-    assert not any(flag in prompt for flag in ("ELSEWHERE", "PRIVATE", "RETRACTED"))
+    assert not any(flag in prompt for flag in ("ELSEWHERE", "PRIVATE", "DIRECT", "RETRACTED"))
