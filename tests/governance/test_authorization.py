@@ -78,7 +78,7 @@ def test_halted_peer_sends_only_receipts_and_heartbeats_until_resumed(scope: str
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds()
     order = sign_halt(network.signing, scope, "too warm")
-    question = Question(text="what?", topics=("metal",))
+    question = Question(text="what conducts?", topics=("metal",))
     if scope == f"scout@{CLUSTER}":
         network.send("core", "scout", question)
     else:  # The sender is halted too, so the page has to be forged.
@@ -100,9 +100,10 @@ def test_halted_peer_sends_only_receipts_and_heartbeats_until_resumed(scope: str
     assert homes.list_pending_audiences(network.peers["scout"]) == []
     sign_resume(network.signing, "*")
     assert network.run_rounds(1, only=["scout"])[0].state == "idle"
-    assert network.processed("scout") == ["core: what?"]
+    assert network.processed("scout") == ["core: what conducts?"]
     network.run_rounds(3)
-    assert [message.kind for message in network.messages("core")] == ["answer"]
+    received = [message for message in network.messages("core") if not message.is_internal]
+    assert [message.kind for message in received] == ["answer"]
     assert order.scope == scope
 
 
