@@ -16,7 +16,7 @@ from peer.sessions.repository import identify_repository
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks.announcements import record_announcements
-from peer.tasks.methods import uses_agent
+from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.overlap import find_overlapping_work
 from peer.tasks.readers import list_readers
 from peer.tasks.repositories import identify_task_repository
@@ -54,7 +54,10 @@ def find_overlaps_before_submission(
     agent_requests = {
         name: (text, options)
         for name, (text, method, options) in requests.items()
-        if uses_agent(peer, method or infer_method(text)) and not options.every
+        if uses_agent(peer, method or infer_method(text))
+        and not options.every
+        # A task with an unknown method is about to be refused.
+        and (not method or options.is_remote or method in list_methods(peer))
     }
     if not agent_requests or not _has_other_members(peer):
         return {}
