@@ -18,6 +18,12 @@ from peer.storage.statistics import LEASE_EXPIRED
 _RECORDS_SQL = (
     "SELECT data FROM item WHERE author = ? AND kind = 'task-state' AND state = 'processed'"
 )
+_UNREPORTED_SQL = (
+    "SELECT 1 FROM task WHERE id = ? AND why LIKE 'the attempt has ended;%' AND NOT EXISTS"
+    " (SELECT 1 FROM item WHERE mine = 1 AND kind = 'task-event'"
+    " AND json_extract(CAST(data AS TEXT), '$.body.task') = task.id"
+    " AND json_extract(CAST(data AS TEXT), '$.body.action') IN ('result', 'question'))"
+)
 LEASE_FRESH_MS = 30 * 60_000  # A lease renewed this recently must not expire.
 
 
@@ -31,6 +37,7 @@ class TaskChecker(Checker):
       attempt and is at most 30 minutes old.
     - Only the result of the latest attempt known to the coordinator is accepted.
     - A worker that cannot write a heartbeat for a whole lease stops working on the task.
+    - A worker that completes an attempt reports it to the coordinator.
     - A cancelled task stays cancelled, and a notified worker stops its agent.
     - The coordinator never charges more tokens than the agents used.
     - After the quiet phase, every task is finished and no agent is running, except for tasks whose
@@ -87,6 +94,13 @@ class TaskChecker(Checker):
                 self.world.totals["tasks_taken_over"] += 1
             if rows[task_id] != row:
                 self._check_transition(instance, row, rows[task_id])
+                if operation == "work" and row.coordinator and row.state == "running":
+                    self._check_reported(instance, task_id)
+
+    def _check_reported(self, instance: Instance, task_id: str) -> None:
+        """Fail if a worker has completed an attempt without queuing its result."""
+        if instance.home.db.read_one(_UNREPORTED_SQL, task_id) is not None:
+            self.fail(instance.name, f"failed to report the result of task {task_id[:8]}")
 
     def _was_cancelled(self, instance: Instance, agent: ScriptedAgent) -> bool:
         """Return whether the peer has processed a record that cancels this attempt."""
