@@ -12,6 +12,7 @@ neighbour is also its neighbour in the query. `peer.knowledge.gate` holds the th
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from math import log, sqrt
@@ -117,6 +118,11 @@ class Matcher:
             for start in range(0, max(len(words) - step, 1), step)
         ]
         self.word_count = len(self._query.words)
+        # A long query has hundreds of words, and an insight shares only a few of them.
+        self._words_by_term: dict[str, list[Word]] = defaultdict(list)
+        for word in self._query.words:
+            for term in (word.text, *word.parts):
+                self._words_by_term[term].append(word)
 
     def match(self, texts: Sequence[str]) -> list[Match]:
         """Return the overlap of the query with each text."""
@@ -148,9 +154,8 @@ class Matcher:
         for phrase in self._find_shared_phrases(lists):
             counts = dict.fromkeys(phrase, 1) | counts
         shared = {
-            word: share * self._weights[word.text]
-            for word in sorted(self._query.words)
-            if (share := _compute_share(word, counts))
+            word: _compute_share(word, counts) * self._weights[word.text]
+            for word in sorted({word for term in counts for word in self._words_by_term[term]})
         }
         length = sum(map(len, runs))
         saturation = _BM25_K1 * (1 - _BM25_B + _BM25_B * length / _TYPICAL_INSIGHT_WORDS)
@@ -171,11 +176,11 @@ class Matcher:
         self, passage: _Passage, shared: Mapping[Word, float], phrases: frozenset[Phrase]
     ) -> float:
         """Return the weight that an insight shares with a passage, normalised by the passage's."""
-        words = [word for word in shared if word in passage.words]
-        phrase_weight = self._weigh_phrases(phrases & passage.phrases)
-        if len(words) < 2 and not phrase_weight:
+        words = passage.words.intersection(shared)
+        phrases &= passage.phrases
+        if len(words) < 2 and not phrases:
             return 0.0
-        overlap = sum(shared[word] for word in words) + phrase_weight
+        overlap = sum(shared[word] for word in sorted(words)) + self._weigh_phrases(phrases)
         return overlap / sqrt(min(max(passage.weight, _MIN_PASSAGE_WEIGHT), _MAX_PASSAGE_WEIGHT))
 
     def _weigh_phrases(self, phrases: Iterable[Phrase]) -> float:
