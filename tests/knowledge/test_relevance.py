@@ -236,3 +236,12 @@ def test_relevance_module_imports_no_slow_package() -> None:
         "sys.exit(bool({'pydantic', 'click', 'numpy'} & set(sys.modules)))"
     )
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0
+
+
+@pytest.mark.parametrize(("second_port", "answer_count"), [(5432, 1), (6543, 0)])
+def test_insights_that_state_the_same_sentence_do_not_block_each_other(
+    network: Network, second_port: int, answer_count: int
+) -> None:
+    share(network, "ann", f"{OLD_PORT} I saw that while importing invoices.")
+    share(network, "bob", f"The staging database listens on port {second_port}. Reports need it.")
+    assert len(find(network, PORT_QUESTION, as_answer=True)) == answer_count

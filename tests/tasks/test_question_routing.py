@@ -13,6 +13,7 @@ from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.mail.replies import resolve_opinion_target
 from peer.storage.tasks import Task
+from peer.tasks.assignee import get_local_capacity
 from peer.tasks.autonomy import enable_autonomy
 from peer.tick import questions
 from peer.views.briefing import build_briefing
@@ -30,6 +31,7 @@ from soma_protocol.messages import (
     Research,
     Retraction,
 )
+from tests.support import homes
 from tests.support.network import CLUSTER, Network, make_network
 
 QUESTION = "Why do the valves fail?"
@@ -432,3 +434,34 @@ def test_tick_with_nothing_new_reads_no_question(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(questions, "QuestionLog", follow_ups.append)
     team.run(2)
     assert follow_ups == []
+
+
+@pytest.mark.parametrize(("disputed_count", "is_unread"), [(0, True), (3, False)])
+def test_quotation_from_a_discredited_peer_is_not_left_unread(
+    disputed_count: int, is_unread: bool
+) -> None:
+    team = Team()
+    network = team.network
+    lies = [
+        network.send("abe", "all", Insight(text=f"Claim {number}.")).ids[0] for number in range(3)
+    ]
+    team.run(1)
+    for lie in lies[:disputed_count]:
+        network.send("ann", "all", Dispute(because="false"), re=lie)
+    question_id = team.ask("ann")
+    team.run(1)
+    network.send("abe", "ann", Answer(text=RUST, claims=(lies[0],)), re=question_id, depth=1)
+    team.run(2)
+    [answer] = [row for row in network.messages("ann") if row.kind == Answer.kind]
+    assert (answer.read_at is None) == is_unread
+
+
+def test_pending_answer_does_not_reduce_the_advertised_capacity() -> None:
+    team = Team(bob=RUST)
+    bob = team.network.peers["bob"]
+    free_before = get_local_capacity(bob).free
+    team.stalled.add("bob")
+    team.ask("ann", QUESTION, "bob")
+    team.run(3)
+    assert len(homes.list_tasks(bob, "open")) == 1
+    assert get_local_capacity(bob).free == free_before
