@@ -299,9 +299,9 @@ def test_bystander_sees_a_researched_question_as_answered() -> None:
     question_id = team.ask("ann")
     bystander = team.network.peers["abe"]
     team.network.tick("abe")
-    assert bystander.home.messages.get(question_id).read_at is None
+    assert homes.get_message(bystander, question_id).read_at is None
     team.run()
-    assert bystander.home.messages.get(question_id).read_at is not None
+    assert homes.get_message(bystander, question_id).read_at is not None
     assert not team.is_open("abe", question_id)
     beliefs = Beliefs(bystander.home, bystander.address, bystander.clock.wall_ms())
     (topic,) = build_digest(beliefs).topics
@@ -309,7 +309,7 @@ def test_bystander_sees_a_researched_question_as_answered() -> None:
 
     repeated_id = team.ask("ann", REWORDED)
     team.run(1)
-    assert bystander.home.messages.get(repeated_id).read_at is not None
+    assert homes.get_message(bystander, repeated_id).read_at is not None
 
 
 def test_digest_lists_a_repeated_lesson_once_and_has_no_topic_local() -> None:
@@ -331,9 +331,7 @@ def test_published_question_is_researched_after_it_is_read_unless_the_reader_rep
     question_id = team.ask("ann", QUESTION, "bob")
     team.network.tick("bob")
     bob = team.network.peers["bob"]
-    with bob.home.transaction():
-        row_id = bob.home.messages.get(question_id).row_id
-        bob.home.messages.mark_read([row_id], bob.clock.wall_ms())
+    homes.mark_read(bob, [homes.get_message(bob, question_id).row_id], bob.clock.wall_ms())
     if reply:
         team.network.send("bob", "ann", reply, re=question_id, thread=question_id)
     team.run()
