@@ -244,7 +244,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/web/highlight.py": {"highlight_snippets", "_find_lexer"},  # Caches of pure functions.
     "peer/knowledge/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
-    "peer/knowledge/questions/history.py": {"_analyze_question"},
+    "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},
     "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
     "peer/tasks/git.py": {"_read_version"},
     "peer/tasks/launcher.py": {"_started_workers"},
