@@ -60,6 +60,11 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
     "clocks": {"faults": {"clock-jump": 150, "clock-skew": 60, "kill": 150, "reboot": 60}},
     "hidden-orders": {"faults": {"halt": 60, "hide-orders": 100, "deleted": 40}},
     "restores": {"faults": {"restored": 50, "replay": 150, "resurrected": 50}},
+    "lost-homes": {
+        "peers": (3, 3),
+        "faults": {"lost-home": 60, "replay": 300, "resurrected": 100},
+        "traffic": {"note": 60},
+    },
     "floods": {"peers": (5, 5), "faults": {"flood-messages": 60}},
     "clones": {"peers": (5, 5), "faults": {"twin": 40, "double-use": 60, "restored": 20}},
     "full-drive": {"faults": {"halt": 60, "full": 100, "read-only": 100}},

@@ -98,6 +98,6 @@ BUGS = (
                 "claims = []",
             ),
         ),
-        scenario="restores",
+        scenario="lost-homes",
     ),
 )
