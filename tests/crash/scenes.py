@@ -48,7 +48,7 @@ def _set_up_traffic(world: World) -> None:
         Operation("", "tick", "scout"),
         Operation("", "share", "smith", (ALL,), "tin melts"),
         Operation("", "send", "core", ("scout", "smith"), "once more"),
-        Operation("", "ask", "core", ("scout",), "what else conducts?"),
+        Operation("", "ask", "core", ("scout",), "does copper conduct?"),
     )
 
 
