@@ -126,8 +126,11 @@ class Team:
             tasks = self.machines[names[0]]("tasks", "--all", "--json").json
             if states.items() <= {task["name"]: task["state"] for task in tasks}.items():
                 return
-            assert all(task["state"] != "failed" for task in tasks), tasks
-            assert time.monotonic() < deadline, tasks
+            summary = "\n".join(
+                f"{task['name']} {task['state']}: {task['reason']}" for task in tasks
+            )
+            assert all(task["state"] != "failed" for task in tasks), summary
+            assert time.monotonic() < deadline, summary
             time.sleep(0.5)
 
     def switch_off(self, name: str) -> None:
