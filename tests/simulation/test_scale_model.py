@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import cycle, islice
 from math import inf, sqrt
 from typing import Any
 
@@ -59,10 +58,9 @@ class LatencyRecorder:
 
 
 def measure_latencies(scenario: Scenario, seed: int, authors: int, rounds: int) -> list[float]:
-    """Return sampled claim latencies in ticks, with infinity for claims that did not arrive.
+    """Return each claim's latency to each peer in ticks, with infinity if it did not arrive.
 
-    Each author publishes one claim per round. The sample reuses each claim and each recipient as
-    rarely as possible, so that the latencies are independent.
+    Each author publishes one claim per round.
     """
     plan = Plan(scenario, seed, ticks=FIRST_CLAIM_ROUND + rounds + OBSERVED_TICKS, quiet=0)
     names = plan.list_peer_names()
@@ -81,13 +79,10 @@ def measure_latencies(scenario: Scenario, seed: int, authors: int, rounds: int) 
         patch.setattr(checkers, "create_checkers", create_recorder)
         run_simulation(replace(plan, messages=frozenset(slots)))
     recorder = recorders[0]
-    sample_size = max(len(recorder.published), len(names))
-    pairs = islice(
-        zip(cycle(sorted(recorder.published.items())), cycle(names), strict=False), sample_size
-    )
     return [
         (recorder.processed[item_id].get(recipient, inf) - published) / scenario.every_ms
-        for (item_id, published), recipient in pairs
+        for item_id, published in recorder.published.items()
+        for recipient in names
         if recipient != recorder.author[item_id]
     ]
 
@@ -113,9 +108,9 @@ def assert_matches_model(
     distance = compute_ks_distance(
         times, scale_model.compute_coverage_curve(scenario.peers[0], bridges)
     )
-    assert distance < KS_COEFFICIENT / sqrt(len(times)), (
-        f"distance {distance:.3f} with {len(times)} samples"
-    )
+    # Latencies that share a claim or a recipient are correlated, so they count only once.
+    sample_size = max(authors * rounds, scenario.peers[0])
+    assert distance < KS_COEFFICIENT / sqrt(sample_size), f"distance {distance:.3f}"
 
 
 def make_cluster_scenario(peers: int) -> Scenario:
