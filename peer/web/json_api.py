@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from peer.api.peer import Peer
+from peer.tasks.team_work import list_active_work
+from peer.views.peers import build_peer_rows
 
 JsonHandler = Callable[..., object]  # Takes the peer, the query and the path parameters.
 Query = Mapping[str, str]
@@ -27,7 +29,7 @@ def _parse_int_param(query: Query, name: str, default: int) -> int:
 
 _ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
-    ("peers", lambda peer, query: peer.peers()),
+    ("peers", lambda peer, query: build_peer_rows(peer.peers(), list_active_work(peer.context))),
     ("liveness", lambda peer, query: peer.liveness_history()),
     ("activity", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),
     ("notices", lambda peer, query: peer.notices()),

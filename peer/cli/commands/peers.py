@@ -14,6 +14,7 @@ from peer.formatting.status import build_neighbour_rows
 from peer.governance.authorization import get_authorization
 from peer.tasks.team_work import AnnouncedWork, list_active_work
 from peer.views.models import Neighbour
+from peer.views.peers import build_peer_rows
 
 _TITLE_CHARS = 55
 
@@ -33,21 +34,10 @@ def command(invocation: Invocation) -> None:
         [f"you can also message the stewards: {', '.join(stewards)}"] if stewards else []
     )
     work = list_active_work(peer.context)
-    rows = [
-        neighbour.to_json() | {"work": _describe_work(work, neighbour.name)}
-        for neighbour in neighbours
-    ]
+    rows = build_peer_rows(neighbours, work)
     output.print_result(
         invocation, rows, lambda: [*_format_peers(neighbours), *steward_lines, *_format_work(work)]
     )
-
-
-def _describe_work(work: list[AnnouncedWork], name: str) -> list[dict[str, object]]:
-    return [
-        {"id": entry.id, "state": entry.state, "text": entry.text}
-        for entry in work
-        if entry.peer == name
-    ]
 
 
 def _format_work(work: list[AnnouncedWork]) -> Iterator[str]:
