@@ -64,7 +64,7 @@ def run_turn(agent: OpenAgent, prompt: str) -> str:
     return "\n".join((request.system, request.history, request.user))
 
 
-def test_codex_receives_what_claude_learned_only_in_the_same_repository(team: Team) -> None:
+def test_insight_from_claude_reaches_codex_only_in_the_same_repository(team: Team) -> None:
     """INJECT-1, SCOPE-1."""
     laptop, desktop = team
     shop = create_clone(laptop, "shop", "git@example.org:team/shop.git")

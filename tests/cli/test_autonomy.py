@@ -26,7 +26,7 @@ def list_missing(status: dict[str, Any]) -> set[str]:
     return {requirement["name"] for requirement in status["missing"]} - {"sandbox"}
 
 
-def test_on_lists_what_is_missing_and_off_keeps_the_budget(cli: PeerCli) -> None:
+def test_on_lists_missing_prerequisites_and_off_keeps_the_budget(cli: PeerCli) -> None:
     assert cli("autonomy", "show", "--json").json["enabled"] is False
     cli("config", "set", "work.normal", "absent")
     status = cli("autonomy", "on", "--budget", "2.5", "--json").json

@@ -132,7 +132,7 @@ def restore_after_publishing(network: Network) -> None:
     network.run_rounds(2)
 
 
-def test_restored_author_takes_back_what_it_published_after_the_backup() -> None:
+def test_restored_author_recovers_insights_published_after_the_backup() -> None:
     """KEEP-3."""
     network = make_network()
     restore_after_publishing(network)

@@ -117,15 +117,17 @@ def test_agent_that_uses_the_command_line_gives_feedback(
 
 def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer: PeerCli) -> None:
     """TRUST-4."""
-    theirs = share(peer)
+    other_insight = share(peer)
     outdated, mistaken = share(peer, "Use port 80", "core"), share(peer, "Tin floats", "core")
 
     async def scenario() -> None:
         async with connect_session(peer, "core", peer.base) as core:
-            await core("rate_insight", id=theirs[:8], verdict="retract", fails=True)
+            await core("rate_insight", id=other_insight[:8], verdict="retract", fails=True)
             await core("rate_insight", id=mistaken, verdict="helped", fails=True)
             homes.set_wake_depth(core.peer.context, core.lock.session_id, 1)
-            await core("rate_insight", id=theirs[:8], verdict="wrong", reason="It takes an hour")
+            await core(
+                "rate_insight", id=other_insight[:8], verdict="wrong", reason="It takes an hour"
+            )
             await core("rate_insight", id=mistaken, verdict="retract", fails=True)
             await core("share_insight", text="Use port 81", supersedes=outdated, fails=True)
             homes.set_wake_depth(core.peer.context, core.lock.session_id, 0)
@@ -133,5 +135,5 @@ def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer:
             await core("share_insight", text="Use port 81", supersedes=outdated[:8])
 
     run_async(scenario)
-    assert list_evidence(peer) == [("wrong", theirs)]
+    assert list_evidence(peer) == [("wrong", other_insight)]
     assert (get_state(peer, outdated), get_state(peer, mistaken)) == ("superseded", "retracted")

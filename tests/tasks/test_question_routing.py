@@ -199,7 +199,7 @@ def test_question_moves_on_at_once_from_a_peer_at_its_daily_limit() -> None:
     assert team.researchers == ["cat"]
 
 
-def test_question_that_nobody_knows_is_put_to_each_agent_once() -> None:
+def test_unanswerable_question_is_put_to_each_agent_once() -> None:
     """ASKED-10."""
     team = Team(bob="UNKNOWN", cat="UNKNOWN")
     team.ask("ann")

@@ -245,7 +245,7 @@ class QuestionHistory:
         )
 
     def _is_addressed_to(self, address: str) -> bool:
-        """Return whether the asker chose a peer. A direct question may be forwarded to anybody."""
+        """Return whether the asker chose a peer. A direct question may be forwarded to any peer."""
         researchers = [assignment.researcher for assignment in self.assignments]
         return not self.node.is_public or address in (self.asker, *self.body.first, *researchers)
 

@@ -42,7 +42,7 @@ class Tools(Protocol):
 
 @record
 class AgentRun:
-    """What an agent did in one run, for the bill and for the measurements.
+    """The cost and outcome of one run of an agent.
 
     Attributes:
         cost: The cost in millionths of a US dollar.
@@ -191,7 +191,7 @@ class ScriptedAgent:
         return step | {"action": "do", **task}
 
     def _list_remaining_services(self, prompt: str, tools: Tools) -> Iterator[Service]:
-        """Yield the goal's services on which nobody is known to have worked, in random order."""
+        """Yield the goal's services that have no known earlier task, in random order."""
         services = [Service(*fields) for fields in _GOAL_LINE.findall(prompt)]
         for service in self._rng.sample(services, len(services)):
             if re.search(rf"Migrate {service.name}\b", prompt):

@@ -2,7 +2,7 @@
 
 Each service belongs to one area and uses one component, which may belong to another area. The
 component works on the new platform only with the right limit, which the specialist for its area
-knows. Anybody else must be told, or find it by costly experiments.
+knows. Other agents must be told, or find it by costly experiments.
 """
 
 from __future__ import annotations
