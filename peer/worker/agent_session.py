@@ -29,7 +29,6 @@ from peer.tasks.transcript import TranscriptEntry, append_transcript
 from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
-from peer.worker.engines import CommandEngine
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.lesson_line import extract_lesson
 from peer.worker.outcome import AttemptOutcome
@@ -111,7 +110,7 @@ class _AgentSession:
 
     def run(self) -> AttemptOutcome:
         """Run turns until one ends without new notes, and record the end of the session."""
-        has_tools = not isinstance(self._choice.engine, CommandEngine)
+        has_tools = self._choice.engine.has_task_tools
         new_notes = self._peer.home.tasks.list_notes(self._attempt.task, undelivered=True)
         prompt = build_prompt(self._attempt, self._choice.previous_session, has_tools=has_tools)
         agent = f"{self._choice.name} {self._choice.model}".rstrip()
@@ -205,7 +204,7 @@ class _AgentSession:
         if final_event.question:
             return self._build_question_outcome(final_event.question)
         return self._build_outcome(
-            final_event.answer or answer, final_event.error, final_event.is_outage
+            final_event.answer or answer, final_event.error, final_event.error_kind == "outage"
         )
 
     def _start_subtasks(self) -> None:

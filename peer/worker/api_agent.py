@@ -272,7 +272,8 @@ class ApiAgent:
                 )
                 reply = self._format.parse_reply(response)
             except HttpRequestError as error:
-                return {"error": str(error), "is_outage": isinstance(error, HttpConnectionError)}
+                kind = "outage" if isinstance(error, HttpConnectionError) else ""
+                return {"error": str(error), "error_kind": kind}
             except (LookupError, TypeError, ValueError, AttributeError):
                 return {
                     "error": (

@@ -57,9 +57,16 @@ class ToolCall:
 
 @dataclass(frozen=True)
 class ErrorResponse:
-    """An HTTP error instead of an answer, such as 429 for a rate limit or 529 for overload."""
+    """An HTTP error instead of an answer, such as 429 for a rate limit or 529 for overload.
+
+    Attributes:
+        headers: Further response headers, such as `Retry-After`.
+        body: The response body, instead of a generic error in the API's format.
+    """
 
     status: int
+    headers: dict[str, str] = field(default_factory=dict)
+    body: Json | None = None
 
 
 ModelResponse = str | ToolCall | ErrorResponse
@@ -124,7 +131,7 @@ class _Handler(BaseHTTPRequestHandler):
         answer = self.server.respond(read(body))
         if isinstance(answer, ErrorResponse):
             error = {"type": "api_error", "message": "scripted error"}
-            self._send(answer.status, json.dumps({"type": "error", "error": error}))
+            self._send_error(answer, {"type": "error", "error": error})
             return
         events = write(answer, body["model"])
         lines = [f"event: {event['type']}\ndata: {json.dumps(event)}\n\n" for event in events]
@@ -142,13 +149,24 @@ class _Handler(BaseHTTPRequestHandler):
         answer = self.server.respond(_parse_google_request(body))
         if isinstance(answer, ErrorResponse):
             error = {"code": answer.status, "message": "scripted error"}
-            self._send(answer.status, json.dumps({"error": error}))
+            self._send_error(answer, {"error": error})
             return
         event = json.dumps(_build_google_response(answer))
         self._send(200, f"data: {event}\n\n", "text/event-stream")
 
-    def _send(self, status: int, text: str, kind: str = "application/json") -> None:
+    def _send_error(self, error: ErrorResponse, default_body: Json) -> None:
+        self._send(error.status, json.dumps(error.body or default_body), headers=error.headers)
+
+    def _send(
+        self,
+        status: int,
+        text: str,
+        kind: str = "application/json",
+        headers: dict[str, str] | None = None,
+    ) -> None:
         self.send_response(status)
+        for name, value in (headers or {}).items():
+            self.send_header(name, value)
         self.send_header("Content-Type", kind)
         self.send_header("Content-Length", str(len(text.encode())))
         with suppress(ConnectionError):  # The user may have interrupted the turn.

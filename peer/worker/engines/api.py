@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from peer.core import settings
 from peer.core.version import python_command
 from peer.sandbox.launch import Launch
-from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent, Turn
+from peer.worker.engines.driver import decode_event
 from soma_protocol.records import field_names
 
 
@@ -22,6 +22,7 @@ class ApiEngine:
     install_hint = "allow pay-per-token usage with `peer config set api.paid yes`"
     login_command = "peer config set api.key FILE"
     accepts_live_input = False
+    has_task_tools = True
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
 
@@ -56,12 +57,7 @@ class ApiEngine:
 
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from the API agent into an event."""
-        try:
-            fields = dict(json.loads(line))
-            entries = tuple(TranscriptEntry(*entry) for entry in fields.pop("transcript", ()))
-            return EngineEvent(transcript=entries, **fields)
-        except (TypeError, ValueError):
-            return EngineEvent(text=line)
+        return decode_event(line)
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of the API agent in the middle of a turn."""

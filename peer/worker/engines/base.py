@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from typing import Protocol
+from typing import Literal, Protocol
 
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
@@ -12,6 +12,10 @@ from peer.tasks.confinement import SandboxMode
 from peer.tasks.transcript import TranscriptEntry
 from soma_protocol.records import record
 from soma_protocol.tasks import AccessLevel
+
+# The errors for which the engine is paused, and which do not count as a failed attempt of the task.
+# An empty string means that the engine has not classified the error.
+ErrorKind = Literal["", "usage_limit", "outage", "login"]
 
 
 @record(kw_only=True)
@@ -78,6 +82,21 @@ class Turn:
         return environment
 
 
+@record
+class UsageWindow:
+    """The state of one period of a subscription, as the agent program reports it.
+
+    Attributes:
+        name: The program's name for the window, such as `five_hour`.
+        used_percent: The share that has been used, from 0 to 100.
+        reset_at_ms: The Unix time at which the window ends, or 0 if not reported.
+    """
+
+    name: str
+    used_percent: int
+    reset_at_ms: int = 0
+
+
 @record(kw_only=True)
 class EngineEvent:
     """The meaning of one line of an agent program's output.
@@ -87,6 +106,7 @@ class EngineEvent:
         transcript: The line's steps for the task's transcript. If there are none, `text` counts as
             a message of the agent.
         session: The engine's ID for the session, if the line gives it.
+        model: The model that the program uses, if the line gives it.
         calls: The number of tool calls that started, minus those that ended.
         tokens: The session's total tokens, including resumed turns, or 0 if not reported.
         micro_usd: The session's total cost in millionths of a dollar, or 0 if not reported.
@@ -95,12 +115,15 @@ class EngineEvent:
         answer: The agent's answer.
         question: The question with which an agent that has no tools ended its turn.
         error: The error that ended the turn.
-        is_outage: Whether the engine knows that the error is an outage of the model's service.
+        error_kind: The class of the error, if a status code or a structured event gives it.
+        reset_at_ms: The Unix time at which a usage limit ends, or 0 if not reported.
+        usage_windows: The subscription's windows, if the line reports them.
     """
 
     text: str = ""
     transcript: tuple[TranscriptEntry, ...] = ()
     session: str = ""
+    model: str = ""
     calls: int = 0
     tokens: int = 0
     micro_usd: int = 0
@@ -109,7 +132,9 @@ class EngineEvent:
     answer: str = ""
     question: str = ""
     error: str = ""
-    is_outage: bool = False
+    error_kind: ErrorKind = ""
+    reset_at_ms: int = 0
+    usage_windows: tuple[UsageWindow, ...] = ()
 
 
 class Engine(Protocol):
@@ -120,6 +145,7 @@ class Engine(Protocol):
         install_hint: The command or advice for installing it.
         login_command: The command that logs it in, or empty.
         accepts_live_input: Whether it reads notes in the middle of a turn.
+        has_task_tools: Whether its agent gets the task's MCP tools.
         arguments: The command that the user configured, if any.
         paid_keys: The API key variables that override its login.
     """
@@ -128,6 +154,7 @@ class Engine(Protocol):
     install_hint: str
     login_command: str
     accepts_live_input: bool
+    has_task_tools: bool
     arguments: Sequence[str]
     paid_keys: Sequence[str]
 

@@ -68,6 +68,7 @@ class ClaudeEngine:
     install_hint = "npm install -g @anthropic-ai/claude-code"
     login_command = "claude auth login"
     accepts_live_input = True
+    has_task_tools = True
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 

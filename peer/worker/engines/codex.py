@@ -72,6 +72,7 @@ class CodexEngine:
     install_hint = "npm install -g @openai/codex"
     login_command = "codex login"
     accepts_live_input = False
+    has_task_tools = True
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
     _error = ""

@@ -27,6 +27,7 @@ class CommandEngine:
     """
 
     accepts_live_input = False
+    has_task_tools = False
 
     def __init__(self, command: str, built_in: Mapping[str, Engine] | None = None) -> None:
         """Parse the configured command.
