@@ -6,6 +6,7 @@ package downloads.
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -44,6 +45,41 @@ name = "local"
 base_url = "{url}/v1"
 wire_api = "responses"
 """
+GEMINI_SETTINGS = {
+    "security": {"auth": {"selectedType": "gemini-api-key"}},
+    "general": {"enableAutoUpdate": False, "enableAutoUpdateNotification": False},
+    "privacy": {"usageStatisticsEnabled": False},
+}
+OPENCODE_VARIABLES = {
+    "OPENCODE_DISABLE_AUTOUPDATE": "1",
+    "OPENCODE_DISABLE_MODELS_FETCH": "1",
+    # Before it loads any plugin, opencode tries for a minute to install a package.
+    "npm_config_offline": "true",
+}
+
+
+def build_gemini_variables(model: FakeModel) -> dict[str, str]:
+    """Return the variables that make Gemini CLI use a scripted model."""
+    return {
+        "GEMINI_API_KEY": "any",
+        "GEMINI_MODEL": "gemini-2.5-flash",  # A fixed model needs no routing request.
+        "GOOGLE_GEMINI_BASE_URL": model.url,
+    }
+
+
+def build_opencode_config(model: FakeModel) -> str:
+    """Return an `opencode.json` that makes opencode use a scripted model."""
+    provider = {
+        "npm": "@ai-sdk/anthropic",
+        "options": {"baseURL": f"{model.url}/v1", "apiKey": "any"},
+        "models": {"scripted": {}, "other": {}},
+    }
+    config = {
+        "model": "local/scripted",
+        "provider": {"local": provider},
+        "agent": {"title": {"disable": True}},
+    }
+    return json.dumps(config)
 
 
 class AgentAccount(PeerCli):
@@ -92,8 +128,20 @@ class AgentAccount(PeerCli):
         with serve_model(script) as model:
             settings.write_text(CODEX.format(url=model.url) + original)
             self.env["ANTHROPIC_BASE_URL"] = model.url
+            self.env |= build_gemini_variables(model) | OPENCODE_VARIABLES
+            self.write_gemini_settings()
+            opencode_config = Path(self.env["HOME"]) / ".config/opencode/opencode.json"
+            opencode_config.parent.mkdir(parents=True, exist_ok=True)
+            opencode_config.write_text(build_opencode_config(model))
             yield model
         settings.write_text(original)
+
+    def write_gemini_settings(self) -> None:
+        """Answer the first-run dialogs of Gemini CLI, and keep its other settings."""
+        path = Path(self.env["HOME"]) / ".gemini/settings.json"
+        path.parent.mkdir(exist_ok=True)
+        settings = json.loads(path.read_text()) if path.exists() else {}
+        path.write_text(json.dumps(settings | GEMINI_SETTINGS))
 
     def run_turn(self, agent: str, prompt: str, script: ModelScript, *arguments: str) -> FakeModel:
         """Run an agent program for one prompt, and return the model with its recorded requests."""

@@ -7,30 +7,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.agents.account import AgentAccount
+from tests.agents.account import AgentAccount, build_gemini_variables
 from tests.agents.model import FakeModel
 from tests.agents.terminal import Terminal, open_terminal
-
-_SETTINGS = {
-    "security": {"auth": {"selectedType": "gemini-api-key"}},
-    "general": {"enableAutoUpdate": False, "enableAutoUpdateNotification": False},
-    "privacy": {"usageStatisticsEnabled": False},
-}
 
 
 def prepare_gemini(account: AgentAccount, directory: Path, model: FakeModel) -> dict[str, str]:
     """Answer the first-run dialogs, and return an environment that selects the scripted model."""
-    folder = Path(account.env["HOME"]) / ".gemini"
-    folder.mkdir(exist_ok=True)
-    path = folder / "settings.json"
-    settings = json.loads(path.read_text()) if path.exists() else {}
-    path.write_text(json.dumps(settings | _SETTINGS))
-    (folder / "trustedFolders.json").write_text(json.dumps({str(directory): "TRUST_FOLDER"}))
-    return account.environment | {
-        "GEMINI_API_KEY": "any",
-        "GEMINI_MODEL": "gemini-2.5-flash",  # A fixed model needs no routing request.
-        "GOOGLE_GEMINI_BASE_URL": model.url,
-    }
+    account.write_gemini_settings()
+    trusted_folders = Path(account.env["HOME"]) / ".gemini/trustedFolders.json"
+    trusted_folders.write_text(json.dumps({str(directory): "TRUST_FOLDER"}))
+    return account.environment | build_gemini_variables(model)
 
 
 @contextmanager

@@ -133,6 +133,9 @@ class _Handler(BaseHTTPRequestHandler):
             error = {"type": "api_error", "message": "scripted error"}
             self._send_error(answer, {"type": "error", "error": error})
             return
+        if path.endswith("/messages") and not body.get("stream"):
+            self._send(200, json.dumps(_build_anthropic_message(answer)))
+            return
         events = write(answer, body["model"])
         lines = [f"event: {event['type']}\ndata: {json.dumps(event)}\n\n" for event in events]
         self._send(200, "".join(lines), "text/event-stream")
@@ -186,6 +189,19 @@ def _parse_anthropic_request(body: Json) -> ModelRequest:
             is_tool_result = part.get("type") == "tool_result"
             messages.append(("tool" if is_tool_result else message["role"], _extract_text(part)))
     return _build_request(messages, [tool["name"] for tool in body.get("tools", ())])
+
+
+def _build_anthropic_message(answer: str | ToolCall) -> Json:
+    """Return an answer as one response of Anthropic's API."""
+    block: Json = {"type": "text", "text": answer}
+    stop_reason = "end_turn"
+    if isinstance(answer, ToolCall):
+        block = {"type": "tool_use", "id": _make_id("toolu"), "name": answer.tool}
+        block["input"] = answer.arguments
+        stop_reason = "tool_use"
+    message = {"id": _make_id("msg"), "type": "message", "role": "assistant", "content": [block]}
+    usage = {"input_tokens": getattr(answer, "tokens", 1), "output_tokens": 1}
+    return message | {"stop_reason": stop_reason, "usage": usage}
 
 
 def _build_anthropic_events(answer: str | ToolCall, model: str) -> Iterator[Json]:

@@ -2,35 +2,19 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.agents.account import AgentAccount
+from tests.agents.account import OPENCODE_VARIABLES, AgentAccount, build_opencode_config
 from tests.agents.model import FakeModel
 from tests.agents.terminal import Terminal, open_terminal
 
 
 def build_opencode_environment(account: AgentAccount, model: FakeModel) -> dict[str, str]:
     """Return an environment in which opencode uses the scripted model and downloads nothing."""
-    provider = {
-        "npm": "@ai-sdk/anthropic",
-        "options": {"baseURL": f"{model.url}/v1", "apiKey": "any"},
-        "models": {"scripted": {}, "other": {}},
-    }
-    config = {
-        "model": "local/scripted",
-        "provider": {"local": provider},
-        "agent": {"title": {"disable": True}},
-    }
-    return account.environment | {
-        "OPENCODE_CONFIG_CONTENT": json.dumps(config),
-        "OPENCODE_DISABLE_AUTOUPDATE": "1",
-        "OPENCODE_DISABLE_MODELS_FETCH": "1",
-        # Before it loads any plugin, opencode tries for a minute to install a package.
-        "npm_config_offline": "true",
-    }
+    config = {"OPENCODE_CONFIG_CONTENT": build_opencode_config(model)}
+    return account.environment | OPENCODE_VARIABLES | config
 
 
 @contextmanager

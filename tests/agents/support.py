@@ -21,7 +21,20 @@ from tests.agents.model import ModelRequest, ModelScript, ToolCall
 HANG_TIMEOUT_S = 300.0
 for_each_agent = pytest.mark.parametrize("agent", ["claude", "codex"])
 
-SHELL_TOOLS = {"claude": ("Bash", "command"), "codex": ("exec_command", "cmd")}
+SHELL_TOOLS = {
+    "claude": ("Bash", "command"),
+    "codex": ("exec_command", "cmd"),
+    "gemini": ("run_shell_command", "command"),
+    "opencode": ("bash", "command"),
+    "api": ("shell", "command"),
+}
+TASK_TOOL_PREFIXES = {
+    "claude": "mcp__peer__",
+    "codex": "mcp__peer__",
+    "gemini": "mcp_peer_",
+    "opencode": "peer_",
+    "api": "",
+}
 STILL_RUNNING = re.compile(r"Process running with session ID (\d+)")
 
 
@@ -29,6 +42,11 @@ def shell_call(agent: str, command: str) -> ToolCall:
     """Return a call of an agent program's shell tool."""
     tool, argument = SHELL_TOOLS[agent]
     return ToolCall(tool, {argument: command})
+
+
+def task_tool_call(agent: str, tool: str, **arguments: object) -> ToolCall:
+    """Return a call of one of the task's tools, under the name that an agent program gives it."""
+    return ToolCall(TASK_TOOL_PREFIXES[agent] + tool, arguments)
 
 
 def poll_running_command(request: ModelRequest) -> ToolCall | None:
