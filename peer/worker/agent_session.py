@@ -203,9 +203,7 @@ class _AgentSession:
         )
         if final_event.question:
             return self._build_question_outcome(final_event.question)
-        return self._build_outcome(
-            final_event.answer or answer, final_event.error, final_event.error_kind == "outage"
-        )
+        return self._build_outcome(final_event.answer or answer, final_event)
 
     def _start_subtasks(self) -> None:
         """Start a worker when the agent has added a task or answered the question of one.
@@ -362,17 +360,22 @@ class _AgentSession:
         error = f"the agent asked a question that nobody can answer: {one_line(question, 200)}"
         return AttemptOutcome(error=error)
 
-    def _build_outcome(self, answer: str, error: str, is_outage: bool) -> AttemptOutcome:
-        if (outcome := self._find_result("" if error else answer)) is not None:
+    def _build_outcome(self, answer: str, event: EngineEvent) -> AttemptOutcome:
+        if (outcome := self._find_result("" if event.error else answer)) is not None:
             clear_cooldown(self._peer, self._choice.name)
             return outcome
         if (budget_outcome := check_budget(self._peer, self._attempt.task)) is not None:
             return budget_outcome  # The engine probably stopped for this reason.
-        error = one_line(error or "the agent exited without a result", 300)
-        until_ms = cooldown_end_ms(error, self._now_ms(), is_outage=is_outage)
+        error = one_line(event.error or "the agent exited without a result", 300)
+        until_ms = cooldown_end_ms(event, self._now_ms())
         if until_ms is not None:
             start_cooldown(
-                self._peer, self._choice.name, error, until_ms, self._choice.engine.login_command
+                self._peer,
+                self._choice.name,
+                error,
+                until_ms,
+                self._choice.engine.login_command,
+                event.error_kind,
             )
             # Another engine may be able to start at once.
             return AttemptOutcome(error=error, retry_at_ms=self._now_ms())

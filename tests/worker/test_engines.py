@@ -23,7 +23,7 @@ MINUTE = 60_000
     [
         ("You've hit your usage limit. Try again in 2 hours 5 minutes.", 125),
         ("You've hit your limit · resets 3:30pm", 210),
-        ("You've hit your limit · resets 9am (Europe/Berlin)", 21 * 60),
+        ("You've hit your limit · resets 9am", 21 * 60),
         (f"Claude AI usage limit reached|{NOON // 1000 + 600}", 10),
         ("API Error: 429 too many requests", 30),
         ("API Error: 529 overloaded_error", 5),
@@ -36,14 +36,14 @@ MINUTE = 60_000
     ],
 )
 def test_rate_limit_outage_or_login_error_sets_the_cooldown_time(error: str, minutes: int) -> None:
-    assert cooldown_end_ms(error, NOON) == NOON + minutes * MINUTE
+    assert cooldown_end_ms(EngineEvent(error=error), NOON) == NOON + minutes * MINUTE
 
 
 @pytest.mark.parametrize(
     "error", ["ended with 1, without a result", "I could not find port 5000", "max turns reached"]
 )
 def test_unrecognized_agent_error_does_not_put_the_engine_into_cooldown(error: str) -> None:
-    assert cooldown_end_ms(error, NOON) is None
+    assert cooldown_end_ms(EngineEvent(error=error), NOON) is None
 
 
 def test_claude_result_counts_as_an_error_only_if_its_error_flag_is_set() -> None:

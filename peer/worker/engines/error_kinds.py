@@ -1,0 +1,90 @@
+"""Tell a usage limit, a failed login or an outage from an ordinary failure of a task.
+
+A status code decides where there is one. Wording is the fallback. An error of these kinds is
+retried without limit, so the patterns match the phrases of providers and agent programs, and never
+a single word such as "login", "quota" or "connection", which a task's own output may contain.
+"""
+
+from __future__ import annotations
+
+import re
+from http import HTTPStatus
+
+from peer.worker.engines.base import ErrorKind
+
+
+def _compile(*alternatives: str) -> re.Pattern[str]:
+    return re.compile("|".join(alternatives), re.IGNORECASE | re.MULTILINE)
+
+
+_PERIOD = r"(?:usage|rate|spend(?:ing)?|session|hour(?:ly)?|daily|weekly|monthly|credit|plan)"
+_USAGE_LIMIT = _compile(
+    r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted|used up) (?:your|the)\b[^.\n]{0,60}"
+    r"\b(?:limits?|quota|capacity|allowance|credits)\b",
+    rf"\b(?:{_PERIOD}|opus|sonnet|key)[ _-]?limit (?:\w+ ){{0,2}}(?:reached|exceeded|hit)\b",
+    rf"\b(?:reached|exceeded?)\b[^.\n]{{0,50}}\b{_PERIOD} limits?\b",
+    r"\blimit reached\W+(?:resets|try again)",
+    r"^(?:\W*error\W+)?(?:usage|rate)[ _-]limit(?:ed)?\W*$",
+    r"\b(?:been|being|are|temporarily) rate[ -]limited\b",
+    r"\b(?:rate_limit|usage_limit|billing_hard_limit)_(?:error|exceeded|reached)\b",
+    r"(?:RateLimit|UsageLimit|Quota|Throttling)(?:Error|Exception)\b",
+    r"\b(?:insufficient|out of|no more|requires more)[ _](?:\w+ )?(?:usage|credits?|quota)\b",
+    r"\binsufficient[ _]balance\b",
+    r"(?<!disk )\bquota[ _](?:\w+ ){0,2}(?:exceeded|exhausted|reached)\b",
+    r"\bresource(?:_| has been )exhausted\b",
+    r"\bcredit balance is too low\b|\btoo many requests\b|\bpayment required\b",
+)
+_LOGIN = _compile(
+    r"\bnot (?:logged|signed) in\b|\bnot authenticated\b|\bfailed to authenticate\b",
+    r"\b(?:please|must) (?:re-?)?(?:log ?in|sign in|authenticate)\b|\b(?:log ?|sign )in again\b",
+    r"\brun \W?(?:/|[\w-]+ (?:auth )?)login\b|\bset an auth method\b",
+    r"\b(?:invalid|incorrect|missing|expired|no)[ _](?:x-)?api[ _-]key\b",
+    r"\bapi[ _-]key[ _](?:is )?(?:not valid|invalid|missing|expired|not set)\b",
+    r"\bauthentication(?:_error|_failed|Error| required)\b|\bno auth credentials\b",
+    r"\b(?:oauth|access|refresh|authentication) (?:token|session)\b.{0,30}"
+    r"(?:expired|revoked|refresh|invalidated)",
+    r"\b401\W+unauthorized\b",
+)
+_OUTAGE = _compile(
+    r"\boverloaded(?:_error\b|\W*$)|\b(?:model|server|api|engine)s? (?:is|are) (?:\w+ )?overloaded",
+    r"\bexperiencing high (?:demand|load)\b|\bis at capacity\b|\bno capacity available\b",
+    r"\bstream disconnected\b|\bunable to connect to (?:the )?api\b|\bcannot connect to api\b",
+    r"\bAPI(?:Connection|Timeout)Error\b|\berror sending request for url\b",
+    r"\bapi error\W+(?:connection error|request timed out|.{0,40}fetch failed)",
+    r"^(?:\W*error\W+)?(?:connection error|request timed out)\W*$",
+    r"\b50[234]\W+(?:bad gateway|service unavailable|gateway time-?out)\b",
+)
+_STATUS = _compile(
+    r"\b(?:api error|unexpected status|last status|error code|returned (?:http|status))"
+    r"\W{1,3}([45]\d\d)\b"
+)
+
+
+def classify_status(status: object, message: str = "") -> ErrorKind:
+    """Return the kind of error for a model API's HTTP status, or "" for an ordinary failure.
+
+    Args:
+        status: The status code. Any other value is ignored.
+        message: The response's body. Some providers report an empty balance with status 400 or 403.
+    """
+    if status in (HTTPStatus.PAYMENT_REQUIRED, HTTPStatus.TOO_MANY_REQUESTS):
+        return "usage_limit"
+    if status == HTTPStatus.UNAUTHORIZED:
+        return "login"
+    if status == HTTPStatus.REQUEST_TIMEOUT or (isinstance(status, int) and 500 <= status < 600):
+        return "outage"
+    return _classify_wording(message) or ("login" if status == HTTPStatus.FORBIDDEN else "")
+
+
+def classify_message(message: str) -> ErrorKind:
+    """Return the kind of error for an agent program's message, or "" for an ordinary failure."""
+    status = _STATUS.search(message)
+    return classify_status(status and int(status[1]), message)
+
+
+def _classify_wording(message: str) -> ErrorKind:
+    if _USAGE_LIMIT.search(message):
+        return "usage_limit"
+    if _LOGIN.search(message):
+        return "login"
+    return "outage" if _OUTAGE.search(message) else ""
