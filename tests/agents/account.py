@@ -130,7 +130,7 @@ class AgentAccount(PeerCli):
             self.env["ANTHROPIC_BASE_URL"] = model.url
             self.env |= build_gemini_variables(model) | OPENCODE_VARIABLES
             self.write_gemini_settings()
-            opencode_config = Path(self.env["HOME"]) / ".config/opencode/opencode.json"
+            opencode_config = Path(self.env["XDG_CONFIG_HOME"]) / "opencode/opencode.json"
             opencode_config.parent.mkdir(parents=True, exist_ok=True)
             opencode_config.write_text(build_opencode_config(model))
             yield model

@@ -41,7 +41,8 @@ STILL_RUNNING = re.compile(r"Process running with session ID (\d+)")
 def shell_call(agent: str, command: str) -> ToolCall:
     """Return a call of an agent program's shell tool."""
     tool, argument = SHELL_TOOLS[agent]
-    return ToolCall(tool, {argument: command})
+    description = {"description": "Run a command"} if agent == "opencode" else {}
+    return ToolCall(tool, {argument: command, **description})
 
 
 def task_tool_call(agent: str, tool: str, **arguments: object) -> ToolCall:
