@@ -70,6 +70,11 @@ CUSTOM_SECTIONS = {
         "command that runs an agent; the prompt replaces {prompt} or is added as the last argument",
         check_required_command,
     ),
+    "acp": define_setting(
+        "",
+        "command that starts an agent which speaks the Agent Client Protocol on stdin and stdout",
+        check_required_command,
+    ),
 }
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
@@ -309,6 +314,11 @@ class WorkSettings:
         "additional environment variables that hold an agent's credentials",
         check_variable_names,
     )
+    expose_login: str = define_setting(
+        "",
+        "engines that may run other peers' tasks although those tasks can read the engine's login",
+        check_engine_list,
+    )
     wrap: str = define_setting(
         "",
         "command that wraps every agent and command, such as your own sandbox",
@@ -465,6 +475,7 @@ class Settings:
     Attributes:
         methods: The commands of user-defined task methods, by name.
         engines: The commands of user-defined agent engines, by name.
+        acp: The commands of user-defined agents that speak the Agent Client Protocol, by name.
     """
 
     schedule: ScheduleSettings = ScheduleSettings()
@@ -486,6 +497,7 @@ class Settings:
     telegram: TelegramSettings = TelegramSettings()
     methods: Mapping[str, str] = field(default_factory=dict)
     engines: Mapping[str, str] = field(default_factory=dict)
+    acp: Mapping[str, str] = field(default_factory=dict)
 
 
 _DEFAULTS = Settings()

@@ -25,6 +25,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
 SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.78"
+TOOL_SOCKET = "tools.sock"  # In the control directory.
 # srt and Claude Code make this directory writable by default, and all their runs share it.
 _SHARED_TEMPORARY_DIRECTORY = "/tmp/claude"
 _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
@@ -100,6 +101,8 @@ def launch_in_sandbox(
     srt_vendor = os.path.join(os.path.dirname(os.path.dirname(os.path.realpath(srt))), "vendor")
     extra_readable = [path for path in (srt_vendor,) if os.path.isdir(path)]
     settings = srt_settings(sandbox, extra_readable)
+    if sys.platform == "darwin":
+        settings["network"]["allowUnixSockets"] = [os.path.join(sandbox.control, TOOL_SOCKET)]
     # Commands can read srt's environment in /proc, and a proxy's address may include a password.
     # It therefore goes into the settings, which lie outside the sandbox.
     environment = {**sandbox.environment, **variables, **srt_variables(sandbox)}

@@ -32,11 +32,20 @@ SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
 
 def is_trusted(peer: Context, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
+    is_foreign = _has_foreign_influence(peer, task)
+    return not (task.options.by_agent or task.code.has_agent_commits or is_foreign)
+
+
+def is_own_task(peer: Context, task: Task) -> bool:
+    """Return whether a task comes from the user or the user's agents, and from no other peer."""
+    return not _has_foreign_influence(peer, task)
+
+
+def _has_foreign_influence(peer: Context, task: Task) -> bool:
     has_remote_result = "by" in canonical.decode(task.metadata_json.encode())
-    is_foreign = (
+    return bool(
         task.options.is_reply or has_remote_result or permissions.list_involved_peers(peer, task)
     )
-    return not (task.options.by_agent or task.code.has_agent_commits or is_foreign)
 
 
 def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -> SandboxMode:

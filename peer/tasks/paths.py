@@ -14,6 +14,7 @@ RESULT_DIR = "result"  # In a task's directory: the files submitted with its res
 LOG = "log"  # In a task's directory: the output of its agent or command.
 TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent.
 WORKSPACE = "repo"  # In a task's directory: the agent's working directory.
+AGENT_STATE = "state"  # In a task's directory, before `-ENGINE`: the sessions of a confined agent.
 SKILLS = os.path.join("brain", "skills")
 
 

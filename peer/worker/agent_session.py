@@ -23,6 +23,7 @@ from peer.storage.tasks import Task, TaskNote
 from peer.tasks import autonomy_budget, brain_schema, budgets, feedback
 from peer.tasks.engine_status import clear_cooldown
 from peer.tasks.launcher import start_worker
+from peer.tasks.paths import AGENT_STATE
 from peer.tasks.permissions import get_access_level
 from peer.tasks.queue import GAVE_UP
 from peer.tasks.transcript import TranscriptEntry, append_transcript
@@ -238,6 +239,7 @@ class _AgentSession:
             login=login,
             access_level=access_level,
             inputs=attempt.inputs_directory,
+            state_directory=os.path.join(attempt.folder, f"{AGENT_STATE}-{self._choice.name}"),
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,

@@ -40,6 +40,8 @@ class Turn:
         sandbox: The policy to enforce, or None if the agent runs unconfined.
         budget_micro_usd: The budget in millionths of a dollar, or 0 for no limit.
         schema: The path of a JSON Schema for the answer, or empty.
+        state_directory: A directory of this task and engine that outlives the attempt, for an
+            agent that keeps its sessions inside the sandbox. It may not exist yet.
     """
 
     prompt: str
@@ -59,6 +61,7 @@ class Turn:
     sandbox: Sandbox | None
     budget_micro_usd: int
     schema: str = ""
+    state_directory: str = ""
 
     @property
     def has_shell(self) -> bool:
