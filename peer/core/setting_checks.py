@@ -69,8 +69,8 @@ def check_textfile_path(value: str) -> None:
 
 
 def check_price(value: str) -> None:
-    """Accept the prices of input and output tokens, such as `3/15`."""
-    if not re.fullmatch(r"\d+(\.\d+)?/\d+(\.\d+)?", value):
+    """Accept the prices of input and output tokens, such as `3/15`, or an empty value."""
+    if value and not re.fullmatch(r"\d+(\.\d+)?/\d+(\.\d+)?", value):
         raise ValueError("use INPUT/OUTPUT prices, such as 3/15")
 
 

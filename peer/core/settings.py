@@ -76,6 +76,16 @@ CUSTOM_SECTIONS = {
         check_required_command,
     ),
 }
+_PROVIDERS = "providers"  # This section has a table for each name that the user chooses.
+_BUILT_IN_ENGINES = ("api", "claude", "codex", "gemini", "opencode")
+_KEY_DESCRIPTION = (
+    "environment variable or file that holds the API key; empty uses the usual variable for "
+    "Anthropic, OpenAI and OpenRouter, and no key elsewhere"
+)
+_PRICE_DESCRIPTION = (
+    "dollars per million input/output tokens; empty means 0/0 for a local server without a key, "
+    "else the cost that the server reports, else 3/15"
+)
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 SECRET_SETTINGS = ("notify.urls",)  # Their values are never shown or passed to a task.
@@ -446,13 +456,24 @@ class ApiSettings:
         one_of("anthropic", "openai"),
     )
     url: str = define_setting("https://api.anthropic.com", "base URL of the model API", check_url)
-    key: str = define_setting(
-        "ANTHROPIC_API_KEY", "environment variable or file that holds the API key"
-    )
+    key: str = define_setting("", _KEY_DESCRIPTION)
     model: str = define_setting("claude-sonnet-5", "name of the model to call")
-    price: str = define_setting(
-        "3/15", "dollars per million input tokens and per million output tokens", check_price
+    price: str = define_setting("", _PRICE_DESCRIPTION, check_price)
+
+
+@record(kw_only=True)
+class ProviderSettings:
+    """The `[providers.NAME]` settings for a further model API, which becomes the engine NAME."""
+
+    url: str = define_setting("", "base URL of the model API", check_url)
+    shape: str = define_setting(
+        "",
+        "API format: anthropic or openai; empty means openai, except for Anthropic's own URL",
+        lambda value: one_of("anthropic", "openai")(value or "openai"),
     )
+    key: str = define_setting("", _KEY_DESCRIPTION)
+    model: str = define_setting("", "name of the model to call; empty uses the server's only model")
+    price: str = define_setting("", _PRICE_DESCRIPTION, check_price)
 
 
 @record(kw_only=True)
@@ -475,6 +496,7 @@ class Settings:
     Attributes:
         methods: The commands of user-defined task methods, by name.
         engines: The commands of user-defined agent engines, by name.
+        providers: The model APIs besides `api`, by name.
         acp: The commands of user-defined agents that speak the Agent Client Protocol, by name.
     """
 
@@ -497,6 +519,7 @@ class Settings:
     telegram: TelegramSettings = TelegramSettings()
     methods: Mapping[str, str] = field(default_factory=dict)
     engines: Mapping[str, str] = field(default_factory=dict)
+    providers: Mapping[str, ProviderSettings] = field(default_factory=dict)
     acp: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -577,10 +600,21 @@ def build_settings(values: Mapping[str, SettingValue]) -> Settings:
         sections[section][key] = value
     arguments: dict[str, Any] = dict(sections)
     for section, section_values in sections.items():
-        if section not in CUSTOM_SECTIONS:
+        if section == _PROVIDERS:
+            arguments[section] = _build_providers(section_values)
+        elif section not in CUSTOM_SECTIONS:
             fields = {_field_name(key): value for key, value in section_values.items()}
             arguments[section] = type(getattr(_DEFAULTS, section))(**fields)
     return Settings(**arguments)
+
+
+def _build_providers(values: Mapping[str, SettingValue]) -> dict[str, ProviderSettings]:
+    """Group values with names such as `ollama.url` by provider."""
+    tables: dict[str, dict[str, str]] = {}
+    for name, value in values.items():
+        provider, _, key = name.partition(".")
+        tables.setdefault(provider, {})[key] = str(value)
+    return {provider: ProviderSettings(**table) for provider, table in tables.items()}
 
 
 def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list[ResolvedSetting]:
@@ -640,7 +674,7 @@ def parse_setting(name: str, text: str, source: str | None = None) -> SettingVal
 
 def _iter_definitions() -> Iterator[tuple[str, Any]]:
     for section, defaults in declared_defaults(Settings).items():
-        if section not in CUSTOM_SECTIONS:
+        if section not in (*CUSTOM_SECTIONS, _PROVIDERS):
             for name, definition in declared_defaults(defaults).items():
                 yield f"{section}.{name.rstrip('_')}", definition
 
@@ -653,6 +687,10 @@ def _field_name(key: str) -> str:
 def _is_custom_setting(name: str) -> bool:
     """Return whether a name is a valid key in a section whose keys the user chooses."""
     section, _, key = name.partition(".")
+    if section == _PROVIDERS:
+        provider, _, key = key.partition(".")
+        is_free_name = bool(is_custom_name(provider)) and provider not in _BUILT_IN_ENGINES
+        return is_free_name and key in field_names(ProviderSettings)
     return section in CUSTOM_SECTIONS and bool(is_custom_name(key))
 
 
@@ -663,6 +701,8 @@ def get_definition(name: str) -> Any:
         UsageError: There is no such setting.
     """
     if _is_custom_setting(name):
+        if name.startswith(f"{_PROVIDERS}."):
+            return declared_defaults(ProviderSettings)[name.rpartition(".")[2]]
         return CUSTOM_SECTIONS[name.partition(".")[0]]
     definition = dict(_iter_definitions()).get(name)
     if definition is None:
@@ -711,13 +751,22 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
                 f"{path}{_describe_line(text, '', section)}: {section} is outside any section",
                 "move the setting below a header such as [schedule], or remove it",
             )
-        for key, value in values.items():
-            name = f"{section}.{key}"
-            location = f"{path}{_describe_line(text, section, key)}"
+        for table, key, value in _list_table_values(section, values):
+            name = f"{table}.{key}"
+            location = f"{path}{_describe_line(text, table, key)}"
             if name not in definitions and not _is_custom_setting(name):
                 raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))
             parsed[name] = validate_setting(name, value, f"{location}: {name}")
     return parsed
+
+
+def _list_table_values(section: str, values: Mapping[str, Any]) -> Iterator[tuple[str, str, Any]]:
+    """Yield the table's dotted name, the key and the value for each value in a section."""
+    for key, value in values.items():
+        if section == _PROVIDERS and isinstance(value, dict):
+            yield from _list_table_values(f"{section}.{key}", value)
+        else:
+            yield section, key, value
 
 
 def validate_setting(name: str, value: Any, source: str) -> SettingValue:
@@ -765,6 +814,12 @@ def _suggest_setting(name: str) -> str:
     """Return the remedy for an unknown setting, which names a similar setting if there is one."""
     from difflib import get_close_matches
 
+    section, _, key = name.partition(".")
+    if section == _PROVIDERS:
+        if (provider := key.partition(".")[0]) in _BUILT_IN_ENGINES:
+            return f"{provider} is a built-in engine; choose another name, such as my-{provider}"
+        keys = ", ".join(field_names(ProviderSettings))
+        return f"use providers.NAME.KEY with a lower-case NAME and one of the keys {keys}"
     by_key = {known_name.partition(".")[2]: known_name for known_name in list_setting_names()}
     # Fall back to comparing keys, because a long section name makes all its settings look similar.
     similar = get_close_matches(name, list_setting_names(), 1, 0.85) or [

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from peer.core import settings
 from peer.core.lock import wait_for_lock
@@ -60,19 +61,32 @@ def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> 
     return path
 
 
+def _remove_value(table: dict[str, Any], keys: Sequence[str]) -> bool:
+    """Remove a nested value and any inner table left empty, and return whether it existed."""
+    key, *inner_keys = keys
+    if key not in table or (inner_keys and not _remove_value(table[key], inner_keys)):
+        return False
+    if not inner_keys or not table[key]:
+        del table[key]
+    return True
+
+
 def _apply_changes(path: str, text: str, changes: Mapping[str, SettingValue | None]) -> str:
     from peer.core.toml_editor import TomlError, has_comments, parse_toml, update_toml
 
     try:
         sections = parse_toml(text)
         for name, value in changes.items():
-            section, _, key = name.partition(".")
+            section, *inner_names, key = name.split(".")
             if value is not None:
-                sections.setdefault(section, {})[key] = value
-            elif key in sections.get(section, {}):
-                del sections[section][key]
-                if not sections[section] and not has_comments(text, section):
-                    del sections[section]
+                table = sections.setdefault(section, {})
+                for inner_name in inner_names:
+                    table = table.setdefault(inner_name, {})
+                table[key] = value
+                continue
+            was_set = _remove_value(sections.get(section, {}), [*inner_names, key])
+            if was_set and not sections[section] and not has_comments(text, section):
+                del sections[section]
         return update_toml(text, sections)
     except TomlError as error:
         raise UsageError(f"{path} was not changed: {error}; edit it by hand") from error

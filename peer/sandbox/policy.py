@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
+from peer.core.providers import list_key_sources
 from peer.platform.shell import split_command
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.environment import allowed_environment
@@ -210,7 +211,9 @@ def _credential_paths(peer: Context) -> list[str]:
     paths = [os.path.expanduser(f"~/{name}") for name in _CREDENTIAL_PATHS]
     paths += [os.environ.get(name, "") for name in _CREDENTIAL_VARIABLES]
     # Each of these settings holds either the name of a variable or the path of a file.
-    paths += map(os.path.expanduser, (peer.settings.api.key, peer.settings.telegram.token))
+    paths += map(
+        os.path.expanduser, (*list_key_sources(peer.settings), peer.settings.telegram.token)
+    )
     for pattern in _SYSTEM_SECRETS:
         paths += [path for path in glob.glob(pattern) if os.access(path, os.R_OK)]
     return _resolve_existing(paths)

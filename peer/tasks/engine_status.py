@@ -10,6 +10,7 @@ import sys
 from typing import Final
 
 from peer.core.context import Context
+from peer.core.providers import list_enabled_providers
 from peer.platform.programs import find_program
 from peer.platform.shell import quote_argument, split_command
 from peer.tasks.environment import get_search_path
@@ -61,12 +62,9 @@ def list_installed_engines(peer: Context, entries: str) -> list[str]:
     commands = peer.settings.engines
     path = get_search_path(peer)
     names = dict.fromkeys(entry.partition(":")[0] for entry in entries.split())
-    if peer.settings.api.paid == "yes":
-        # The API engine runs in Python.
-        commands = {
-            "api": quote_argument(sys.executable),
-            **commands,
-        }
+    # The agent that calls a provider runs in Python.
+    providers = dict.fromkeys(list_enabled_providers(peer.settings), quote_argument(sys.executable))
+    commands = {**providers, **commands}
     return [
         name
         for name in names

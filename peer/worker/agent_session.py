@@ -30,12 +30,13 @@ from peer.tasks.transcript import TranscriptEntry, append_transcript
 from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
+from peer.worker.engines.api import ApiEngine
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.lesson_line import extract_lesson
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
-from peer.worker.select_engine import API, EngineChoice, select_engine
+from peer.worker.select_engine import EngineChoice, select_engine
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import THINK, Lifecycle
@@ -92,10 +93,9 @@ class _AgentSession:
             UUID(bytes=attempt.peer.entropy.random_bytes(16))
         )
         # The name is derived, so that the log is found even if the start was never recorded.
-        if choice.name == API:
-            self._session = (
-                f"{API}-{sum(bool(session.ended_ms and session.reason) for session in sessions)}"
-            )
+        if isinstance(choice.engine, ApiEngine):
+            failures = sum(bool(session.ended_ms and session.reason) for session in sessions)
+            self._session = f"{choice.name}-{failures}"
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
         # The usage of these sessions has already been recorded.

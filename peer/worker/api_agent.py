@@ -327,7 +327,7 @@ class ApiAgent:
     def _get_usage(self) -> Json:
         """Return the tokens used so far, and their cost at the configured price."""
         input_tokens, output_tokens = self._log.tokens
-        input_price, output_price = (float(part) for part in self._api.price.split("/"))
+        input_price, output_price = (float(part) for part in (self._api.price or "3/15").split("/"))
         return {
             "tokens": input_tokens + output_tokens,
             "micro_usd": round(input_tokens * input_price + output_tokens * output_price),

@@ -8,6 +8,7 @@ with the same engine.
 from __future__ import annotations
 
 from peer.core.context import Context
+from peer.core.providers import describe_disabled_provider, list_enabled_providers, list_providers
 from peer.platform.programs import find_program
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
@@ -20,8 +21,6 @@ from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record
 from soma_protocol.tasks import escalate_level
-
-API = "api"
 
 
 @record
@@ -144,15 +143,17 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
         HumanNeededError: No suitable engine is installed or enabled.
     """
     candidates = [name for name, _ in list_candidates(peer, options)]
+    providers = list_providers(peer.settings)
     for name in candidates if options.engine else ():
-        if name not in (*list_engine_names(peer), API):
+        if name not in (*list_engine_names(peer), *providers):
             raise UsageError(
                 f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_names(peer))}, "
                 "or add one with `peer config set engines.NAME COMMAND`"
             )
     installed = [name for name in candidates if is_engine_installed(peer, name)]
-    if not installed and API in candidates:
-        raise HumanNeededError(f"the api engine is disabled; {ApiEngine.install_hint}")
+    for name in () if installed else filter(providers.__contains__, candidates):
+        if remedy := describe_disabled_provider(peer.settings, providers[name]):
+            raise HumanNeededError(f"the {name} engine is disabled; {remedy}")
     if not installed:
         remedy = "see `peer engines` for instructions"
         unused = [name for name in peer.settings.engines if is_engine_installed(peer, name)]
@@ -166,8 +167,8 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
 
 def list_engine_names(peer: Context) -> list[str]:
     """Return the names of all built-in and configured agent programs, installed or not."""
-    paid = [API] if peer.settings.api.paid == "yes" else []
-    return [*ENGINES, *paid, *(name for name in peer.settings.engines if name not in ENGINES)]
+    providers = list_enabled_providers(peer.settings)
+    return [*ENGINES, *providers, *(name for name in peer.settings.engines if name not in ENGINES)]
 
 
 def get_engine(peer: Context, name: str) -> Engine:
@@ -175,7 +176,8 @@ def get_engine(peer: Context, name: str) -> Engine:
     command = peer.settings.engines.get(name)
     if command is not None:
         return CommandEngine(command, ENGINES)
-    return ApiEngine(peer.settings.api) if name == API else ENGINES[name]
+    provider = list_providers(peer.settings).get(name)
+    return ENGINES[name] if provider is None else ApiEngine(provider)
 
 
 def is_engine_installed(peer: Context, name: str) -> bool:

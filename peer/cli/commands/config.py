@@ -88,10 +88,11 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
     if name in ("brain.every", "telegram.chat", "answer.with"):
         record_user_path(invocation.open_context())
-    row = next(
-        _setting_to_json(setting)
-        for setting in settings.resolve_settings(folder, os.environ)
-        if setting.name == name
+    resolved = {setting.name: setting for setting in settings.resolve_settings(folder, os.environ)}
+    # A setting whose name the user has chosen is no longer listed once it is removed.
+    description = settings.get_definition(name).metadata["means"]
+    row = _setting_to_json(
+        resolved.get(name, ResolvedSetting(name, "", "default", "", description))
     )
     output.print_committed(
         invocation, row, lambda: [f"{name} is now {_format_value(row['value'])}, in {path}"]

@@ -7,12 +7,11 @@ import os
 import sys
 from collections.abc import Sequence
 
-from peer.core import settings
+from peer.core.providers import Provider
 from peer.core.version import python_command
 from peer.sandbox.launch import Launch
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.engines.driver import decode_event
-from soma_protocol.records import field_names
 
 
 class ApiEngine:
@@ -26,8 +25,8 @@ class ApiEngine:
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
 
-    def __init__(self, api: settings.ApiSettings) -> None:
-        self._api = api
+    def __init__(self, provider: Provider) -> None:
+        self._api = provider
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command for one turn of the API agent, which needs no sandbox."""
@@ -38,7 +37,9 @@ class ApiEngine:
             "micro_usd": turn.budget_micro_usd,
             "tools": not turn.schema,
             "session": turn.session,
-            "api": {name: getattr(self._api, name) for name in field_names(self._api)},
+            "api": {
+                name: getattr(self._api, name) for name in ("url", "shape", "key", "model", "price")
+            },
         }
         command = [*python_command("peer.worker.api_agent"), json.dumps(job)]
         return Launch(command, os.path.dirname(turn.folder), turn.program_environment())
