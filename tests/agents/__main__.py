@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def main() -> int:
-    arguments = sys.argv[1:] or ["tests/agents"]
+    arguments = sys.argv[1:] or ["tests/agents", "tests/contract/test_engines.py"]
     pytest = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *arguments]
     if os.geteuid() != 0:
         return subprocess.run(pytest).returncode

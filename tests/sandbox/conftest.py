@@ -12,11 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.platform.programs import find_program
-from tests.sandbox.support import stop_workers
-from tests.support.peer_cli import ROOT, PeerCli, make_network
-
-SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
+from tests.sandbox.support import SRT_DIRECTORY, require_sandbox, stop_workers
+from tests.support.peer_cli import PeerCli, make_network
 
 
 @pytest.fixture
@@ -44,11 +41,6 @@ def unconfined() -> Iterator[PeerCli]:
 @pytest.fixture
 def account(unconfined: PeerCli) -> PeerCli:
     """Return the same user on a machine with a sandbox."""
-    programs = (str(SRT_DIRECTORY / "srt"), "node", "bwrap", "socat", "rg", "curl")
-    if not all(map(find_program, programs)):
-        reason = "install bubblewrap, socat, ripgrep and curl, and run `make sandbox`"
-        if os.environ.get("REQUIRE_SANDBOX"):
-            pytest.fail(reason)
-        pytest.skip(reason)
+    require_sandbox()
     unconfined.env["PATH"] = f"{SRT_DIRECTORY}:{unconfined.env['PATH']}"
     return unconfined

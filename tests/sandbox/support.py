@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -9,12 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import psutil
+import pytest
 
+from peer.platform.programs import find_program
 from tests.support.git_repositories import run_git
-from tests.support.peer_cli import PeerCli
+from tests.support.peer_cli import ROOT, PeerCli
 
 Json = dict[str, Any]
 HANG_TIMEOUT_S = 300
+SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
 # It records how it was started, then reports success as Claude Code does.
 STUB_CLAUDE = """#!/bin/sh
 read -r prompt
@@ -24,6 +28,16 @@ env > "$HOME/environment"
 {commands}
 echo '{{"type": "result", "result": "done"}}'
 """
+
+
+def require_sandbox() -> None:
+    """Skip the test if the sandbox is not installed, or fail it if REQUIRE_SANDBOX is set."""
+    programs = (str(SRT_DIRECTORY / "srt"), "node", "bwrap", "socat", "rg", "curl")
+    if not all(map(find_program, programs)):
+        reason = "install bubblewrap, socat, ripgrep and curl, and run `make sandbox`"
+        if os.environ.get("REQUIRE_SANDBOX"):
+            pytest.fail(reason)
+        pytest.skip(reason)
 
 
 def user_home(account: PeerCli) -> Path:

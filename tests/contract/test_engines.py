@@ -1,0 +1,205 @@
+"""The contract that every engine must fulfil, checked through the command line in the real sandbox.
+
+The engines that need no agent program always run. `make agents` adds the real Claude Code, Codex,
+Gemini CLI and opencode. In all cases the model is scripted.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from threading import Event
+
+import psutil
+import pytest
+
+from tests.agents.account import AgentAccount
+from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.agents.support import HANG_TIMEOUT_S
+from tests.contract.engine_rig import (
+    CONFIGURED_ENGINES,
+    PROGRAM_ENGINES,
+    SPARE_ENGINE,
+    SPARE_RESULT,
+    EngineRig,
+)
+from tests.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
+from tests.support.git_repositories import run_git
+from tests.support.polling import wait_until
+
+PROGRAMS = os.environ.get("AGENTS", "")
+ENGINES = (*CONFIGURED_ENGINES, *(PROGRAM_ENGINES if PROGRAMS else ()))
+# A plain command has no session, no task tools and no usage report.
+for_engines_with_sessions = pytest.mark.parametrize(
+    "rig", [engine for engine in ENGINES if engine != "small-command"], indirect=True
+)
+for_all_engines = pytest.mark.parametrize("rig", ENGINES, indirect=True)
+
+
+@pytest.fixture
+def rig(request: pytest.FixtureRequest) -> Iterator[EngineRig]:
+    if not PROGRAMS:
+        require_sandbox()
+    # Other tests live in /dev/shm, which a sandbox replaces with its own.
+    with tempfile.TemporaryDirectory(
+        prefix="engines-", dir="/var/tmp", ignore_cleanup_errors=True
+    ) as base:
+        account = AgentAccount.create(Path(base), Path(PROGRAMS or SRT_DIRECTORY).resolve())
+        account.env["PEER_NAME"] = "core"
+        rig = EngineRig(request.param, account)
+        yield rig
+        rig.kill_processes()
+
+
+@for_all_engines
+def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
+    shop = rig.account.base / "shop"
+    shop.mkdir()
+    (shop / "price").write_text("wrong\n")
+    (shop / "test.sh").write_text("grep -q right price || { echo the price is off; exit 1; }\n")
+    commit_all(shop)
+
+    def script(request: ModelRequest) -> ModelResponse:
+        output = re.search(r"/\S+/check-output.txt", request.user)
+        if output and not request.tool_results:
+            return rig.call_shell(f"grep 'the price is off' {output[0]} && echo right > price")
+        return "Fixed." if request.tool_results else "All tests pass."
+
+    with rig.use_model(script):
+        task_id = rig.submit("Fix the price.", "--repo", str(shop), "--check", "sh test.sh")
+        task = rig.wait_for(task_id, lambda task: task["state"] in ("done", "failed"))
+    assert (task["state"], task["result"]) == ("done", "Fixed."), rig.read_log(task_id)
+    assert [attempt["outcome"] for attempt in task["attempts"]] == ["check_failed", "landed"]
+    assert {attempt["engine"] for attempt in task["attempts"]} == {rig.engine}
+    assert task["made"]["changed"] == ["price"]
+    assert run_git(shop, "show", f"{task['made']['branch']}:price") == "right"
+
+
+@for_engines_with_sessions
+def test_engine_calls_a_task_tool_and_reports_its_steps_and_usage(rig: EngineRig) -> None:
+    def script(request: ModelRequest) -> ModelResponse:
+        steps = (
+            rig.call_shell("echo counting sheep"),
+            rig.call_task_tool("finish", text="Seven sheep."),
+            "This is not the result.",
+        )
+        return steps[len(request.tool_results)]
+
+    with rig.use_model(script):
+        task = rig.wait_for(rig.submit("Count the sheep."))
+    log = rig.read_log(task["id"])
+    assert (task["state"], task["result"]) == ("done", "Seven sheep."), log
+    assert "echo counting sheep" in log
+    assert task["tokens"] > 0
+
+
+@for_all_engines
+def test_note_steers_the_running_engine(rig: EngineRig) -> None:
+    is_working = Event()
+    is_note_sent = Event()
+
+    def script(request: ModelRequest) -> ModelResponse:
+        if "In French, please." in "\n".join([request.user, *request.tool_results]):
+            return "Bonjour."
+        is_working.set()
+        is_note_sent.wait(HANG_TIMEOUT_S)
+        return "Hello." if request.tool_results else rig.call_shell("sleep 2")
+
+    with rig.use_model(script):
+        task_id = rig.submit("Greet us.")
+        assert is_working.wait(HANG_TIMEOUT_S), rig.read_log(task_id)
+        rig.account("task", "tell", task_id, "In French, please.")
+        is_note_sent.set()
+        task = rig.wait_for(task_id)
+    assert (task["result"], task["tries"]) == ("Bonjour.", 0), rig.read_log(task_id)
+
+
+@for_engines_with_sessions
+def test_killed_engine_resumes_its_session_without_repeating_a_step(rig: EngineRig) -> None:
+    has_done_first_step = Event()
+    is_killed = Event()
+
+    def script(request: ModelRequest) -> ModelResponse:
+        if is_killed.is_set():
+            conversation = "\n".join([request.history, *request.tool_results])
+            return "Resumed." if "step-42" in conversation else "Started again."
+        if not request.tool_results:
+            return rig.call_shell("echo step-$((6 * 7)) | tee -a steps")
+        has_done_first_step.set()
+        is_killed.wait(HANG_TIMEOUT_S)
+        return "This answer is never received."
+
+    with rig.use_model(script):
+        task_id = rig.submit("Do two steps.")
+        assert has_done_first_step.wait(HANG_TIMEOUT_S), rig.read_log(task_id)
+        time.sleep(3)  # Agent programs save their sessions in the background.
+        rig.kill_processes()
+        is_killed.set()
+        rig.account("tick")  # The scheduler would do this.
+        task = rig.wait_for(task_id, lambda task: task["state"] in ("done", "failed"))
+    assert task["result"] == "Resumed.", rig.read_log(task_id)
+    assert (rig.locate_workdir(task_id) / "steps").read_text() == "step-42\n"
+
+
+@for_all_engines
+def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRig) -> None:
+    with rig.use_model(lambda request: ErrorResponse(429)):
+        rig.add_spare_engine()
+        task = rig.wait_for(rig.account("do", "--json", "Do it.").json["id"])
+    assert (task["result"], task["tries"]) == (SPARE_RESULT, 0), rig.read_log(task["id"])
+    assert [attempt["engine"] for attempt in task["attempts"]] == [rig.engine, SPARE_ENGINE]
+    engines = rig.account("engines", "--json").json["engines"]
+    assert [engine["name"] for engine in engines if engine["rests_until"]] == [rig.engine]
+
+
+@for_all_engines
+def test_model_error_is_a_failed_attempt_and_never_a_result(rig: EngineRig) -> None:
+    with rig.use_model(lambda request: ErrorResponse(400)):
+        task = rig.wait_for(rig.submit("Do it."))
+    assert (task["state"], task["tries"]) == ("waiting", 1), rig.read_log(task["id"])
+    assert not task["result"]
+    assert task["attempts"][0]["reason"]
+
+
+@for_all_engines
+def test_stopping_a_task_ends_all_processes_of_its_engine(rig: EngineRig) -> None:
+    with rig.use_model(lambda request: rig.call_shell("touch started; sleep 600")):
+        task_id = rig.submit("Wait.")
+        wait_until((rig.locate_workdir(task_id) / "started").exists)
+        processes = rig.list_processes()
+        rig.account("task", "stop", task_id)
+        wait_until(lambda: not any(map(is_running, processes)))
+    assert len(processes) > 1
+
+
+@for_all_engines
+def test_engine_gets_a_prompt_with_a_leading_dash_and_cannot_read_the_users_files(
+    rig: EngineRig,
+) -> None:
+    text = "- Read the diary\n- Say «fini» 🙂"
+    diary = Path(rig.account.env["HOME"]) / "diary"
+    diary.write_text("a private thought")
+
+    def script(request: ModelRequest) -> ModelResponse:
+        if request.tool_results:
+            return "«fini» 🙂"
+        assert text in request.user
+        return rig.call_shell(f"cat {diary}; ls {rig.account.share}; touch tried")
+
+    with rig.use_model(script) as model:
+        task = rig.wait_for(rig.submit(text))
+    assert task["result"] == "«fini» 🙂", rig.read_log(task["id"])
+    assert (rig.locate_workdir(task["id"]) / "tried").exists()
+    assert "a private thought" not in str(model.requests)
+    assert model.requests[-1].tool_results[0].count("No such file") == 2
+
+
+def is_running(process: psutil.Process) -> bool:
+    with suppress(psutil.NoSuchProcess):
+        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+    return False
