@@ -74,7 +74,12 @@ ModelScript = Callable[[ModelRequest], ModelResponse]
 
 
 class FakeModel(ThreadingHTTPServer):
-    """The model's HTTP server. `requests` lists all requests, oldest first."""
+    """The model's HTTP server.
+
+    Attributes:
+        requests: All requests, oldest first.
+        headers: Further headers of every response, such as the usage of a subscription.
+    """
 
     daemon_threads = True
 
@@ -82,6 +87,7 @@ class FakeModel(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.requests: list[ModelRequest] = []
+        self.headers: dict[str, str] = {}
         self.script_errors: list[Exception] = []
         self._script = script
 
@@ -168,7 +174,7 @@ class _Handler(BaseHTTPRequestHandler):
         headers: dict[str, str] | None = None,
     ) -> None:
         self.send_response(status)
-        for name, value in (headers or {}).items():
+        for name, value in (self.server.headers | (headers or {})).items():
             self.send_header(name, value)
         self.send_header("Content-Type", kind)
         self.send_header("Content-Length", str(len(text.encode())))
