@@ -18,7 +18,7 @@ from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_command, quote_argument
 from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.policy import Sandbox
-from peer.sandbox.ports import build_listener_script
+from peer.sandbox.ports import LOOPBACK_HOSTS, build_listener_script
 from peer.sandbox.toolchains import program_paths, system_directories
 from peer.storage.paths import get_default_home
 from soma_protocol.errors import UsageError
@@ -28,7 +28,6 @@ SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.78"
 TOOL_SOCKET = "tools.sock"  # In the control directory.
 # srt and Claude Code make this directory writable by default, and all their runs share it.
 _SHARED_TEMPORARY_DIRECTORY = "/tmp/claude"
-_LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 _HAS_BUBBLEWRAP = sys.platform == "linux"
 
 
@@ -152,7 +151,9 @@ def export_statements(sandbox: Sandbox) -> str:
         if name not in PROXY_VARIABLES and name.isidentifier()
     }
     # Loopback addresses lead to the sandbox itself, unless the owner has allowed the host's.
-    direct_hosts = ",".join(host for host in _LOOPBACK_HOSTS if host not in sandbox.hosts)
+    proxied_hosts = {host.rpartition(":")[0].strip("[]") for host in sandbox.hosts}
+    proxied_hosts.update(sandbox.hosts)
+    direct_hosts = ",".join(host for host in LOOPBACK_HOSTS if host not in proxied_hosts)
     variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
     exports = [f"export {name}={quote_argument(value)}\n" for name, value in variables.items()]
     return "".join(exports) + build_listener_script(sandbox.control, sandbox.ports)

@@ -14,8 +14,9 @@ from __future__ import annotations
 import glob
 import os
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
@@ -32,8 +33,26 @@ from soma_protocol.records import record
 # Code falls back to a directory that all of the user's sessions share.
 _TEMPORARY_ROOT = "/tmp" if os.name == "posix" else None
 # Relative to the user's home.
-_CREDENTIAL_PATHS = (".ssh", ".gnupg", ".aws", ".claude", ".codex", ".gemini")
-_CREDENTIAL_VARIABLES = ("CLAUDE_CONFIG_DIR", "CODEX_HOME")
+_CREDENTIAL_PATHS = (
+    ".ssh",
+    ".gnupg",
+    ".aws",
+    ".claude",
+    ".codex",
+    ".gemini",
+    ".config/gcloud",
+    ".config/opencode",
+    ".local/share/opencode",
+)
+# The directories that variables can move elsewhere, relative to the variable's value.
+_CREDENTIAL_VARIABLES = {
+    "CLAUDE_CONFIG_DIR": "",
+    "CODEX_HOME": "",
+    "GEMINI_CLI_HOME": ".gemini",
+    "OPENCODE_CONFIG_DIR": "",
+    "XDG_CONFIG_HOME": "opencode",
+    "XDG_DATA_HOME": "opencode",
+}
 # These are readable only if the worker runs as root or belongs to a privileged group.
 _SYSTEM_SECRETS = ("/etc/shadow*", "/etc/gshadow*", "/etc/ssh/*_key", "/etc/ssl/private")
 
@@ -55,6 +74,7 @@ class Sandbox:
         hosts: The host names that can be reached. `*.example.org` matches subdomains.
         ports: The TCP ports of this machine that can be reached.
         environment: The environment variables of commands in the sandbox.
+        forward_port: Relays one more port until the run ends. It must then be added to `ports`.
     """
 
     directory: str
@@ -67,6 +87,7 @@ class Sandbox:
     hosts: tuple[str, ...]
     ports: tuple[int, ...] = ()
     environment: Mapping[str, str]
+    forward_port: Callable[[int], None] | None = None
 
 
 @record(kw_only=True)
@@ -129,15 +150,18 @@ def open_sandbox(
     git_directories = [_resolve_parent(git_directory)] if git_directory else []
     git_files = [os.path.join(directory, ".git")] if git_directory else []
 
-    with _temporary_directory(f"peer-{name}-") as temporary:
+    with _temporary_directory(f"peer-{name}-") as temporary, ExitStack() as relays:
         scratch = os.path.join(temporary, "t")
         control = os.path.join(temporary, "s")
         os.mkdir(scratch)
         os.mkdir(control)
+        forward_port = cache(lambda port: relays.enter_context(relay_ports(control, [port])))
+        for port in additions.ports:
+            forward_port(port)
         home = _resolve_parent(additions.home) if additions.home else scratch
         writable = [directory, *git_directories, scratch, home]
         writable += map(_resolve_parent, additions.writable)
-        sandbox = Sandbox(
+        yield Sandbox(
             directory=directory,
             scratch=scratch,
             control=control,
@@ -150,9 +174,8 @@ def open_sandbox(
             # Agent programs inherit these outside the sandbox, with only HOME and TMPDIR replaced.
             # No other variable may therefore name a directory that the sandbox can write.
             environment=environment | {"HOME": home, "TMPDIR": scratch},
+            forward_port=forward_port,
         )
-        with relay_ports(control, additions.ports):
-            yield sandbox
 
 
 def _select_readable_paths(
@@ -209,7 +232,9 @@ def _peer_paths(peer: Context) -> list[str]:
 
 def _credential_paths(peer: Context) -> list[str]:
     paths = [os.path.expanduser(f"~/{name}") for name in _CREDENTIAL_PATHS]
-    paths += [os.environ.get(name, "") for name in _CREDENTIAL_VARIABLES]
+    paths += [
+        os.path.join(os.environ.get(name, ""), part) for name, part in _CREDENTIAL_VARIABLES.items()
+    ]
     # Each of these settings holds either the name of a variable or the path of a file.
     paths += map(
         os.path.expanduser, (*list_key_sources(peer.settings), peer.settings.telegram.token)

@@ -24,6 +24,7 @@ from peer.tasks import permissions
 from peer.tasks.environment import is_called_by_agent
 from soma_protocol import canonical
 from soma_protocol.records import replace
+from soma_protocol.tasks import THINK
 
 # `on`: commands run in the sandbox. `off`: the user has turned it off. `unavailable`: there is no
 # sandbox, and commands run without one. `no-shell`: there is no sandbox, so no commands run.
@@ -37,8 +38,14 @@ def is_trusted(peer: Context, task: Task) -> bool:
 
 
 def is_own_task(peer: Context, task: Task) -> bool:
-    """Return whether a task comes from the user or the user's agents, and from no other peer."""
-    return not _has_foreign_influence(peer, task)
+    """Return whether a task comes from the user or the user's agents, and from no other peer.
+
+    Autonomous work does not, because the planning agent acts on other peers' messages.
+    """
+    return not any(
+        other.options.autonomous or other.method == THINK or _has_foreign_influence(peer, other)
+        for other in (task, *peer.home.tasks.list_ancestry(task))
+    )
 
 
 def _has_foreign_influence(peer: Context, task: Task) -> bool:

@@ -1,12 +1,25 @@
-"""Keep other peers' tasks away from engines whose login is visible to the agent's commands."""
+"""Keep other peers' tasks away from engines whose login is visible to the agent's commands.
+
+Claude Code, Codex and the `api` engine keep their login outside the sandbox. Every other engine
+runs inside it together with its login, which a task could read and return as its result.
+"""
 
 from __future__ import annotations
 
+import os
+
 from peer.core.context import Context
+from peer.platform.shell import quote_argument
+from peer.sandbox.environment import select_variables
+from peer.sandbox.ports import LOOPBACK_HOSTS
+from peer.tasks.opencode_login import load_opencode_login
+from soma_protocol.errors import UsageError
 
 
 def find_login_refusal(peer: Context, engine: str, model: str, *, is_own_task: bool) -> str:
     """Return why an engine must not run a task, or "" if it may.
+
+    The reason may go to another peer, so it has no details about the login.
 
     Args:
         peer: The local peer.
@@ -14,8 +27,37 @@ def find_login_refusal(peer: Context, engine: str, model: str, *, is_own_task: b
         model: The model, or empty for the engine's default.
         is_own_task: The result of `confinement.is_own_task`.
     """
-    if is_own_task or engine in peer.settings.work.expose_login.split():
+    work = peer.settings.work
+    accepted = work.expose_login.split()
+    # An owner who turns the sandbox off has accepted that tasks can read every login.
+    is_accepted = work.sandbox == "off" or engine in accepted or f"{engine}:{model}" in accepted
+    if is_own_task or is_accepted or not exposes_login(peer, engine, model):
         return ""
-    if engine not in ("gemini", "opencode"):
-        return ""
-    return f"{engine} runs only its owner's tasks; see the setting work.expose_login"
+    value = quote_argument(" ".join([*accepted, engine]))
+    return (
+        f"{engine} runs only its owner's tasks, because a task could read its login; to accept "
+        f"that, run `peer config set work.expose_login {value}` on {peer.name}"
+    )
+
+
+def exposes_login(peer: Context, engine: str, model: str = "") -> bool:
+    """Return whether the commands of an engine's agent may be able to read a credential.
+
+    Args:
+        peer: The local peer.
+        engine: The engine's name.
+        model: The model, or empty for the engine's default.
+    """
+    work = peer.settings.work
+    has_secrets = bool(select_variables(os.environ, work.secrets.split()))
+    if engine in peer.settings.engines:
+        return has_secrets
+    if engine in peer.settings.acp:
+        # The login may also be a file, or a part of the command. Only a local model needs none.
+        return has_secrets or bool(work.read or set(work.hosts.split()) - set(LOOPBACK_HOSTS))
+    if engine == "opencode":
+        try:
+            return load_opencode_login(model).has_credential
+        except UsageError:
+            return True
+    return engine == "gemini"

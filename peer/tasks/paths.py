@@ -15,6 +15,7 @@ LOG = "log"  # In a task's directory: the output of its agent or command.
 TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent.
 WORKSPACE = "repo"  # In a task's directory: the agent's working directory.
 AGENT_STATE = "state"  # In a task's directory, before `-ENGINE`: the sessions of a confined agent.
+AGENT_LOGIN = "login"  # In a task's directory: an unconfined agent's login, during an attempt.
 SKILLS = os.path.join("brain", "skills")
 
 

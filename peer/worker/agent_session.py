@@ -17,6 +17,7 @@ from uuid import UUID
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
+from peer.platform.shell import split_command
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.storage.tasks import Task, TaskNote
@@ -240,6 +241,7 @@ class _AgentSession:
             access_level=access_level,
             inputs=attempt.inputs_directory,
             state_directory=os.path.join(attempt.folder, f"{AGENT_STATE}-{self._choice.name}"),
+            read_paths=split_command(peer.settings.work.read),
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,

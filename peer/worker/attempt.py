@@ -26,7 +26,7 @@ from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
 from peer.tasks.leases import is_stale_coordinator
 from peer.tasks.methods import Skill, find_skill
-from peer.tasks.paths import FILES, LOG, get_task_dir
+from peer.tasks.paths import AGENT_LOGIN, FILES, LOG, get_task_dir
 from peer.tasks.process import TaskProcess
 from peer.tasks.result_files import locate_working_directory
 from peer.tasks.runner import (
@@ -386,7 +386,11 @@ def open_attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
         open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as log,
         lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
     ):
-        yield Attempt(peer, task, lock_fd, log)
+        try:
+            yield Attempt(peer, task, lock_fd, log)
+        finally:
+            with suppress(OSError):
+                delete_tree(os.path.join(folder, AGENT_LOGIN))
 
 
 def follow_output(

@@ -3,12 +3,32 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
+from pathlib import PurePath
 from typing import Final, Protocol
 
-from peer.platform.shell import split_command
-from peer.sandbox.launch import Launch, launch_in_sandbox
+from peer.platform.shell import quote_argument, split_command
+from peer.sandbox.launch import Launch
 from peer.worker.engines.base import Turn
+from peer.worker.engines.gemini import GeminiProfile
+from peer.worker.engines.opencode import OpencodeProfile
+from peer.worker.engines.whole_agent import (
+    AgentSetup,
+    append_fix,
+    explain_blocked_host,
+    launch_whole_agent,
+    prepare_state_directory,
+)
+from soma_protocol.errors import UsageError
+
+_MISSING_LOGIN = re.compile(
+    r"authenticat|unauthori[sz]ed|logged in|api[ _-]?key|\b401\b", re.IGNORECASE
+)
+_LOGIN_FIX = (
+    "pass its key with `peer config set work.secrets VARIABLE`, or its login file with "
+    "`peer config set work.read PATH`"
+)
 
 
 class AcpProfile(Protocol):
@@ -71,10 +91,24 @@ class CustomProfile:
         return True
 
     def launch_agent(self, turn: Turn) -> Launch:
-        """Return the configured command."""
+        """Return the configured command, with a home that keeps its sessions."""
+        if turn.access_level == "answer":
+            raise UsageError(
+                "an agent from the setting acp.NAME cannot be kept from running commands, so it "
+                "does not answer questions or plan; use another engine"
+            )
         if turn.sandbox is None:
-            return Launch(self.arguments, turn.folder, turn.program_environment())
-        return launch_in_sandbox(turn.sandbox, self.arguments, turn.login)
+            return launch_whole_agent(turn, self.arguments, AgentSetup(variables={}))
+        state = prepare_state_directory(turn)
+        home = turn.sandbox.environment["HOME"]
+        if home == turn.sandbox.scratch:  # Only a repository's task has a lasting home.
+            home = state
+        setup = AgentSetup(
+            variables={**turn.login, "HOME": home},
+            writable=(state,),
+            prefix=_build_link_prefix(turn.read_paths),
+        )
+        return launch_whole_agent(turn, self.arguments, setup)
 
     def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch | None:
         """Return None, because the protocol does not describe an agent's own interface."""
@@ -82,10 +116,30 @@ class CustomProfile:
 
     def explain_error(self, error: str) -> str:
         """Return an error of the agent, followed by its likely fix if there is one."""
-        return error
+        if _MISSING_LOGIN.search(error):
+            return append_fix(error, _LOGIN_FIX)
+        return explain_blocked_host(error)
+
+
+def _build_link_prefix(paths: Sequence[str]) -> list[str]:
+    """Return a command prefix that links paths in the user's home into the agent's home.
+
+    An agent looks for its login below HOME. The links are made inside the sandbox, because the
+    agent can write that directory.
+    """
+    user_home = PurePath(os.path.expanduser("~"))
+    statements = []
+    for path in map(PurePath, map(os.path.expanduser, paths)):
+        if user_home in path.parents and os.path.exists(path):
+            link = f'"$HOME"/{quote_argument(str(path.relative_to(user_home)))}'
+            statements.append(
+                f'[ -e {link} ] || {{ mkdir -p "$(dirname {link})" && '
+                f"ln -s {quote_argument(str(path))} {link}; }}\n"
+            )
+    return ["/bin/sh", "-c", f'{"".join(statements)}exec "$@"', "sh"] if statements else []
 
 
 ACP_PROFILES: Final[dict[str, AcpProfile]] = {
-    "gemini": CustomProfile("gemini --acp"),
-    "opencode": CustomProfile("opencode acp"),
+    "gemini": GeminiProfile(),
+    "opencode": OpencodeProfile(),
 }

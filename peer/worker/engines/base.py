@@ -42,6 +42,7 @@ class Turn:
         schema: The path of a JSON Schema for the answer, or empty.
         state_directory: A directory of this task and engine that outlives the attempt, for an
             agent that keeps its sessions inside the sandbox. It may not exist yet.
+        read_paths: The paths that the owner lets sandboxes read (the setting `work.read`).
     """
 
     prompt: str
@@ -62,6 +63,7 @@ class Turn:
     budget_micro_usd: int
     schema: str = ""
     state_directory: str = ""
+    read_paths: Sequence[str] = ()
 
     @property
     def has_shell(self) -> bool:
