@@ -14,6 +14,14 @@ LIMITS_REMINDER = (
 )
 
 
+def is_from_submitter(peer: Context, task: Task, note: TaskNote) -> bool:
+    """Return whether a note comes from the user, or from a peer or task that ordered the work."""
+    if note.sender in ("", task.submitter, task.coordinator, peer.address):
+        return True
+    ancestors = peer.home.tasks.list_ancestry(task)[1:]
+    return any(ancestor.id.startswith(note.sender) for ancestor in ancestors)
+
+
 def format_note(peer: Context, task: Task, note: TaskNote) -> str:
     """Format a note that was sent to a task's agent, as that agent will see it.
 
@@ -21,9 +29,7 @@ def format_note(peer: Context, task: Task, note: TaskNote) -> str:
     """
     if not note.sender:
         return note.text
-    ancestors = peer.home.tasks.list_ancestry(task)[1:]
-    is_from_parent = any(ancestor.id.startswith(note.sender) for ancestor in ancestors)
-    if is_from_parent or note.sender in (task.submitter, task.coordinator, peer.address):
+    if is_from_submitter(peer, task, note):
         heading = f"{note.sender} adds this to the task. {LIMITS_REMINDER}"
     else:
         heading = f"The agent of {note.sender} reports this. {UNTRUSTED_NOTICE}"

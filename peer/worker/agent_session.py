@@ -28,7 +28,8 @@ from peer.tasks.paths import AGENT_STATE
 from peer.tasks.permissions import get_access_level
 from peer.tasks.queue import GAVE_UP
 from peer.tasks.transcript import TranscriptEntry, append_transcript
-from peer.views.task_notes import format_note
+from peer.views.task_notes import format_note, is_from_submitter
+from peer.worker.acp.permissions import collect_answers
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
 from peer.worker.engines.api import ApiEngine
@@ -43,6 +44,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.tasks import THINK, Lifecycle
 
 _COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
+_RESTARTED = "An earlier session may have begun this task. Check its files before you repeat work."
 _STUCK = "You have produced no output for a long time. Continue, or explain what is blocking you."
 # An agent that is silent outside a tool call is nudged after half of this time, then stopped.
 MAX_IDLE_MS = 30 * 60_000
@@ -99,6 +101,7 @@ class _AgentSession:
             self._session = f"{choice.name}-{failures}"
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
+        self._permission_answers: dict[str, bool] = {}
         # The usage of these sessions has already been recorded.
         self._earlier_sessions = [
             session for session in sessions if session.handle == self._session
@@ -119,11 +122,17 @@ class _AgentSession:
         self._attempt.write_log(f"--- {agent}")
         append_transcript(self._attempt.folder, [TranscriptEntry("session", agent)])
         self._transcribe_notes(new_notes)
+        self._permission_answers = self._collect_permission_answers(new_notes)
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
             self._attempt.write_log(f"--- {notice}")
         portion = budgets.remaining_micro_usd(self._peer, self._attempt.task)
         while True:
+            self._final_event = EngineEvent()
             outcome = self._run_turn(prompt)
+            if self._final_event.lost_session and self._resumed:
+                prompt = self._replace_lost_session()
+                continue
+            self._permission_answers = {}  # A yes must not count again in another process.
             notes = [] if outcome.error else self._take_new_notes()
             if not notes:
                 break
@@ -140,6 +149,25 @@ class _AgentSession:
             else:
                 self._set_state("dead" if outcome.error else "idle")
         return outcome
+
+    def _collect_permission_answers(self, notes: list[TaskNote]) -> dict[str, bool]:
+        """Return the submitter's answers. Only the user can extend the rights of their own task."""
+        attempt = self._attempt
+        return collect_answers(
+            note.text
+            for note in notes
+            if is_from_submitter(self._peer, attempt.task, note)
+            and not (attempt.is_trusted and note.sender)
+        )
+
+    def _replace_lost_session(self) -> str:
+        """Prepare a new session, and return its prompt, which has the whole task and all notes."""
+        self._attempt.write_log("--- the earlier session is gone; starting a new one")
+        self._resumed = False
+        self._session = str(UUID(bytes=self._peer.entropy.random_bytes(16)))
+        self._earlier_sessions = []
+        prompt = build_prompt(self._attempt, None, has_tools=self._choice.engine.has_task_tools)
+        return join_sections([prompt, _RESTARTED])
 
     def _set_state(self, state: Lifecycle) -> None:
         if state != self._state:
@@ -166,7 +194,6 @@ class _AgentSession:
         except OSError as error:
             reason = f"cannot run {error.filename or engine.program} ({error.strerror})"
             return AttemptOutcome(error=reason, is_permanent=True)
-        self._final_event = EngineEvent()
         answer = ""
 
         def handle_line(line: str) -> None:
@@ -227,6 +254,7 @@ class _AgentSession:
         access_level = "answer" if is_planning else get_access_level(peer, task)
         address = resolve_sender_address(peer, self._choice.name) if access_level == "own" else ""
         environment, login = self._select_variables()
+        spent_micro_usd = sum(session.micro_usd for session in self._earlier_sessions)
         return Turn(
             prompt=prompt,
             folder=attempt.workdir,
@@ -249,6 +277,10 @@ class _AgentSession:
             if is_planning
             else "",
             budget_micro_usd=budgets.remaining_micro_usd(peer, task),
+            can_ask=task.can_ask,
+            permission_answers=tuple(self._permission_answers.items()),
+            spent_tokens=self._tokens + sum(session.tokens for session in self._earlier_sessions),
+            spent_micro_usd=spent_micro_usd + (0 if self._is_cost_estimated else self._micro_usd),
         )
 
     def _select_variables(self) -> tuple[dict[str, str], dict[str, str]]:

@@ -15,6 +15,8 @@ from peer.storage.tasks import Session, Task
 from peer.tasks.confinement import SandboxMode, describe_missing_sandbox
 from peer.tasks.engine_status import ALL_PAUSED_REASON, get_cooldown
 from peer.worker.engines import ENGINES, CommandEngine, Engine
+from peer.worker.engines.acp import AcpEngine
+from peer.worker.engines.acp_profiles import CustomProfile
 from peer.worker.engines.api import ApiEngine
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
@@ -53,7 +55,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     """
 
     def is_permitted(name: str) -> bool:
-        return mode != "no-shell" or name not in peer.settings.engines
+        return mode != "no-shell" or name not in (*peer.settings.engines, *peer.settings.acp)
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
     is_resumable = (
@@ -168,7 +170,7 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
 def list_engine_names(peer: Context) -> list[str]:
     """Return the names of all built-in and configured agent programs, installed or not."""
     providers = list_enabled_providers(peer.settings)
-    return [*ENGINES, *providers, *(name for name in peer.settings.engines if name not in ENGINES)]
+    return list(dict.fromkeys([*ENGINES, *providers, *peer.settings.engines, *peer.settings.acp]))
 
 
 def get_engine(peer: Context, name: str) -> Engine:
@@ -176,6 +178,8 @@ def get_engine(peer: Context, name: str) -> Engine:
     command = peer.settings.engines.get(name)
     if command is not None:
         return CommandEngine(command, ENGINES)
+    if name in peer.settings.acp:
+        return AcpEngine(CustomProfile(peer.settings.acp[name]))
     provider = list_providers(peer.settings).get(name)
     return ENGINES[name] if provider is None else ApiEngine(provider)
 

@@ -42,6 +42,11 @@ class Turn:
         schema: The path of a JSON Schema for the answer, or empty.
         state_directory: A directory of this task and engine that outlives the attempt, for an
             agent that keeps its sessions inside the sandbox. It may not exist yet.
+        can_ask: Whether the task may pause with a question for its submitter.
+        permission_answers: The submitter's new answers to permission requests, from
+            `peer.worker.acp.permissions.collect_answers`.
+        spent_tokens: The session's tokens so far, for a program that counts only its own turns.
+        spent_micro_usd: Its reported cost so far, in millionths of a dollar.
         read_paths: The paths that the owner lets sandboxes read (the setting `work.read`).
     """
 
@@ -63,6 +68,10 @@ class Turn:
     budget_micro_usd: int
     schema: str = ""
     state_directory: str = ""
+    can_ask: bool = False
+    permission_answers: Sequence[tuple[str, bool]] = ()
+    spent_tokens: int = 0
+    spent_micro_usd: int = 0
     read_paths: Sequence[str] = ()
 
     @property
@@ -117,6 +126,7 @@ class EngineEvent:
         micro_usd: The session's total cost in millionths of a dollar, or 0 if not reported.
         ended: Whether the turn is over.
         compacted: Whether the agent's context was compacted, so that it may have lost its task.
+        lost_session: Whether the session to resume is gone, so that a new one must start.
         answer: The agent's answer.
         question: The question with which an agent that has no tools ended its turn.
         error: The error that ended the turn.
@@ -134,6 +144,7 @@ class EngineEvent:
     micro_usd: int = 0
     ended: bool = False
     compacted: bool = False
+    lost_session: bool = False
     answer: str = ""
     question: str = ""
     error: str = ""
