@@ -29,13 +29,14 @@ from peer.api.knowledge import KnowledgeApi
 from peer.api.merging import MergingApi
 from peer.api.outbox import OutboxApi
 from peer.api.reputation import ReputationApi
+from peer.api.spending import SpendingApi
 from peer.locator import Locator
 
 if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, AutonomyApi):
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, AutonomyApi, SpendingApi):
     """A local identity that sends and receives messages, shares knowledge and runs tasks.
 
     Attributes:

@@ -65,7 +65,7 @@ COMMANDS = {
         "tasks": "List unfinished and failed tasks",
         "task": "Show, control, review and merge tasks",
         "engines": "Show which agent engines can run tasks on this machine",
-        "spend": "Show token usage and cost",
+        "spend": "Show the team's token usage and cost",
         "work": "Run pending tasks now",
         "autonomy": "Let a peer answer, pursue goals and vote, within a budget",
         "think": "Let a peer choose its next task from its goals",

@@ -5,12 +5,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.core.context import Context
+from peer.governance.policy import evaluate_policy
 from soma_protocol import canonical, wire
+from soma_protocol.messages import Announcement
+from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AnnouncedTask, Heartbeat
 
 MAX_ANNOUNCED_BYTES = 8 * 1024
 _KEY_PREFIX = "tasks_of:"  # Followed by the short name of the local peer or a neighbour.
 _UNPUBLISHED_KEY = "tasks_unpublished"  # Present until a heartbeat has the local peer's list.
+
+
+def is_announcing(peer: Context) -> bool:
+    """Return whether the local peer's settings and the charter let it announce tasks."""
+    if peer.settings.work.announce != "yes":
+        return False
+    return evaluate_policy(peer, [Announcement.kind], ALL).verdict in ("free", "notice")
 
 
 def load_tasks(peer: Context, name: str) -> list[AnnouncedTask]:

@@ -14,7 +14,7 @@ from typing import Any
 from peer.core.clock import ClockReading, read_clock
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
-from peer.delivery import announced_tasks, remote_epochs
+from peer.delivery import announced_tasks, remote_epochs, spending
 from peer.delivery.verify_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
 from peer.governance.authorization import Authorization
@@ -46,18 +46,7 @@ def read_member_heartbeats(
     Returns:
         The short names of the members that have a new heartbeat.
     """
-    active = authorization.active_members - {peer.name}
-    all_members = authorization.roster.members if authorization.roster else ()
-    members = [member for member in all_members if member.name in active]
-    neighbours = peer.home.neighbours.all()
-    previous_rows = [neighbours.get(member.name) for member in members]
-    digests = [None if neighbour is None else neighbour.digest for neighbour in previous_rows]
-    results = peer_folder.fetch_heartbeats(peer.share, [member.name for member in members], digests)
-    updates = [
-        update
-        for update in zip(members, results, previous_rows, strict=True)
-        if update[1] is not None
-    ]
+    updates = _fetch_changed_heartbeats(peer, authorization)
     if not updates:
         return []
     now = read_clock(peer.clock)
@@ -65,6 +54,7 @@ def read_member_heartbeats(
     changed: list[Neighbour] = []
     compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
     with peer.home.transaction(durable=False):
+        peers_with_spending = set(spending.list_reporters(peer))
         peers_with_sessions = peer.home.presence.list_remote_peers()
         peers_with_tasks = set(announced_tasks.list_announcers(peer))
         for member, data, neighbour in updates:
@@ -79,6 +69,8 @@ def read_member_heartbeats(
                         store_remote_sessions(peer, member.name, heartbeat, neighbour)
                     if heartbeat.tasks or member.name in peers_with_tasks:
                         announced_tasks.store_remote_tasks(peer, member.name, heartbeat)
+                    if heartbeat.spending or member.name in peers_with_spending:
+                        spending.store_remote_report(peer, member.name, heartbeat, neighbour)
                     changed.append(
                         _build_neighbour(peer, member.name, heartbeat, data, neighbour, now)
                     )
@@ -95,6 +87,24 @@ def read_member_heartbeats(
         with peer.home.transaction(durable=False):
             peer.home.neighbours.put(changed)
     return [neighbour.name for neighbour in changed]
+
+
+def _fetch_changed_heartbeats(
+    peer: Context, authorization: Authorization
+) -> list[tuple[Member, bytes | ShareError | None, Neighbour | None]]:
+    """Return each member whose file has changed, its content or error, and the previous record."""
+    active = authorization.active_members - {peer.name}
+    all_members = authorization.roster.members if authorization.roster else ()
+    members = [member for member in all_members if member.name in active]
+    neighbours = peer.home.neighbours.all()
+    previous_rows = [neighbours.get(member.name) for member in members]
+    digests = [None if neighbour is None else neighbour.digest for neighbour in previous_rows]
+    results = peer_folder.fetch_heartbeats(peer.share, [member.name for member in members], digests)
+    return [
+        update
+        for update in zip(members, results, previous_rows, strict=True)
+        if update[1] is not None
+    ]
 
 
 def _verify_heartbeat(

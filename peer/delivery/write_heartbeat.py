@@ -7,7 +7,7 @@ from typing import Any
 
 from peer.core import version
 from peer.core.context import Context
-from peer.delivery import announced_tasks, key_state
+from peer.delivery import announced_tasks, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
 from soma_protocol import canonical, limits, peer_documents
@@ -47,8 +47,12 @@ def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) ->
 def _sign_with_announcements(
     peer: Context, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
 ) -> bytes:
-    """Sign a heartbeat with as many tasks, sessions and edits as its size limit leaves room for."""
+    """Sign a heartbeat with as much spending and as many tasks, sessions and edits as fit."""
     data = peer_documents.sign_peer_document(heartbeat, peer.signer)
+    free_bytes = limits.document_bytes_max - len(data) - len(',"spending":')
+    if report := spending.build_own_report(peer, free_bytes):
+        heartbeat = replace(heartbeat, spending=report)
+        data = peer_documents.sign_peer_document(heartbeat, peer.signer)
     free_bytes = limits.document_bytes_max - len(data) - len(',"tasks":[]')
     if tasks := announced_tasks.take_own_tasks(peer, free_bytes):
         heartbeat = replace(heartbeat, tasks=tasks)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from peer.core.text import format_count, format_duration, format_minute, truncate
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
+from peer.formatting.spending import describe_budget
 from peer.formatting.terminal import truncate_line, wrap_advice
 from peer.tasks.budgets import format_dollars
 from soma_protocol.governance.documents import describe_halt
@@ -98,6 +99,8 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
             f"{agreement['key']} = {agreement['value']}" for agreement in status.agreed
         )
         yield f"  agreed     {_fit_line(values, max_columns)}"
+    for budget in status.budgets:
+        yield f"  budget     {describe_budget(budget)}: `peer spend`"
     if status.held:
         count = format_count(status.held, "item waits", "items wait")
         yield f"  approvals  {count} for a steward: `peer approvals`"

@@ -28,6 +28,8 @@ REMINDER_INTERVAL_MS = DAY_MS
 MAX_REPORTS = 8  # The first report and seven reminders.
 MAX_TEXT_CHARS = 4_000
 MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open notices of each peer are chosen.
+# Every mailbox opens the notices with this prefix by itself, so they are never escalated.
+CLUSTER_BUDGET_KEY_PREFIX = "cluster-budget:"
 _VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
@@ -77,7 +79,11 @@ def _select_notices(peer: Context) -> list[StoredNotice]:
 
     The limit per peer keeps one noisy peer from crowding out the rest.
     """
-    notices = [notice for notice in peer.home.notices.list_open() if notice.level == "human"]
+    notices = [
+        notice
+        for notice in peer.home.notices.list_open()
+        if notice.level == "human" and not notice.key.startswith(CLUSTER_BUDGET_KEY_PREFIX)
+    ]
     count_by_author: Counter[str] = Counter()
     remote = []
     for notice in [notice for notice in notices if notice.author is not None]:

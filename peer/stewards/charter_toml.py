@@ -18,9 +18,17 @@ import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
 from peer.core.text import UNITS_MS, format_exact_duration
+from peer.delivery.spending import REPORTED_DAYS
 from soma_protocol import limits, wire
 from soma_protocol.errors import RuleError, UsageError
-from soma_protocol.governance.documents import Budget, Charter, Goal, Rule, VotableKey
+from soma_protocol.governance.documents import (
+    CLUSTER_RESOURCES,
+    Budget,
+    Charter,
+    Goal,
+    Rule,
+    VotableKey,
+)
 from soma_protocol.governance.effective import STRICTNESS
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, Count, Line, Scope
@@ -75,7 +83,8 @@ _SECTION_COMMENTS = {
     ),
     "budgets": (
         "Rate limits: at most `amount` in any period of length `per` (30m, 1h, 7d).",
-        "what: an effect, tokens, or money (in millionths of a currency unit).",
+        "what: an effect, tokens, or money (in millionths of a currency unit), for each peer;",
+        "cluster-tokens or cluster-money for all members of a cluster together.",
     ),
     "votable": (
         "Settings that a cluster's peers may vote on. roster: the roster version that votes.",
@@ -188,6 +197,12 @@ def parse_draft(text: str) -> CharterDraft:
     inconsistency = Charter(network="", version=1, at=0, **draft.sections).find_inconsistency()
     if inconsistency is not None:
         raise UsageError(inconsistency)
+    for budget in draft.budgets:
+        if budget.what in CLUSTER_RESOURCES and budget.ms > REPORTED_DAYS * UNITS_MS["d"]:
+            raise UsageError(
+                f"members report only their last {REPORTED_DAYS} days; give the budget "
+                f"{budget.what} a `per` of at most {REPORTED_DAYS}d"
+            )
     return draft
 
 

@@ -20,6 +20,7 @@ from peer.core.text import collapse_whitespace, format_exact_duration
 from soma_protocol.canonical import decode_base64
 from soma_protocol.effect import Effect
 from soma_protocol.governance.documents import (
+    CLUSTER_RESOURCES,
     COORDINATOR_ROLE_PREFIX,
     INVITED_ROLE,
     LINK_ROLE_PREFIX,
@@ -425,9 +426,11 @@ def _describe_unknown_verdict(rule: Rule) -> str:
 def _describe_budget(budget: Budget) -> str:
     """Describe a budget's limit and period."""
     amount = f"{budget.amount:,}"
-    if budget.what == "money":
+    resource = CLUSTER_RESOURCES.get(budget.what, budget.what)
+    if resource == "money":
         amount = f"{budget.amount / 1_000_000:,.6f}".rstrip("0").rstrip(".")
-    return f"{budget.what} at most {amount} in any {format_exact_duration(budget.ms)}"
+    subject = resource if resource == budget.what else f"{resource} of the whole cluster"
+    return f"{subject} at most {amount} in any {format_exact_duration(budget.ms)}"
 
 
 def _describe_action(effect: str, kinds: str) -> str:
@@ -446,7 +449,9 @@ def _warn_about_unknown_terms(body: StewardBody) -> Iterator[str]:
     terms += [
         (rule.kind, {"*", *BODY_TYPES_BY_KIND}) for rule in body.policy if rule.effect != RUN_EFFECT
     ]
-    terms += [(budget.what, {"tokens", "money", *effects}) for budget in body.budgets]
+    terms += [
+        (budget.what, {"tokens", "money", *CLUSTER_RESOURCES, *effects}) for budget in body.budgets
+    ]
     for term in dict.fromkeys(term for term, known_terms in terms if term not in known_terms):
         yield f"{WARNING}{term} is unknown to this release, so entries that use it have no effect"
 

@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from peer.storage.retention import RetentionStore
     from peer.storage.sent import SentStore
     from peer.storage.shown_insights import ShownInsightStore
+    from peer.storage.spending import SpendingStore
     from peer.storage.task_results import TaskResultStore
     from peer.storage.task_store import TaskStore
     from peer.storage.task_sync import TaskSyncStore
@@ -136,6 +137,7 @@ class Home:
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
     allowances: _LazyStore[AllowanceStore] = _LazyStore("allowances", "AllowanceStore")
     task_results: _LazyStore[TaskResultStore] = _LazyStore("task_results", "TaskResultStore")
+    spending: _LazyStore[SpendingStore] = _LazyStore("spending", "SpendingStore")
     task_sync: _LazyStore[TaskSyncStore] = _LazyStore("task_sync", "TaskSyncStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("task_store", "TaskStore")
     transfers: _LazyStore[TransferStore] = _LazyStore("transfers", "TransferStore")

@@ -7,9 +7,8 @@ from typing import Literal
 
 from peer.storage.database import Database
 from peer.storage.statistics import LEASE_EXPIRED
-from peer.storage.task_options import TaskOptions
 from peer.storage.task_results import TaskResultStore
-from peer.storage.tasks import MAX_USAGE, Session, SessionUsage, Task, TaskAttempt, TaskNote
+from peer.storage.tasks import MAX_USAGE, Session, Task, TaskAttempt, TaskNote
 from soma_protocol.tasks import Lifecycle, Outcome
 
 _SELECT_SESSIONS = (
@@ -144,6 +143,10 @@ class TaskHistory:
             session_id,
         )
 
+    def mark_session_free(self, session_id: int) -> None:
+        """Record that a session's cost of zero was reported, and is not merely unknown."""
+        self._db.write("UPDATE session SET free = 1 WHERE n = ?", session_id)
+
     def set_session_state(self, session_id: int, state: Lifecycle | Literal["held"]) -> None:
         """Record an agent session's latest lifecycle state."""
         self._db.write("UPDATE session SET state = ? WHERE n = ?", state, session_id)
@@ -176,15 +179,6 @@ class TaskHistory:
         """Record that a task's latest session ended because its worker did not renew in time."""
         session_id = self.list_sessions(task)[-1].row_id
         self._db.write("UPDATE session SET state = ? WHERE n = ?", LEASE_EXPIRED, session_id)
-
-    def sum_cost_by_day(self, since_ms: int) -> dict[str, int]:
-        """Return the cost since a time in micro-USD, by local date (`2026-12-21`)."""
-        rows = self._db.read(
-            "SELECT date(began / 1000, 'unixepoch', 'localtime'), sum(micros) FROM session"
-            " WHERE began >= ? AND own GROUP BY 1",
-            since_ms,
-        )
-        return {row[0]: row[1] for row in rows}
 
     def list_sessions(self, task: Task) -> list[Session]:
         """Return the agent sessions of a task, oldest first. Attempt 0 counts as the oldest."""
@@ -223,24 +217,6 @@ class TaskHistory:
             until_ms,
         )
         return {row[0]: row[1] for row in rows}
-
-    def list_usage(self, since_ms: int) -> list[SessionUsage]:
-        """Return the usage of each session that started since a time."""
-        rows = self._db.read(
-            "SELECT engine, model, options, tokens, micros FROM session LEFT JOIN task"
-            " ON task.n = session.task WHERE began >= ? AND own",
-            since_ms,
-        )
-        return [
-            SessionUsage(
-                engine,
-                model,
-                TaskOptions.from_json_text(options_json or "{}").labels,
-                tokens,
-                micro_usd,
-            )
-            for engine, model, options_json, tokens, micro_usd in rows
-        ]
 
     def sum_task_usage(self, task: Task) -> tuple[int, int]:
         """Return the tokens and micro-USD used by a task and its subtasks."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from peer.storage.merge_queues import MergeQueueStore
 from peer.storage.private_records import PrivateRecordStore
 from peer.storage.task_history import TaskHistory
 from peer.storage.task_options import TaskOptions
@@ -268,6 +269,11 @@ class TaskStore(TaskHistory):
             now_ms,
             now_ms + _CLOCK_SKEW_MS,
         )
+
+    def list_postponed(self, reason: str) -> list[int]:
+        """Return the row ids of the waiting local tasks whose reason contains a text."""
+        sql = "SELECT n FROM task WHERE state = 'waiting' AND coordinator = '' AND instr(why, ?)"
+        return [row[0] for row in self._db.read_cached(sql, reason)]
 
     def list_recurring(self) -> list[Task]:
         """Return the recurring tasks."""
@@ -717,11 +723,15 @@ class TaskStore(TaskHistory):
             now_ms: The current time.
         """
         # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
-        shared = (each for each in self.list_ancestry(task) if each.submitter or each.coordinator)
-        owner = next(shared, task)
+        ancestry = self.list_ancestry(task)
+        owner = next((each for each in ancestry if each.submitter or each.coordinator), task)
+        # An agent chooses the labels of its subtasks, so their cost is reported as its own task's.
+        public = [each for each in ancestry if not each.options.private]
+        named = public or ancestry
+        origins = (MergeQueueStore(self._db).find_origin(each.code.queue) for each in named)
         return self._db.insert(
-            "INSERT INTO session (task, attempt, engine, model, handle, began, own, allowance)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?,"
+            "INSERT INTO session (task, attempt, engine, model, handle, began, own, project,"
+            " labels, private, submitter, allowance) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?,"
             " (SELECT n FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
             task.row_id,
             task.attempt,
@@ -730,6 +740,10 @@ class TaskStore(TaskHistory):
             handle,
             now_ms,
             not (task.submitter and "@" in engine),
+            next((origin.project or "" for origin in origins if origin), ""),
+            " ".join(named[0].options.labels),
+            not public,
+            owner.submitter,
             owner.submitter,
             owner.coordinator,
         )

@@ -196,13 +196,3 @@ class Session(NamedTuple):
     micro_usd: int
     reason: str
     state: Lifecycle | Literal["lease-expired", "held"]
-
-
-class SessionUsage(NamedTuple):
-    """The tokens and cost of one agent session. `labels` is empty once its task is deleted."""
-
-    engine: str
-    model: str
-    labels: tuple[str, ...]
-    tokens: int
-    micro_usd: int

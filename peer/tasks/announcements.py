@@ -19,12 +19,9 @@ from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import one_line
 from peer.delivery import announced_tasks
 from peer.governance.authorization import get_authorization
-from peer.governance.policy import evaluate_policy
 from peer.storage.tasks import Task
 from peer.tasks.methods import uses_agent
 from soma_protocol import DAY_MS, limits
-from soma_protocol.messages import Announcement
-from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AnnouncedTask, ResultTally
 from soma_protocol.relay import cluster_of
 from soma_protocol.tasks import THINK
@@ -64,14 +61,7 @@ def may_announce_new_task(peer: Context, parent: Task | None) -> bool:
         peer: The submitter.
         parent: The task whose agent submits it, if any.
     """
-    return (parent is None or parent.method == THINK) and _is_announcing(peer)
-
-
-def _is_announcing(peer: Context) -> bool:
-    """Return whether the local peer's settings and the charter let it announce tasks."""
-    if peer.settings.work.announce != "yes":
-        return False
-    return evaluate_policy(peer, [Announcement.kind], ALL).verdict in ("free", "notice")
+    return (parent is None or parent.method == THINK) and announced_tasks.is_announcing(peer)
 
 
 def _is_announceable(peer: Context, task: Task) -> bool:
@@ -93,7 +83,7 @@ def record_announcements(peer: Context) -> None:
     """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
     recent = peer.home.tasks.list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
     selected = [task for task in recent if _is_announceable(peer, task)]
-    if selected and not (get_authorization(peer).may_act and _is_announcing(peer)):
+    if selected and not (get_authorization(peer).may_act and announced_tasks.is_announcing(peer)):
         selected = []
     announcements = [
         AnnouncedTask(
@@ -122,7 +112,7 @@ def tally_results(peer: Context) -> tuple[ResultTally, ...] | None:
         is_local = cluster_of(worker) == peer.identity.cluster
         if _BRAIN_LABEL in result.labels and result.day >= first_day and is_local:
             counts[worker, result.labels - {_BRAIN_LABEL}][result.is_accepted] += 1
-    if not counts or not _is_announcing(peer):
+    if not counts or not announced_tasks.is_announcing(peer):
         return None
     return tuple(
         ResultTally(

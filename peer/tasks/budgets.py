@@ -12,6 +12,7 @@ the budgets, which is reserved until the report arrives. If no report ever arriv
 counts as spent. The coordinator's own attempts at another peer's task get portions too.
 
 The tasks that autonomy starts also spend from its daily budget; see `autonomy_budget`.
+The budgets of the whole cluster are not divided into portions; see `cluster_budget`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.allowances import Amounts, Reservation, StoredAllowance
 from peer.storage.tasks import Task
-from peer.tasks import autonomy_budget
+from peer.tasks import autonomy_budget, cluster_budget
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record, replace
@@ -75,15 +76,15 @@ class _Portion(NamedTuple):
 def find_exhausted_budget(peer: Context, task: Task) -> Budget | None:
     """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
     exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
+    if reason := cluster_budget.find_exhausted_reason(peer):
+        exhausted.insert(0, Budget("money", 0, reason, refills=True))
     return min(exhausted, key=lambda budget: budget.refills, default=None)
 
 
 def remaining_micro_usd(peer: Context, task: Task) -> int:
     """Return how much a task's agent may still spend, in millionths of a dollar; 0 if unlimited."""
-    return min(
-        (budget.remaining for budget in _list_budgets(peer, task) if budget.resource == "money"),
-        default=0,
-    )
+    amounts = [each.remaining for each in _list_budgets(peer, task) if each.resource == "money"]
+    return min([*amounts, *cluster_budget.list_remaining_micro_usd(peer)], default=0)
 
 
 def compute_portion(peer: Context, task: Task) -> Amounts:

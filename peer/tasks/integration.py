@@ -55,7 +55,7 @@ def accept_submission(peer: Context, submitter: str, state: MergeQueueState, pat
         initial = replace(state, tip=state.root, rev=0, baseline="pending")
         peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
     else:
-        current = replace(queue.state, scope=state.scope)
+        current = replace(queue.state, scope=state.scope, project=state.project)
         peer.home.merge_queues.put(queue._replace(coordinator="", path=path, state=current))
         rebase_queue(peer, state)
     if not submitter:

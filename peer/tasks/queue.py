@@ -18,7 +18,7 @@ from peer.core.schedule import Timetable, check_cron
 from peer.core.text import one_line
 from peer.mail.replies import send_reply
 from peer.storage.tasks import Task
-from peer.tasks import budgets, integration
+from peer.tasks import budgets, cluster_budget, integration
 from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.tasks.updates import report_to_coordinator
 from soma_protocol import DAY_MS, canonical, tasks
@@ -323,8 +323,8 @@ def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
 def requeue_declined_task(peer: Context, task: Task, assignee: str, reason: str) -> bool:
     """Requeue a task that another peer declined, or fail it after too many interruptions.
 
-    A rate limit or an expired login there never fails the task. It is assigned less and less
-    often instead, because each assignment carries the task's files.
+    A rate limit, an expired login or the cluster's budget never fails the task. It is assigned less
+    and less often instead, because each assignment carries the task's files.
 
     Args:
         peer: The local peer.
@@ -336,7 +336,7 @@ def requeue_declined_task(peer: Context, task: Task, assignee: str, reason: str)
         False if the attempt is no longer current.
     """
     explanation = f"{peer.short_name(assignee)} declined: {reason}"
-    if not reason.startswith(ALL_PAUSED_REASON):
+    if not reason.startswith((ALL_PAUSED_REASON, cluster_budget.EXHAUSTED_REASON)):
         return interrupt_attempt(peer, task, explanation)
     if not task.interruptions:  # Another peer may be able to start at once.
         return release_task(peer, task, explanation, interruptions=1)

@@ -43,6 +43,7 @@ def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueue
         os.path.realpath(repository.git_directory),
         infer_object_format(repository.head),
     )
+    scope = identify_repository(path)
     state = MergeQueueState(
         id=name_queue(peer.address, coordinator or peer.address, repository_id, target),
         repository=repository_id,
@@ -50,7 +51,8 @@ def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueue
         root=repository.head,
         tip=repository.head,
         config=read_repository_config(repository.git, repository.head),
-        scope=identify_repository(path),
+        scope=scope,
+        project=_name_project(repository, scope),
     )
     list_copied_files(path, state.config)  # Report a mistake in `copy` before any task waits.
     mirror = open_mirror(peer, MergeQueue("", coordinator, path, state))
@@ -105,6 +107,14 @@ def identify_task_repository(peer: Context, task: Task) -> str | None:
 def name_queue(submitter: str, coordinator: str, repository_id: str, target: str) -> str:
     """Return the id of a merge queue. Both peers are given by their full addresses."""
     return _hash_names(submitter, coordinator, repository_id, target)
+
+
+def _name_project(repository: UserRepository, scope: str | None) -> str | None:
+    """Return the last part of a repository's origin, which all clones share, or of its path."""
+    if scope and "/" in scope:
+        return scope.rpartition("/")[2]
+    directory = os.path.basename(repository.find_working_tree() or repository.git_directory)
+    return "".join(filter(str.isprintable, directory)) or None
 
 
 def _fill_mirror(mirror: Mirror, repository: UserRepository, state: MergeQueueState) -> None:

@@ -38,7 +38,7 @@ from peer.governance.authorization import (
     cache_roster_digest,
     get_authorization,
 )
-from peer.governance.escalations import send_escalations
+from peer.governance.escalations import CLUSTER_BUDGET_KEY_PREFIX, send_escalations
 from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
 from peer.health.liveness import update_liveness
@@ -189,6 +189,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
         from peer.tasks.brain_actions import withdraw_overlapping_tasks
 
         withdraw_overlapping_tasks(peer)
+    _review_cluster_budgets(peer, watcher.authorization)
     _sync_remote_tasks(peer, watcher.authorization, report)
     if watcher.authorization.may_act and peer.home.imports.list_paths():
         from peer.knowledge.markdown.following import import_followed_paths
@@ -321,6 +322,19 @@ class _HaltWatcher:
         refresh.refresh_documents(self._peer)
         self.authorization = get_authorization(self._peer)
         return self.authorization.may_act
+
+
+def _review_cluster_budgets(peer: Context, authorization: Authorization) -> None:
+    """Review the cluster's budgets if there are any, or if one may have left something behind."""
+    notice_keys = (notice.key for notice in peer.home.notices.list_open())
+    if (
+        authorization.policy.list_cluster_budgets()
+        or statistics.has_any_task(peer.home.db)
+        or any(key.startswith(CLUSTER_BUDGET_KEY_PREFIX) for key in notice_keys)
+    ):
+        from peer.tasks.cluster_budget import review_cluster_budgets
+
+        review_cluster_budgets(peer)
 
 
 def _sync_remote_tasks(peer: Context, authorization: Authorization, report: TickReport) -> None:

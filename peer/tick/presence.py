@@ -14,6 +14,7 @@ from peer.core.clock import sleep_ms
 from peer.core.context import Context, load_announced_interval_ms
 from peer.delivery import key_state
 from peer.delivery.announced_tasks import has_unpublished_tasks
+from peer.delivery.spending import has_unpublished_spending
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.governance import refresh
 from peer.governance.authorization import get_authorization
@@ -74,7 +75,7 @@ def _has_busy_session(peer: Context) -> bool:
 
 
 def publish_presence(peer: Context) -> bool:
-    """Write a heartbeat now if the sessions or tasks in the last one are out of date.
+    """Write a heartbeat now if the sessions, tasks or spending in the last one are out of date.
 
     The checks that keep a tick from writing a heartbeat apply here too (SESS-21).
 
@@ -82,7 +83,9 @@ def publish_presence(peer: Context) -> bool:
         Whether the heartbeat is up to date. It is not if the peer is paused, the shared folder
         failed, or a running tick or the folder took longer than `SHARE_TIMEOUT_MS`.
     """
-    if not is_announcement_due(peer) and not has_unpublished_tasks(peer):
+    if not (
+        is_announcement_due(peer) or has_unpublished_tasks(peer) or has_unpublished_spending(peer)
+    ):
         return True
     try:
         return _run_with_tick_lock(peer, _publish_if_permitted)

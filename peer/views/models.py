@@ -273,4 +273,5 @@ class Status(JsonModel):
     mentoring: MentoringStatus
     tasks: dict[str, int]
     recent_tasks: Row
+    budgets: tuple[Row, ...]
     concerns: tuple[Notice, ...]

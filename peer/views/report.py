@@ -19,6 +19,7 @@ from peer.stewards.decisions import list_outgoing_request_notices
 from peer.storage.paths import get_home_root, list_identities
 from peer.tasks import permissions
 from peer.tasks.budgets import format_dollars
+from peer.tasks.cluster_budget import ClusterBudget, list_cluster_budgets
 from peer.tasks.diff import read_task_diff
 from peer.tasks.reviews import find_reviewed_task, get_review_summary, list_reviews
 from peer.tasks.unmerged import UserBranch
@@ -53,6 +54,7 @@ class WorkReport(JsonModel):
         open: The other tasks in the same format, with the reason for their state as `result`.
         happened: Other recent events.
         cost: The agents' cost in US dollars.
+        budgets: The state of the budgets of the whole cluster, as in `Peer.spending`.
     """
 
     peer: str
@@ -65,10 +67,15 @@ class WorkReport(JsonModel):
     unread: int
     tokens: int
     cost: float
+    budgets: tuple[Row, ...]
 
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
         yield self._format_summary()
+        yield from (
+            f"The cluster has spent {ClusterBudget(**budget).describe_use()}."
+            for budget in self.budgets
+        )
         urgent = [notice for notice in self.needs if notice.level == "human"]
         title = "Nothing needs your attention."
         if urgent:
@@ -246,6 +253,7 @@ def build_report(peer: Context, hours: float, *, with_changes: bool = False) -> 
         unread=peer.home.messages.count_inbox(),
         tokens=tokens,
         cost=micro_usd / 1_000_000,
+        budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
     )
 
 

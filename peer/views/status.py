@@ -41,6 +41,7 @@ from peer.stewards.store import FolderArchive, load_first_root
 from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed_halts
 from peer.storage import outages, statistics
 from peer.storage.paths import Identity, diagnose_unwritable_disk, get_home_root, list_identities
+from peer.tasks.cluster_budget import list_cluster_budgets
 from peer.views import tasks
 from peer.views.models import Goal, Neighbour, Session, Status
 from peer.views.questions import list_direct_questions
@@ -120,6 +121,7 @@ def build_status(peer: Context) -> Status:
         mentoring=get_mentoring_status(peer),
         tasks=home.tasks.count_by_state(),
         recent_tasks=tasks.summarize_last_day(peer),
+        budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
         concerns=tuple(list_attention_items(peer)),
     )
 

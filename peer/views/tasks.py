@@ -14,8 +14,10 @@ from peer.core.text import Row, format_timestamp, one_line
 from peer.storage import statistics
 from peer.storage.task_options import decode_options
 from peer.storage.tasks import Session, Task, TaskAttempt
+from peer.tasks.cluster_budget import find_exhausted_reason
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.integration import is_paused_by_baseline
+from peer.tasks.methods import uses_agent
 from peer.tasks.paths import get_task_dir
 from peer.tasks.updates import PACKED
 from peer.tasks.user_repository import name_integration_branch
@@ -78,7 +80,7 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
         waits_for=tuple(other.id for other in awaited),
-        held=bool(task.awaiting_approval) or state != task.state,
+        held=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
         tokens=sum(session.tokens for session in sessions),
         cost=sum(session.micro_usd for session in sessions) / 1_000_000,
         more=details or {},
@@ -124,10 +126,15 @@ def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
     """Return the state to show for a task, and the reason for it.
 
     An assigned task is stored as running, but it waits while its worker holds it for approval.
+    An open task waits while the cluster's budget lets no agent start.
     """
     if peer.home.tasks.is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
         return "waiting", task.reason or f"has not started: {name} held it for an approval"
+    is_open = task.state == "open" and task.assignee != peer.address
+    reason = find_exhausted_reason(peer) if is_open else ""
+    if reason and uses_agent(peer, task.method):
+        return "waiting", reason
     return task.state, task.reason
 
 

@@ -22,6 +22,11 @@ def _search_knowledge(peer: Peer, query: Query) -> object:
     return peer.recall(query.get("q", ""), limit=_parse_int_param(query, "limit", 20))
 
 
+def _get_spending(peer: Peer, query: Query) -> object:
+    days = _parse_int_param(query, "days", 7)
+    return peer.spending(query.get("by", "model"), days=days, offline=True)
+
+
 def _parse_int_param(query: Query, name: str, default: int) -> int:
     text = query.get(name, "")
     return int(text) if text.isdecimal() and len(text) < 9 else default
@@ -39,6 +44,7 @@ _ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("conversations", lambda peer, query: peer.conversations()),
     ("messages/{id}", lambda peer, query, id: peer.thread(id)),
     ("recall", _search_knowledge),
+    ("spending", _get_spending),
     ("tasks", lambda peer, query: peer.tasks(everything="all" in query, limit=100)),
     ("tasks/{id}", lambda peer, query, id: peer.task(id)),
 )

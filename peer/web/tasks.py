@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import cast
 
 from peer.api.peer import Peer
-from peer.core.labels import format_label
 from peer.core.text import Row, format_count
+from peer.formatting.spending import describe_budget, describe_member, format_cost
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
@@ -17,6 +17,7 @@ from peer.tasks.assignee import holds_attempt
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import LOG
 from peer.tick.overlap import find_overlaps_before_submission
+from peer.views import spending
 from peer.views.models import Neighbour, Task
 from peer.web import charts, filters, merging, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
@@ -183,36 +184,31 @@ def _read_log_tail(task: Task) -> str:
 
 
 def build_usage_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of agent spending in the last 30 days, by day, model and label."""
+    """Build the page of all members' spending in the last 30 days."""
     now_ms = peer.context.clock.wall_ms()
-    cost_by_day = peer.home.tasks.sum_cost_by_day(now_ms - USAGE_DAYS * DAY_MS)
-    days = [
-        (day_ms, cost_by_day.get(filters.format_day(day_ms), 0) / 1e6)
+    members = spending.collect_usage(peer.context, now_ms - USAGE_DAYS * DAY_MS)
+    cost_by_day = Counter[str]()
+    for member in members:
+        for usage in member.entries if member.state != "removed" else ():
+            cost_by_day[filters.format_day(usage.at_ms)] += usage.micro_usd
+    columns = [
+        (filters.format_day(day_ms, short=True), cost_by_day[filters.format_day(day_ms)] / 1e6)
         for day_ms in _list_day_timestamps(now_ms)
     ]
-    micro_usd = Counter[str]()
-    tokens = Counter[str]()
-    total_tokens = 0  # The rows cannot be summed, because each label repeats a task's usage.
-    for usage in peer.home.tasks.list_usage(now_ms - USAGE_DAYS * DAY_MS):
-        total_tokens += usage.tokens
-        for name in (
-            f"{usage.engine} {usage.model}".strip(),
-            *(f"#{format_label(label)}" for label in usage.labels),
-        ):
-            micro_usd[name] += usage.micro_usd
-            tokens[name] += usage.tokens
-    rows = [
-        (name, tokens[name], cost / 1e6) for name, cost in micro_usd.most_common(MAX_USAGE_ROWS)
-    ]
-    columns = [(filters.format_day(day_ms, short=True), dollars) for day_ms, dollars in days]
-    values: Row = {
-        "rows": rows,
-        "max_cost": max([dollars for _, _, dollars in rows], default=0) or 1,
-        "days": charts.draw_daily_costs(columns),
-        "tokens": total_tokens,
+    summaries = {
+        by: spending.summarize_spending(peer.context, members, by)
+        for by in ("project", "model", "label")
     }
-    total = sum(dollars for _, dollars in days)
-    title = f"${days[-1][1]:.2f} today, ${total:.2f} in {USAGE_DAYS} days."
+    total = summaries["model"]
+    values: Row = {
+        "groups": {by: summary["by"][:MAX_USAGE_ROWS] for by, summary in summaries.items()},
+        "total": total,
+        "days": charts.draw_daily_costs(columns),
+        "format_cost": format_cost,
+        "describe_member": describe_member,
+        "describe_budget": describe_budget,
+    }
+    title = f"${columns[-1][1]:.2f} today, ${total['cost']:.2f} in {USAGE_DAYS} days."
     return Page("spending.html", "Spending", title, values)
 
 

@@ -334,6 +334,9 @@ class _AgentSession:
             append_transcript(self._attempt.folder, [TranscriptEntry("message", event.text)])
         if event.text:
             self._attempt.write_log(event.text)
+        if event.is_free:
+            with self._peer.home.transaction(durable=False):
+                self._peer.home.tasks.mark_session_free(self._session_row_id)
         if event.session or event.tokens or event.micro_usd:
             self._session = event.session or self._session
             if event.tokens:

@@ -14,6 +14,7 @@ from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.context import Context, stat_identity_files
 from peer.core.notification_scan import has_targets, is_scan_due
+from peer.governance.authorization import get_authorization
 from peer.integrations.notifications import telegram
 from peer.integrations.notifications.sync import sync_notifications
 from peer.platform.sleep import SleepInhibitor
@@ -44,8 +45,10 @@ from peer.tasks.launcher import (
     start_parallel_worker,
     start_worker,
 )
+from peer.tasks.methods import uses_agent
 from peer.tasks.process import kill_leftover_processes
 from peer.tick.overlap import publish_announcements
+from peer.tick.presence import fetch_presence, publish_presence
 from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
@@ -164,6 +167,7 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
                 task = integration.fix_base(peer, task)
         if task is None:
             return count
+        _fetch_spending(peer, task)
         if task.options.question and not auto_answer.admit_answer_task(peer, task):
             continue
         if not permissions.authorize_start(peer, task):
@@ -173,6 +177,8 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
             continue
         assignee.report_start(peer, task)
         commit_outcome(peer, task, runner(peer, task))
+        if get_authorization(peer).policy.list_cluster_budgets():
+            publish_presence(peer)
         if task.options.proposal:
             auto_vote.advance_votes(peer)  # The next tick reports any problem.
         dispatch.sync_tasks(peer, [task])
@@ -180,6 +186,12 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
             lessons.publish_lessons_now(peer)
         _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
         count += 1
+
+
+def _fetch_spending(peer: Context, task: Task) -> None:
+    """Read the other members' latest spending if it decides whether a task's agent may start."""
+    if get_authorization(peer).policy.list_cluster_budgets() and uses_agent(peer, task.method):
+        fetch_presence(peer)
 
 
 def _notify_user(peer: Context, *, force: bool = False) -> None:

@@ -31,6 +31,7 @@ from soma_protocol.wire import (
     AddressText,
     AtMost,
     Audience,
+    Between,
     ClusterName,
     Count,
     Epoch,
@@ -297,6 +298,40 @@ class AnnouncedTask:
     submitter: AddressText | None = None
 
 
+UsageCount = Annotated[int, Between(0, limits.usage_max)]
+SpendingEntry = tuple[Millis, Count, UsageCount, UsageCount, UsageCount, UsageCount]
+
+
+@record(kw_only=True)
+class SpendingGroup:
+    """The names under which a heartbeat reports some of its author's usage.
+
+    Attributes:
+        model: The engine, followed by a space and the model if that is known.
+        project: The name of the tasks' repository.
+        private: True if the project and the labels are withheld.
+    """
+
+    model: Line
+    project: Line | None = None
+    labels: Topics | None = None
+    private: bool | None = None
+
+
+@record(kw_only=True)
+class Spending:
+    """A heartbeat's report of the usage of the agents that have run on its author.
+
+    Attributes:
+        entries: Totals by period and group. Each has the time of its latest session, its group's
+            position in `groups` from 1 (or 0 for none), the tokens, the cost in millionths of a
+            dollar, the number of sessions, and the number of those that reported no cost.
+    """
+
+    groups: Annotated[tuple[SpendingGroup, ...], AtMost(limits.spending_groups_max)] = ()
+    entries: Annotated[tuple[SpendingEntry, ...], AtMost(limits.spending_entries_max)] = ()
+
+
 @record(kw_only=True)
 class Heartbeat:
     """A peer's signed status, which it rewrites after each tick.
@@ -315,6 +350,7 @@ class Heartbeat:
         work: The peer's capacity for tasks.
         sessions: The peer's live agent sessions.
         tasks: The peer's current and recently completed tasks.
+        spending: The recent usage of the peer's agents.
     """
 
     type: Literal["soma/heartbeat/1"] = HEARTBEAT
@@ -337,6 +373,7 @@ class Heartbeat:
     work: Capacity | None = None
     sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
+    spending: Spending | None = None
 
 
 @memoized

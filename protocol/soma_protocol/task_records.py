@@ -57,6 +57,7 @@ class MergeQueueState:
         baseline: The result of setup and the repository's check on `root`.
         config: The `.peer.toml` of `root`.
         scope: The repository as `Insight.repository` names it, or None if it has no identifier.
+        project: The name under which the cost of its tasks is reported.
     """
 
     id: ItemId
@@ -68,6 +69,7 @@ class MergeQueueState:
     baseline: Baseline = "pending"
     config: RepositoryConfig = RepositoryConfig()
     scope: Line | None = None
+    project: Line | None = None
 
 
 @record(kw_only=True)

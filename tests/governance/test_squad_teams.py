@@ -12,16 +12,17 @@ from peer.knowledge.visibility import filter_visible
 from peer.mail.send import build_dispute, build_insight, send_items
 from peer.stewards.charters import add_goal
 from peer.stewards.skills import approve_skill, withdraw_skill
+from peer.storage.spending import Usage
 from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import SessionUsage
 from peer.tasks import dispatch, submit
 from peer.tasks.methods import find_skill, list_skills
-from peer.views.usage import summarize_usage
+from peer.views.spending import MemberUsage, summarize_spending
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import SquadSkill
 from tests.support import homes
 from tests.support.cli_tasks import add_script_engine
 from tests.support.links import make_linked_clusters, run_all_rounds
+from tests.support.network import make_network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.task_network import (
     STUB_ENGINE_SETTINGS,
@@ -230,13 +231,15 @@ def test_dimension_labels_are_shown_and_filtered_as_typed(kay: PeerCli) -> None:
 
 
 def test_spending_is_grouped_by_dimension() -> None:
-    sessions = [
-        ("core", SessionUsage("claude", "", ("department/sales", "pillar/action"), 5, 3_000_000)),
-        ("core", SessionUsage("claude", "", ("department/sales",), 5, 1_000_000)),
+    peer = make_network("core").peers["core"]
+    entries = [
+        Usage(0, 5, 3_000_000, 1, 0, "claude", labels=("department/sales", "pillar/action")),
+        Usage(0, 5, 1_000_000, 1, 0, "claude", labels=("department/sales",)),
     ]
+    members = [MemberUsage(peer.address, "current", 0, entries)]
 
     def group_costs(by: str) -> dict[str, float]:
-        return {row[by]: row["cost"] for row in summarize_usage(sessions, by)["by"]}
+        return {row[by]: row["cost"] for row in summarize_spending(peer, members, by)["by"]}
 
     assert group_costs("department") == {"sales": 4}
     assert group_costs("pillar") == {"action": 3, "(none)": 1}

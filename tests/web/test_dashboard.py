@@ -411,7 +411,7 @@ def test_spending_total_counts_a_task_with_several_labels_once(
         session_id = homes.start_session(peer.home, task, "claude", now_ms)
         homes.set_session_usage(peer.home, session_id, tokens=1_111, micro_usd=1)
     page = kay.get("/spending")
-    assert page.count("1,111 tokens") == 4  # The total, the engine and the two labels.
+    assert page.count("1,111 tokens") == 6  # The total, peer, project, engine and two labels.
 
 
 def test_form_submitted_repeatedly_is_executed_once(

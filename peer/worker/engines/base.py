@@ -124,6 +124,7 @@ class EngineEvent:
         calls: The number of tool calls that started, minus those that ended.
         tokens: The session's total tokens, including resumed turns, or 0 if not reported.
         micro_usd: The session's total cost in millionths of a dollar, or 0 if not reported.
+        is_free: Whether the model is known to cost nothing, as a local one does.
         ended: Whether the turn is over.
         compacted: Whether the agent's context was compacted, so that it may have lost its task.
         lost_session: Whether the session to resume is gone, so that a new one must start.
@@ -142,6 +143,7 @@ class EngineEvent:
     calls: int = 0
     tokens: int = 0
     micro_usd: int = 0
+    is_free: bool = False
     ended: bool = False
     compacted: bool = False
     lost_session: bool = False

@@ -214,12 +214,17 @@ class Rule:
     verdict: Word
 
 
+# The budgets that limit all members of a cluster together, and the resource of each.
+CLUSTER_RESOURCES: Final = {"cluster-money": "money", "cluster-tokens": "tokens"}
+
+
 @record(kw_only=True)
 class Budget:
     """A charter's limit on how much of a resource a peer may use in a sliding time window.
 
     Attributes:
         what: The resource: an effect name, `tokens`, or `money` in millionths of a currency unit.
+            `cluster-tokens` and `cluster-money` limit the total of all members of a cluster.
         amount: The maximum per window.
         ms: The length of the window in milliseconds.
     """

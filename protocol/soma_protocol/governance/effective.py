@@ -23,6 +23,7 @@ from typing import Final, Literal, TypeVar
 
 from soma_protocol.governance.documents import (
     CHARTER,
+    CLUSTER_RESOURCES,
     DECISION,
     DELEGATION,
     ORDER,
@@ -383,6 +384,11 @@ class Policy:
             for budget in charter.budgets
             if budget.what == resource
         )
+
+    def list_cluster_budgets(self) -> tuple[Budget, ...]:
+        """Return the budgets that limit all members of the peer's cluster together."""
+        budgets = chain.from_iterable(map(self.get_budgets, CLUSTER_RESOURCES))
+        return tuple(dict.fromkeys(budgets))
 
     def get_votable_key(self, key: str, cluster: str) -> VotableKey | None:
         """Return the declaration that lets a cluster vote on `key`, or None if it may not."""

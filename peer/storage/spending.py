@@ -1,0 +1,81 @@
+"""Read the usage of agent sessions, with the names under which it is reported."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.storage.database import Database
+from soma_protocol import DAY_MS
+
+# A session that failed or is starting without any usage has not reached a model.
+_SELECT_USAGE = (
+    "SELECT coalesce(ended, began), tokens, micros, NOT (micros OR free), engine, model, project,"
+    " labels, private, submitter FROM session"
+    " WHERE coalesce(ended, began) >= ? AND own AND (instr(engine, '@') > 0) = ?"
+    " AND (tokens OR micros OR (ended AND why = '' AND instr(engine, '@') = 0)) ORDER BY 1, n"
+)
+
+
+class Usage(NamedTuple):
+    """The usage of one agent session, or the total of several.
+
+    Attributes:
+        at_ms: The end of the latest session, or its start while it runs.
+        runs: The number of sessions.
+        unpriced_runs: The number of them whose engine has reported no cost.
+        model: The engine and its model, or "" if they are unknown.
+        project: The name of the task's repository, or "" if it has none.
+        is_private: Whether the project and the labels must not be disclosed.
+        submitter: The full address of the task's submitter, or "" for the local peer.
+    """
+
+    at_ms: int
+    tokens: int
+    micro_usd: int
+    runs: int
+    unpriced_runs: int
+    model: str = ""
+    project: str = ""
+    labels: tuple[str, ...] = ()
+    is_private: bool = False
+    submitter: str = ""
+
+
+class SpendingStore:
+    """Queries on the usage in the table `session`, which outlives the tasks."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def list_local_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
+        """Return the usage of each agent that has run on this peer since a time, oldest first."""
+        return [usage for _, usage in self._list_usage(since_ms, now_ms, is_remote=False)]
+
+    def list_delegated_usage(self, since_ms: int, now_ms: int) -> list[tuple[str, Usage]]:
+        """Return the usage of the user's tasks on other peers, each with its worker's address."""
+        return self._list_usage(since_ms, now_ms, is_remote=True)
+
+    def _list_usage(
+        self, since_ms: int, now_ms: int, *, is_remote: bool
+    ) -> list[tuple[str, Usage]]:
+        # Rounding the time lets the query be cached.
+        rows = self._db.read_cached(_SELECT_USAGE, since_ms - since_ms % DAY_MS, is_remote)
+        sessions = []
+        for at_ms, tokens, micro_usd, is_unpriced, engine, model, *names in rows:
+            # A session more than a day ahead ran under a wrong clock, and would count for years.
+            if since_ms <= at_ms <= now_ms + DAY_MS:
+                project, labels, is_private, submitter = names
+                usage = Usage(
+                    at_ms,
+                    tokens,
+                    micro_usd,
+                    runs=1,
+                    unpriced_runs=is_unpriced,
+                    model=f"{engine} {model}".rstrip(),
+                    project=project,
+                    labels=tuple(labels.split()),
+                    is_private=bool(is_private),
+                    submitter=submitter,
+                )
+                sessions.append((engine, usage))
+        return sessions
