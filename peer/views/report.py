@@ -71,11 +71,7 @@ class WorkReport(JsonModel):
 
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
-        yield self._format_summary()
-        yield from (
-            f"The cluster has spent {ClusterBudget(**budget).describe_use()}."
-            for budget in self.budgets
-        )
+        yield from (self._format_summary(), *map(_describe_budget, self.budgets))
         urgent = [notice for notice in self.needs if notice.level == "human"]
         title = "Nothing needs your attention."
         if urgent:
@@ -255,6 +251,10 @@ def build_report(peer: Context, hours: float, *, with_changes: bool = False) -> 
         cost=micro_usd / 1_000_000,
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
     )
+
+
+def _describe_budget(budget: Row) -> str:
+    return f"The cluster has spent {ClusterBudget(**budget).describe_use()}."
 
 
 def _open_local_peers(peer: Context) -> Iterator[Context]:

@@ -22,7 +22,6 @@ from soma_protocol.governance.documents import SquadSkill
 from tests.support import homes
 from tests.support.cli_tasks import add_script_engine
 from tests.support.links import make_linked_clusters, run_all_rounds
-from tests.support.network import make_network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.task_network import (
     STUB_ENGINE_SETTINGS,
@@ -231,7 +230,7 @@ def test_dimension_labels_are_shown_and_filtered_as_typed(kay: PeerCli) -> None:
 
 
 def test_spending_is_grouped_by_dimension() -> None:
-    peer = make_network("core").peers["core"]
+    peer = make_squad_network().peers["core"]
     entries = [
         Usage(0, 5, 3_000_000, 1, 0, "claude", labels=("department/sales", "pillar/action")),
         Usage(0, 5, 1_000_000, 1, 0, "claude", labels=("department/sales",)),
