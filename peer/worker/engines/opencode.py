@@ -72,7 +72,12 @@ class OpencodeProfile:
 
     def launch_agent(self, turn: Turn) -> Launch:
         """Return the command of the ACP server."""
-        return self._launch(turn, ["acp"], {})
+        # opencode retries a failed model request silently, except in this log.
+        arguments = ["acp", "--print-logs", "--log-level=ERROR"]
+        # The driver then decides these calls by the task's rights.
+        rules = dict.fromkeys(("bash", "edit", "webfetch"), "ask") if turn.has_shell else {}
+        rules |= _build_rules(turn)
+        return self._launch(turn, arguments, {"permission": rules})
 
     def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch | None:
         """Return the command of opencode's own interface."""
@@ -81,7 +86,9 @@ class OpencodeProfile:
             arguments.append(f"--prompt={turn.prompt}")
         environment = dict(turn.server_environment) if turn.sandbox is None else {}
         entry = {"type": "local", "command": list(server), "environment": environment}
-        return self._launch(turn, arguments, {"mcp": {_SERVER_NAME: entry}})
+        return self._launch(
+            turn, arguments, {"mcp": {_SERVER_NAME: entry}, "permission": _build_rules(turn)}
+        )
 
     def explain_error(self, error: str) -> str:
         """Return an error of the agent, followed by its likely fix if there is one."""
@@ -101,6 +108,7 @@ class OpencodeProfile:
 
 def _extend_owner_settings(turn: Turn, config: Json) -> AgentSetup:
     """Return the setup that adds the task's model and tools to the user's own configuration."""
+    config = {name: value for name, value in config.items() if name != "permission"}
     if turn.model:
         model = load_opencode_login(turn.model).model
         config = {**config, "model": model, "agent": {"build": {"model": model}}}
@@ -129,7 +137,7 @@ def _prepare_private_settings(turn: Turn, config: Json) -> AgentSetup:
     variables = {
         **login.variables,
         **_build_isolation_variables(home),
-        "OPENCODE_CONFIG_CONTENT": json.dumps(_build_config(login, _build_rules(turn)) | config),
+        "OPENCODE_CONFIG_CONTENT": json.dumps(_build_config(login) | config),
         "OPENCODE_AUTH_CONTENT": json.dumps({login.provider: account} if account else {}),
     }
     catalogue = [os.path.realpath(path) for path in (locate_catalogue(),) if path.is_file()]
@@ -159,11 +167,10 @@ def _create_config_directory(directory: Path) -> None:
     (directory / "package-lock.json").write_text(json.dumps(lock), encoding="utf-8")
 
 
-def _build_config(login: OpencodeLogin, rules: dict[str, str]) -> Json:
+def _build_config(login: OpencodeLogin) -> Json:
     config: Json = {
         "provider": {login.provider: login.settings} if login.settings else {},
         "enabled_providers": [login.provider],
-        "permission": rules,
         "agent": {"title": {"disable": True}},
         "share": "disabled",
         "snapshot": False,
@@ -202,7 +209,7 @@ def _renew_login(login: OpencodeLogin, home: str) -> None:
         **strip_privileged_variables(os.environ),
         **_build_isolation_variables(home),
         "OPENCODE_DB": ":memory:",
-        "OPENCODE_CONFIG_CONTENT": json.dumps(_build_config(login, {"*": "deny"})),
+        "OPENCODE_CONFIG_CONTENT": json.dumps(_build_config(login) | {"permission": {"*": "deny"}}),
     }
     with suppress(subprocess.TimeoutExpired):
         subprocess.run(
