@@ -53,6 +53,8 @@ def reject_task_options(text: str | None) -> None:
             continue
         if option == "--every":
             raise UsageError("a plan cannot recur; remove --every")
+        if option == "--terminal":
+            raise UsageError("the tasks of a plan run in the background; remove --terminal")
         if option in _TASK_OPTIONS:
             raise UsageError(f"{option} cannot be combined with --plan; set it in the plan file")
 

@@ -68,6 +68,8 @@ def _describe_confirmed_state(task: Task) -> str:
     progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
     if task.is_taken_by_user:
         progress = "you are working on this task"
+    elif task.attached:
+        progress = f"you are attached to {sanitize_line(task.runner)} in a terminal"
     elif task.lease_renewed_at:
         progress += f", last heartbeat {format_minute(task.lease_renewed_at)} UTC"
     elif task.runner == task.worker:
@@ -157,6 +159,8 @@ def format_task_table(tasks: Sequence[Task]) -> list[str]:
 
 def _format_assignee(task: Task) -> str:
     """Format the agent or peer that runs a task, noting a problem or a stale heartbeat."""
+    if task.attached:
+        return f"{task.runner}, attached"
     if task.lifecycle in (*_LIFECYCLE_TEXTS, "paused"):
         return f"{task.runner}, {task.lifecycle}"
     age_s = _seconds_since(task.lease_renewed_at) if task.lease_renewed_at else 0

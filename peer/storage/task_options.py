@@ -42,6 +42,7 @@ class TaskOptions:
         tokens: The token limit that the coordinator set for all local attempts together.
         allowance: The same for money, in millionths of a US dollar.
         no_sandbox: Whether the user wants this local task to run unconfined.
+        terminal: Whether the agent runs with its own interface, in a detached tmux session.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
         private: Whether the task is kept out of the announcements in heartbeats.
@@ -78,6 +79,7 @@ class TaskOptions:
     tokens: int = 0
     allowance: int = 0
     no_sandbox: bool = False
+    terminal: bool = False
     send_copies: bool = False
     by_agent: bool = False
     autonomous: bool = False

@@ -312,14 +312,17 @@ class TaskStore(TaskHistory):
         ]
         return self._db.read_one(f"{' UNION ALL '.join(queries)} LIMIT 1") is not None
 
-    def claim(self, slot: int, now_ms: int) -> Task | None:
+    def claim(self, slot: int, now_ms: int, task_id: str = "") -> Task | None:
         """Start the most urgent, then oldest, open local task, or return None if there is none.
 
-        The task is recorded under `slot`, the number of the local worker that runs it.
+        The task is recorded under `slot`, the number of the local worker that runs it. With
+        `task_id`, no other task is started.
         """
-        row = self._db.read_one(
-            f"SELECT n FROM task WHERE {_OPEN_LOCALLY} ORDER BY priority, n LIMIT 1"
-        )
+        sql = f"SELECT n FROM task WHERE {_OPEN_LOCALLY}"
+        if task_id:
+            row = self._db.read_one(f"{sql} AND id = ?", task_id)
+        else:
+            row = self._db.read_one(f"{sql} ORDER BY priority, n LIMIT 1")
         if row is None:
             return None
         self._db.write(
@@ -688,6 +691,15 @@ class TaskStore(TaskHistory):
                 task.attempt,
             )
         )
+
+    def withdraw_question(self, task: Task) -> None:
+        """Delete the question of a running attempt, which the user has answered in a terminal."""
+        sql = "UPDATE task SET question = NULL WHERE n = ? AND attempt = ? AND state = 'running'"
+        self._db.write(sql, task.row_id, task.attempt)
+
+    def reopen_result(self, task: Task, metadata_json: str, now_ms: int) -> None:
+        """Requeue a task that awaits review. Unlike a return, this keeps and does not judge it."""
+        self._change_state(task, "ready", "open", now_ms, {"made": metadata_json, "why": ""})
 
     def count_by_key_prefix(self, prefix: str, since_ms: int) -> int:
         """Count the tasks added since a time whose key has a prefix, excluding cancelled ones."""

@@ -32,13 +32,17 @@ MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are du
 _started_workers: list[subprocess.Popen[bytes]] = []
 
 
-def start_worker(peer: Context) -> bool:
+def start_worker(peer: Context, attached_task_id: str = "") -> bool:
     """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
+
+    Args:
+        peer: The local peer.
+        attached_task_id: A task that the worker starts first, even if all slots are busy.
 
     Returns:
         False if no worker is needed or the process cannot be created.
     """
-    if peer.folder is None or not _is_worker_needed(peer):
+    if peer.folder is None or not (attached_task_id or _is_worker_needed(peer)):
         return False
     home = get_home_root(peer.folder)
     environment = dict(effective_environment(os.environ))
@@ -59,6 +63,7 @@ def start_worker(peer: Context) -> bool:
         peer.address,
         "--network",
         peer.identity.share,
+        *(["--attached", attached_task_id] if attached_task_id else []),
     ]
     try:
         process = subprocess.Popen(

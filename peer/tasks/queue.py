@@ -398,10 +398,15 @@ def apply_acceptance(peer: Context, task: Task) -> None:
 def apply_return(peer: Context, task: Task, reason: str) -> None:
     """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
     now_ms = peer.clock.wall_ms()
-    metadata = canonical.decode(task.metadata_json.encode()) if task.code.queue else {}
-    kept = {name: value for name, value in metadata.items() if name not in ("accepted", "check")}
-    made = integration.encode_metadata(kept)
+    made = drop_verdicts(task) if task.code.queue else "{}"
     peer.home.tasks.apply_event(task, "returned", now_ms, result=None, made=made, why=reason)
+
+
+def drop_verdicts(task: Task) -> str:
+    """Return a task's result metadata as JSON, without its check and its acceptance."""
+    metadata = canonical.decode(task.metadata_json.encode())
+    kept = {name: value for name, value in metadata.items() if name not in ("accepted", "check")}
+    return integration.encode_metadata(kept)
 
 
 def apply_cancellation(peer: Context, task: Task, reason: str) -> bool:

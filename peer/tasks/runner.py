@@ -103,13 +103,21 @@ def start_process(peer: Context, launch: Launch, name: str, lock_fd: int | None)
     Raises:
         OSError: The program or the `work.wrap` command cannot be started.
     """
+    launch, wrap = resolve_launch(peer, launch, name, lock_fd)
+    return TaskProcess(launch.command, launch.directory, launch.environment, lock_fd, wrap)
+
+
+def resolve_launch(
+    peer: Context, launch: Launch, name: str, lock_fd: int | None
+) -> tuple[Launch, list[str]]:
+    """Return the complete command for `start_process`, and the `work.wrap` prefix that it has."""
     environment = restrict_search_path({**launch.environment, TASK_VARIABLE: name})
     wrap = _resolve_program(split_command(peer.settings.work.wrap), environment)
     if wrap and lock_fd is not None:
         check_wrap_command(wrap, launch.directory, environment, lock_fd)
     # No argument can contain a NUL character.
     command = [word.replace("\0", "") for word in _resolve_program(launch.command, environment)]
-    return TaskProcess([*wrap, *command], launch.directory, environment, lock_fd, wrap)
+    return Launch([*wrap, *command], launch.directory, environment), wrap
 
 
 @record(kw_only=True)

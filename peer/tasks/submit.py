@@ -28,6 +28,8 @@ from peer.tasks.integration import has_unmerged_commits
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.paths import FILES, get_task_dir
 from peer.tasks.queue import check_dependencies, next_occurrence_ms
+from peer.tasks.terminal_state import describe_missing_interface, has_interface
+from peer.tasks.tmux import require_tmux
 from peer.tasks.updates import flush_outbox
 from soma_protocol import canonical, tasks
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -341,11 +343,26 @@ def _validate_task(
         raise UsageError(
             f"method {method} does not use an agent; remove --repo, --engine and --model"
         )
+    if options.terminal:
+        _validate_terminal(peer, method, options)
     if options.check and method in BUILTIN_METHODS:
         raise UsageError(
             f"the result of the built-in method {method} cannot be checked; remove --check"
         )
     return text, method
+
+
+def _validate_terminal(peer: Context, method: str, options: TaskOptions) -> None:
+    if options.is_remote:
+        raise UsageError(
+            "a terminal opens only on this machine; remove --terminal, --on or --squad"
+        )
+    if method == THINK or not uses_agent(peer, method):
+        raise UsageError(f"method {method} has no agent to watch; remove --terminal")
+    for entry in options.engine.split():
+        if not has_interface(peer, engine := entry.partition(":")[0]):
+            raise UsageError(f"{describe_missing_interface(engine)}; remove --terminal or --engine")
+    require_tmux()
 
 
 def copy_task_files(

@@ -144,6 +144,8 @@ class Task(JsonModel):
         starts_at: The time before which it will not start.
         waits_for: The ids of its unfinished dependencies, or of those with which it failed.
         held: Whether it is waiting for a steward's approval, here or on its worker.
+        terminal: Whether its agent runs in a detached tmux session.
+        attached: Whether the user is in its agent's interface, through `peer task attach`.
         cost: The cost of all attempts, in US dollars.
         more: Details that only `Peer.task` fills in: the options, `attempts`, `check`, `notes`,
             the result metadata (`made`) and the `folder` with its files and log.
@@ -178,6 +180,8 @@ class Task(JsonModel):
     starts_at: str | None
     waits_for: tuple[str, ...]
     held: bool
+    terminal: bool
+    attached: bool
     tokens: int
     cost: float
     more: Row

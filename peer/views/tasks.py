@@ -19,6 +19,7 @@ from peer.tasks.environment import slot_lock_name
 from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import get_task_dir
+from peer.tasks.terminal_state import is_attached
 from peer.tasks.updates import PACKED
 from peer.tasks.user_repository import name_integration_branch
 from peer.views import models
@@ -81,6 +82,8 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
         waits_for=tuple(other.id for other in awaited),
         held=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
+        terminal=task.options.terminal,
+        attached=task.state == "running" and is_attached(peer, task),
         tokens=sum(session.tokens for session in sessions),
         cost=sum(session.micro_usd for session in sessions) / 1_000_000,
         more=details or {},

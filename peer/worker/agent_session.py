@@ -39,6 +39,7 @@ from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
 from peer.worker.select_engine import EngineChoice, select_engine
+from peer.worker.terminal.run import PAUSED, Terminal
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import THINK, Lifecycle
@@ -101,6 +102,8 @@ class _AgentSession:
             self._session = f"{choice.name}-{failures}"
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
+        self._reported_session = ""
+        self._terminal = Terminal(attempt, choice.name)
         self._permission_answers: dict[str, bool] = {}
         # The usage of these sessions has already been recorded.
         self._earlier_sessions = [
@@ -128,7 +131,7 @@ class _AgentSession:
         portion = budgets.remaining_micro_usd(self._peer, self._attempt.task)
         while True:
             self._final_event = EngineEvent()
-            outcome = self._run_turn(prompt)
+            outcome = self._run_prompt(prompt)
             if self._final_event.lost_session and self._resumed:
                 prompt = self._replace_lost_session()
                 continue
@@ -182,6 +185,33 @@ class _AgentSession:
             0 if self._open_tool_calls else self._peer.clock.monotonic_ms() - self._last_output_ms
         )
 
+    def _run_prompt(self, prompt: str) -> AttemptOutcome:
+        """Run a prompt in the background or a terminal, switching as the user steps in and out."""
+        while True:
+            if self._terminal.is_wanted():
+                turn = self._build_turn(prompt)
+                ending = self._terminal.run(turn, self._record_event, self._check_terminal_run)
+                self._resumed = ending.is_resumable
+                self._permission_answers = {}
+                if (outcome := ending.outcome or self._find_result("")) is not None:
+                    return outcome
+                if ending.event.error:
+                    return self._build_outcome("", ending.event)
+                prompt = ending.prompt
+            self._open_tool_calls = 0
+            self._last_output_ms = self._peer.clock.monotonic_ms()
+            if (outcome := self._run_turn(prompt)) is not PAUSED:
+                return outcome
+            prompt = ""
+            self._resumed = True
+
+    def _check_terminal_run(self) -> AttemptOutcome | None:
+        self._start_subtasks()
+        self._estimate_cost()
+        if (outcome := check_budget(self._peer, self._attempt.task)) is not None:
+            outcome = self._find_result("") or outcome
+        return self._attempt.check_interrupt() or outcome
+
     def _run_turn(self, prompt: str) -> AttemptOutcome:
         """Run the engine's process for one prompt, relaying notes while it works."""
         attempt = self._attempt
@@ -220,7 +250,8 @@ class _AgentSession:
                     process.write(engine.encode_input(_STUCK))
             self._start_subtasks()
             self._estimate_cost()
-            return attempt.check_interrupt() or self._check_limits()
+            is_paused = self._terminal.should_pause(turn, self._reported_session)
+            return attempt.check_interrupt() or (PAUSED if is_paused else self._check_limits())
 
         process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
         interruption = follow_output(process, handle_line, check_interrupt)
@@ -339,6 +370,7 @@ class _AgentSession:
                 self._peer.home.tasks.mark_session_free(self._session_row_id)
         if event.session or event.tokens or event.micro_usd:
             self._session = event.session or self._session
+            self._reported_session = event.session or self._reported_session
             if event.tokens:
                 self._tokens = max(
                     event.tokens - sum(session.tokens for session in self._earlier_sessions), 0

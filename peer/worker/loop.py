@@ -57,9 +57,12 @@ from peer.worker.outcome import AttemptOutcome
 TaskRunner = Callable[[Context, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
 _WAIT_INTERVAL_MS = 1_000
+_EXTRA_SLOTS = range(10_000, 10_100)  # Far above the setting `work.slots`.
 
 
-def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
+def run_worker(
+    peer: Context, make_runner: Callable[[int], TaskRunner], attached_task_id: str = ""
+) -> int:
     """Run tasks until none can start within the next hour, and return the number of attempts.
 
     The worker keeps the machine awake. If that works, one worker also stays until no task is
@@ -68,6 +71,7 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
     Args:
         peer: The local peer.
         make_runner: Returns the function that runs tasks in a given slot.
+        attached_task_id: A task to run first, in an extra slot, because the user is waiting for it.
     """
     inhibitor = SleepInhibitor()
     merge_thread = MergeQueueThread(peer, _dispatch_tasks)
@@ -85,7 +89,8 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
         return run_awake
 
     try:
-        return _run_until_idle(peer, make_awake_runner, inhibitor, merge_thread)
+        count = _run_attached_task(peer, make_awake_runner, attached_task_id)
+        return count + _run_until_idle(peer, make_awake_runner, inhibitor, merge_thread)
     finally:
         merge_thread.stop()
         inhibitor.release()
@@ -142,7 +147,18 @@ def _run_in_free_slot(peer: Context, make_runner: Callable[[int], TaskRunner]) -
     return None
 
 
-def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
+def _run_attached_task(
+    peer: Context, make_runner: Callable[[int], TaskRunner], task_id: str
+) -> int:
+    for slot in _EXTRA_SLOTS if task_id else ():
+        with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_locked:
+            # The task of a dead worker keeps its slot until it has been recovered.
+            if is_locked and not peer.home.tasks.list_running(slot):
+                return run_slot(peer, slot, make_runner(slot), task_id)
+    return 0
+
+
+def run_slot(peer: Context, slot: int, runner: TaskRunner, task_id: str = "") -> int:
     """Claim and run tasks until none is ready, and return the number of attempts.
 
     A slot is one of the numbered places for running tasks in parallel; it runs one at a time.
@@ -151,18 +167,19 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
         peer: The local peer.
         slot: A slot whose lock this process holds.
         runner: The function that runs one attempt.
+        task_id: If set, only this task is run.
     """
     count = 0
     checked_ms = -_CHECK_INTERVAL_MS
     while True:
         now_ms = peer.clock.monotonic_ms()
         if now_ms - checked_ms >= _CHECK_INTERVAL_MS:
-            if find_work_blocker(peer) or slot not in list_worker_slots(peer):
+            if find_work_blocker(peer) or not (task_id or slot in list_worker_slots(peer)):
                 return count
             submit.enqueue_due_tasks(peer)
             checked_ms = now_ms
         with peer.home.transaction(durable=False):
-            task = peer.home.tasks.claim(slot, peer.clock.wall_ms())
+            task = peer.home.tasks.claim(slot, peer.clock.wall_ms(), task_id)
             if task is not None and not task.coordinator:
                 task = integration.fix_base(peer, task)
         if task is None:

@@ -14,6 +14,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
 from peer.tasks.confinement import SandboxMode, describe_missing_sandbox
 from peer.tasks.engine_status import ALL_PAUSED_REASON, get_cooldown
+from peer.tasks.terminal_state import has_interface, is_attached
 from peer.worker.engines import ENGINES, CommandEngine, Engine
 from peer.worker.engines.acp import AcpEngine
 from peer.worker.engines.acp_profiles import CustomProfile
@@ -65,9 +66,12 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     )
     if (
         previous is not None
-        and is_resumable
         and is_permitted(previous.engine)
-        and is_engine_available(peer, previous.engine)
+        and (
+            (is_resumable and is_engine_available(peer, previous.engine))
+            # The user wants to see this session, even if it has failed or reached a usage limit.
+            or (is_attached(peer, task) and is_engine_installed(peer, previous.engine))
+        )
     ):
         return EngineChoice(
             previous.engine, get_engine(peer, previous.engine), previous.model, previous
@@ -134,6 +138,8 @@ def list_candidates(
     candidates = [
         (name, model) for name, _, model in (entry.partition(":") for entry in entries.split())
     ]
+    if options.terminal:
+        candidates = [entry for entry in candidates if has_interface(peer, entry[0])]
     return [(name, options.model or model) for name, model in candidates]
 
 

@@ -23,6 +23,7 @@ from peer.tasks.read_only import ChangeRefusedError, format_paths
 from peer.tasks.repositories import open_mirror
 from peer.tasks.saved_work import describe_changes, limit_file_list, summarize_changes
 from peer.tasks.setup import list_modified_paths
+from peer.tasks.terminal_state import is_attached
 from peer.tasks.updates import PACKED, truncate_for_message
 from peer.worker.attempt import Attempt
 from peer.worker.outcome import AttemptOutcome
@@ -99,7 +100,7 @@ def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
     """Prepare the inputs and the workspace. Return the result if the agent has finished already."""
     task = attempt.task
     # If there is already a result, only saving it was interrupted.
-    is_finished = task.result is not None and not refusal
+    is_finished = task.result is not None and not refusal and not is_attached(attempt.peer, task)
     attempt.remarks = [describe_refusal(refusal)] if refusal else []
     if task.options.repo:
         with attempt.confine_snapshot() as confine:

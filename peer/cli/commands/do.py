@@ -115,6 +115,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
     "--send-copies", is_flag=True, help="Send the `copy` files of .peer.toml to peers, encrypted"
 )
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
+@click.option("--terminal", is_flag=True, help="Run the agent in a tmux session that you can join")
 @click.option("--review", is_flag=True, help="Hold the result until you accept or return it")
 @click.option(
     "--reviewer",
@@ -167,6 +168,7 @@ def command(
     squad: str,
     no_sandbox: bool,
     send_copies: bool,
+    terminal: bool,
 ) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
 
@@ -197,6 +199,7 @@ def command(
         squad=squad,
         no_sandbox=no_sandbox,
         send_copies=send_copies,
+        terminal=terminal,
     )
     waiting = Waiting(timeout_s, for_start=wait_start, for_result=wait)
     if plan_path is not None:
@@ -310,7 +313,7 @@ def _format_submission(task: Task, assignee: str | None) -> str:
     is_starting = task.state in ("submitted", "open", "running")
     parts = [
         f"{assignee} will run it" if assignee and is_starting else describe_task_state(task),
-        f"`peer task watch {short_id}`",
+        f"`peer task {'attach' if task.terminal else 'watch'} {short_id}`",
     ]
     return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
 

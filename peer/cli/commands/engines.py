@@ -11,6 +11,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
+from peer.tasks.tmux import describe_tmux
 from peer.tasks.user_environment import record_user_path
 from peer.worker.engine_overview import clear_cooldowns, describe_engines, select_engines_by_level
 
@@ -29,7 +30,8 @@ def command(invocation: Invocation, retry: bool) -> None:
     record_user_path(peer)  # Scheduled ticks must find the engines that are shown as ready.
     if retry:
         clear_cooldowns(peer)
-    value = {"engines": describe_engines(peer), "levels": select_engines_by_level(peer)}
+    value: Json = {"engines": describe_engines(peer), "levels": select_engines_by_level(peer)}
+    value["terminal"] = describe_tmux()
     output.print_result(invocation, value, lambda: _format_engines(value))
 
 
@@ -50,6 +52,12 @@ def _format_engines(summary: Json) -> Iterator[str]:
             yield output.dim(f"          if the engine is not logged in: {engine['login']}")
         if engine["installed"] and engine["api_key_notice"]:
             yield f"          {engine['api_key_notice']}"
+    yield ""
+    tmux = summary["terminal"]
+    if tmux["installed"]:
+        yield f"terminal  tmux {output.sanitize_line(tmux['version'])}, for `peer do --terminal`"
+    else:
+        yield f"terminal  tmux is not installed: {tmux['install']}"
     yield ""
     ready = [
         engine["name"]

@@ -147,6 +147,29 @@ def watch_task(invocation: Invocation, id: str) -> None:
 
 
 @command.command(
+    "attach",
+    epilog=output.format_examples("peer task attach k3vab2c7", "peer task attach k3va --finish"),
+)
+@id_argument
+@click.option("--finish", is_flag=True, help="Submit the files as the result when you quit")
+@common_options
+def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
+    """Step into a task, in its agent's own interface.
+
+    The agent keeps its session, files and sandbox. When you quit, the task continues in the
+    background, unless the agent has finished it. For a task from `peer do --terminal`, this joins
+    its tmux session.
+    """
+    task = invocation.open_peer().attach_task(id, finish=finish, log=output.print_note)
+    summary = describe_task_state(task)
+    if task.state == "running" and task.result is not None:
+        summary = "has a result, which is being submitted"
+    elif task.state == "running" and task.lifecycle != "dead":
+        summary = f"is back with its worker; see `peer task watch {task.id[: output.ID_CHARS]}`"
+    _print_task_change(invocation, task, summary)
+
+
+@command.command(
     "tail", epilog=output.format_examples("peer task tail k3vab2c7", "peer task tail k3va -n 100")
 )
 @id_argument

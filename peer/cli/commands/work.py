@@ -15,8 +15,9 @@ from peer.worker.methods import make_task_runner
 
 
 @click.command(epilog=output.format_examples("peer work", "peer work --as core"))
+@click.option("--attached", default="", hidden=True)
 @common_options
-def command(invocation: Invocation) -> None:
+def command(invocation: Invocation, attached: str) -> None:
     """Run pending tasks until none is left.
 
     You rarely need this command: `peer do` and every tick start a worker automatically.
@@ -24,7 +25,7 @@ def command(invocation: Invocation) -> None:
     """
     peer = open_peer(*invocation.identity())
     apply_user_path(peer)
-    task_count = run_worker(peer, make_task_runner)
+    task_count = run_worker(peer, make_task_runner, attached)
     output.print_result(
         invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
     )

@@ -44,10 +44,12 @@ from peer.tasks.commands import submit_command
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE
 from peer.tasks.methods import find_skill, list_skills
+from peer.tasks.paths import get_task_dir
 from peer.tasks.permissions import get_access_level
 from peer.tasks.queue import GAVE_UP
 from peer.tasks.readers import list_readers
 from peer.tasks.result_files import collect_result_files
+from peer.tasks.terminal_state import take_pending_prompt
 from peer.views.task_notes import format_note
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -179,6 +181,8 @@ class AttemptTools:
         subtasks = tasks.list_subtasks(task)
         with peer.home.transaction():
             tasks.mark_notes_delivered(notes)
+        if prompt := take_pending_prompt(get_task_dir(peer.context, task.id)):
+            yield prompt
         for note in notes:
             text = format_note(peer.context, task, note)
             yield text if note.sender else f"Your owner: {text}"
@@ -194,7 +198,7 @@ class AttemptTools:
             if subtask.state == "needs_input":
                 yield from format_quoted_text(subtask.question or "")
                 yield "Answer its question with `tell_task`, or leave it to your owner"
-        if not (notes or subtasks or context_files):
+        if not (prompt or notes or subtasks or context_files):
             yield "No notes"
 
     def recall(self, peer: Peer, query: str) -> Iterator[str]:

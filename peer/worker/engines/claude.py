@@ -74,17 +74,32 @@ class ClaudeEngine:
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command and environment that run one turn of Claude Code."""
+        options = ["--print", "--verbose", "--permission-prompts", "none"]
+        options += ["--input-format", "stream-json", "--output-format", "stream-json"]
+        if not turn.uses_owner_settings:
+            options.append("--disable-slash-commands")
+        if turn.budget_micro_usd:
+            options += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
+        return self.build_launch(turn, options, {})
+
+    def build_launch(self, turn: Turn, options: Sequence[str], defaults: Json) -> Launch:
+        """Return a command with a turn's session, tools and confinement.
+
+        Args:
+            turn: The turn.
+            options: The options of the mode, which is `--print` or the interactive one.
+            defaults: Further settings of that mode.
+        """
         server = {
             "command": turn.server[0],
             "args": list(turn.server[1:]),
             "env": dict(turn.server_environment),
             "alwaysLoad": True,
         }
-        command = [self.program, "--print", "--verbose"]
-        command += ["--input-format", "stream-json", "--output-format", "stream-json"]
+        command = [self.program, *options]
         command += ["--resume" if turn.resumed else "--session-id", turn.session]
         command += ["--mcp-config", json.dumps({"mcpServers": {"peer": server}})]
-        command += ["--strict-mcp-config", "--permission-prompts", "none"]
+        command += ["--strict-mcp-config"]
         environment = turn.program_environment() | _RUN_VARIABLES
         if turn.uses_owner_settings:
             tools = list(turn.tools)
@@ -96,17 +111,15 @@ class ClaudeEngine:
             environment |= _restricted_variables(turn)
             settings = _restricted_settings(turn, environment)
             tool_names = dict.fromkeys(map(_tool_name, tools))
-            command += ["--restricted", "--disable-slash-commands", "--tools", ",".join(tool_names)]
+            command += ["--restricted", "--tools", ",".join(tool_names)]
         command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
-        command += ["--settings", json.dumps(settings)]
+        command += ["--settings", json.dumps(defaults | settings)]
         if turn.access_level != "answer":
             command += ["--add-dir", turn.inputs]
         if turn.schema:
             command += ["--json-schema", Path(turn.schema).read_text()]
         if turn.model:
             command += ["--model", turn.model]
-        if turn.budget_micro_usd:
-            command += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
         if turn.sandbox is None:
             return Launch(command, turn.folder, environment)
         # Version managers and `work.wrap` could load code from the agent's directory, so only

@@ -80,6 +80,22 @@ class CodexEngine:
     def launch(self, turn: Turn) -> Launch:
         """Return the command and environment that run one turn of Codex."""
         self._error = ""
+        options, environment = self.build_options(turn)
+        options += ["--json", "--skip-git-repo-check"]
+        if not turn.uses_owner_settings:
+            options += ["--ignore-user-config", "--ignore-rules"]
+        arguments = ["resume", *options, turn.session] if turn.resumed else options
+        command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
+        # npm's `codex` starts with `node`, and a version manager that provides `node` would obey
+        # the configuration files in the agent's directory.
+        directory = turn.folder if turn.sandbox is None else turn.sandbox.control
+        return Launch(command, directory, environment)
+
+    def build_options(self, turn: Turn) -> tuple[list[str], dict[str, str]]:
+        """Return the options and the environment for a turn's tools, model and confinement.
+
+        Unless the turn uses the owner's settings, the caller must keep Codex from loading them.
+        """
         environment = turn.program_environment()
         settings: Json = {
             "approval_policy": "never",
@@ -94,12 +110,11 @@ class CodexEngine:
         for name, value in turn.server_environment.items():
             settings[f"mcp_servers.peer.env.{name}"] = value
         settings |= _confinement_settings(turn)
-        options = ["--json", "--skip-git-repo-check"]
+        options = list[str]()
         if not turn.uses_owner_settings:
             model_settings, secrets = _copy_model_settings()
             settings |= model_settings | {"skills.include_instructions": False}
             environment |= secrets
-            options += ["--ignore-user-config", "--ignore-rules"]
             for feature in (*_UNCONFINED_FEATURES, *(() if turn.has_shell else _SHELL_FEATURES)):
                 options += ["--disable", feature]
         if turn.access_level != "own":
@@ -110,18 +125,13 @@ class CodexEngine:
             options += ["--model", turn.model]
         for name, value in settings.items():
             options += ["-c", f"{name}={_format_toml(value)}"]
-        arguments = ["resume", *options, turn.session] if turn.resumed else options
-        command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
-        # npm's `codex` starts with `node`, and a version manager that provides `node` would obey
-        # the configuration files in the agent's directory.
-        directory = turn.folder if turn.sandbox is None else turn.sandbox.control
-        return Launch(command, directory, environment)
+        return options, environment
 
     def login_environment(self) -> dict[str, str]:
         """Return the environment variables that Codex needs to reach its model."""
         patterns = [*_LOGIN_VARIABLES, *_KEYRING_VARIABLES]
         with suppress(UsageError):  # `launch` reports it.
-            provider = _select_provider(_read_user_config())
+            provider = _select_provider(read_user_config())
             patterns += [
                 provider.get("env_key", ""),
                 *provider.get("env_http_headers", {}).values(),
@@ -131,7 +141,7 @@ class CodexEngine:
     def uses_custom_endpoint(self) -> bool:
         """Return whether Codex is configured for a non-default model provider."""
         with suppress(UsageError):
-            config = _read_user_config()
+            config = read_user_config()
             return bool(_select_provider(config) or config.get("openai_base_url"))
         return False
 
@@ -239,7 +249,7 @@ def _locate_package() -> str:
     return str(next((path for path in program.parents if path.name == "@openai"), program))
 
 
-def _read_user_config() -> Json:
+def read_user_config() -> Json:
     """Return the user's `config.toml`, with its default profile applied.
 
     Raises:
@@ -272,7 +282,7 @@ def _copy_model_settings() -> tuple[Json, dict[str, str]]:
 
     Secrets move into variables, because every user of the machine can read a command line.
     """
-    config = _read_user_config()
+    config = read_user_config()
     settings = {name: config[name] for name in _COPIED_SETTINGS if name in config}
     provider = _select_provider(config)
     secrets = {}

@@ -1,0 +1,76 @@
+"""The contract between a terminal run and the interactive mode of an agent program."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, suppress
+from pathlib import Path
+from typing import Any, Protocol
+
+from peer.sandbox.launch import Launch
+from peer.worker.engines.base import EngineEvent, Turn
+
+Json = dict[str, Any]
+
+
+class Interface(Protocol):
+    """An adapter that starts the interface of an agent program and follows its session.
+
+    Attributes:
+        reports_events: Whether `read_events` reports the steps and the end of each turn.
+        safe_dialog: Text of a start-up dialog whose default answer is the safe one, or "".
+    """
+
+    reports_events: bool
+    safe_dialog: str
+
+    def has_session(self, turn: Turn) -> bool:
+        """Return whether the program has stored `turn.session` with its first prompt."""
+
+    def launch(self, turn: Turn) -> AbstractContextManager[Launch]:
+        """Provide the command that opens the interface with the limits of a background run.
+
+        The program submits `turn.prompt` unless it is empty.
+
+        Raises:
+            UsageError: The interface cannot be used with the user's configuration.
+        """
+
+    def read_events(self) -> Iterator[EngineEvent]:
+        """Yield the events since the launch or the last call. A prompt is a `note` entry."""
+
+
+class SessionFile:
+    """A JSON Lines file to which an agent program appends its session."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._offset = 0
+
+    def read_records(self) -> Iterator[Json]:
+        """Yield the complete objects that have been added since the last call."""
+        with suppress(OSError), self.path.open("rb") as file:
+            file.seek(self._offset)
+            while (line := file.readline()).endswith(b"\n"):
+                self._offset += len(line)
+                try:
+                    record = json.loads(line)
+                except (RecursionError, ValueError):
+                    continue
+                if isinstance(record, dict):
+                    yield record
+
+
+def get_object(record: Json, *names: str) -> Json:
+    """Return a nested object of a record, or an empty one if the record has another shape."""
+    for name in names:
+        value = record.get(name)
+        record = value if isinstance(value, dict) else {}
+    return record
+
+
+def get_number(record: Json, name: str) -> float:
+    """Return a numeric field of a record, or 0."""
+    value = record.get(name)
+    return value if isinstance(value, int | float) else 0
