@@ -285,6 +285,9 @@ class WorkSettings:
     hard: str = define_setting(
         "claude:opus codex", "agents for hard tasks, cheapest first", check_engine_list
     )
+    reserve: int = define_setting(
+        10, "percentage of a subscription's usage window that tasks leave to you", in_range(0, 99)
+    )
     tools: str = define_setting(
         "Bash Edit Write WebFetch WebSearch",
         "tools that Claude Code may use without asking in your own tasks, besides reading",

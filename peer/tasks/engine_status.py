@@ -14,6 +14,7 @@ from peer.core.providers import list_enabled_providers
 from peer.platform.programs import find_program
 from peer.platform.shell import quote_argument, split_command
 from peer.tasks.environment import get_search_path
+from peer.tasks.usage_windows import get_reserve_pause
 from soma_protocol import DAY_MS
 
 COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and notice key.
@@ -21,13 +22,30 @@ COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"
 
 
-def get_cooldown(peer: Context, engine: str) -> tuple[int, str] | None:
+def format_cooldown_name(engine: str, model: str | None) -> str:
+    """Return the name of the cooldown of a whole engine, or of one model ("" for its default)."""
+    return engine if model is None else f"{engine}:{model}"
+
+
+def get_cooldown(peer: Context, engine: str, model: str | None = None) -> tuple[int, str] | None:
     """Return until when (Unix milliseconds) and why an agent program is not used, or None.
 
-    An engine (an agent program such as Claude Code) is in cooldown after a rate limit, an outage or
-    a login failure.
+    An engine (an agent program such as Claude Code) is in cooldown after a usage limit, an outage
+    or a login failure, and while `work.reserve` keeps the rest of its subscription free.
+
+    Args:
+        peer: The local peer.
+        engine: The engine's name.
+        model: A model ("" for the engine's default), whose own usage limit then counts too.
     """
-    stored = peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}")
+    names = {engine, format_cooldown_name(engine, model)}
+    cooldowns = [get_reserve_pause(peer, engine), *(read_cooldown(peer, name) for name in names)]
+    return max(filter(None, cooldowns), default=None)
+
+
+def read_cooldown(peer: Context, name: str) -> tuple[int, str] | None:
+    """Return the end and the reason of the stored cooldown with a name, unless it is over."""
+    stored = peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{name}")
     until_ms, _, reason = (stored or "0").partition(" ")
     return (int(until_ms), reason) if int(until_ms) > peer.clock.wall_ms() else None
 

@@ -7,11 +7,12 @@ that.
 
 from __future__ import annotations
 
+import os
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from threading import Thread
+from threading import Thread, Timer
 from typing import IO
 
 from peer.core.clock import sleep_ms
@@ -27,14 +28,20 @@ from peer.platform.processes import (
 from peer.tasks.environment import TASK_VARIABLE
 
 MAX_LINE_BYTES = 8 * 1024 * 1024  # A tool result can contain a whole file.
-MAX_QUEUED_LINES = 100_000  # A process that prints faster than it is read must wait.
-_GRACE_S = 5
+MAX_QUEUED_CHUNKS = 64  # A process that prints faster than it is read must wait.
+_CHUNK_BYTES = 64 * 1024
+_GRACE_S = 3
+_DRAIN_S = 2  # How long after the exit a leftover descendant may keep the output open.
 _STEP_MS = 100
-_END = b""
+_STDOUT = 1
+_STDERR = 2
 
 
 class TaskProcess:
-    """A running child process of a task, with stdout and stderr merged into a stream of lines."""
+    """A running child process of a task, whose output is a stream of lines.
+
+    Threads serve its pipes, so a process that stops reading or never closes them blocks nothing.
+    """
 
     def __init__(
         self,
@@ -43,6 +50,7 @@ class TaskProcess:
         environment: Mapping[str, str],
         lock_fd: int | None,
         wrap: Sequence[str] = (),
+        on_stderr: Callable[[str], None] | None = None,
     ) -> None:
         """Start the process in a new session.
 
@@ -52,6 +60,8 @@ class TaskProcess:
             environment: The complete environment.
             lock_fd: The descriptor of a lock for the process to inherit, if any.
             wrap: The `work.wrap` prefix of `command`, which may run the rest as another user.
+            on_stderr: Called by `read_lines` with each line of stderr. Without it, stderr is merged
+                into stdout.
 
         Raises:
             OSError: The program cannot be started.
@@ -62,77 +72,109 @@ class TaskProcess:
             env=dict(environment),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
+            stderr=subprocess.STDOUT if on_stderr is None else subprocess.PIPE,
             **get_detached_options(lock_fd),
         )
         self._attempt_id = environment.get(TASK_VARIABLE, "")
         self._wrap = wrap
-        self._is_stopping = False
-        self._lines: SimpleQueue[bytes] = SimpleQueue()
-        assert self._process.stdout is not None
-        Thread(target=self._read, args=(self._process.stdout,), daemon=True).start()
+        self._on_stderr = on_stderr
+        self._is_stopping = self._is_stdin_closed = False
+        self._max_chunks = MAX_QUEUED_CHUNKS
+        # An empty chunk ends its stream. None ends all output, or the input.
+        self._output: SimpleQueue[tuple[int, bytes] | None] = SimpleQueue()
+        self._input: SimpleQueue[bytes | None] = SimpleQueue()
+        self._unfinished_lines: dict[int, bytes] = {}  # Of each stream that is still open.
+        for stream, pipe in ((_STDOUT, self._process.stdout), (_STDERR, self._process.stderr)):
+            if pipe is not None:
+                self._unfinished_lines[stream] = b""
+                Thread(target=self._read, args=(stream, pipe), daemon=True).start()
+        Thread(target=self._feed, args=(self._process.stdin,), daemon=True).start()
 
-    def _read(self, pipe: IO[bytes]) -> None:
+    def _read(self, stream: int, pipe: IO[bytes]) -> None:
         with suppress(OSError, ValueError), pipe:
-            while line := pipe.readline(MAX_LINE_BYTES):
-                while self._lines.qsize() >= MAX_QUEUED_LINES and not self._is_stopping:
+            while chunk := os.read(pipe.fileno(), _CHUNK_BYTES):
+                while self._output.qsize() >= self._max_chunks and not self._is_stopping:
                     sleep_ms(_STEP_MS)
-                self._lines.put(line)
-        self._lines.put(_END)
+                if not self._is_stopping:
+                    self._output.put((stream, chunk))
+        self._output.put((stream, b""))
+
+    def _feed(self, pipe: IO[bytes]) -> None:
+        with suppress(OSError, ValueError), pipe:
+            while (data := self._input.get()) is not None:
+                pipe.write(data)
+                pipe.flush()
+        self._is_stdin_closed = True
 
     def write(self, text: str, *, last: bool = False) -> bool:
-        """Write text to stdin, and close it if `last`. Return False if the pipe is broken."""
-        assert self._process.stdin is not None
-        try:
-            self._process.stdin.write(text.encode())
-            self._process.stdin.flush()
-            if last:
-                self._process.stdin.close()
-        except (OSError, ValueError):
+        """Queue text for stdin, and close it if `last`. Return False if it can no longer arrive."""
+        if self._is_stdin_closed:
             return False
-        return True
+        self._input.put(text.encode(errors="replace"))
+        if last:
+            self._is_stdin_closed = True
+            self._input.put(None)
+        return self._process.poll() is None
 
     def read_lines(self, idle_s: float) -> Iterator[str | None]:
-        """Yield output lines until the process exits, and None after each silent `idle_s`."""
-        has_exited = False
-        while True:
+        """Yield output lines until the exit, and None after stderr or each silent `idle_s`."""
+        drain_timer = Timer(_DRAIN_S, self._output.put, [None])
+        drain_timer.daemon = True
+        while self._unfinished_lines:
+            if drain_timer.ident is None and self._process.poll() is not None:
+                self._max_chunks *= 2  # All that the process left in its pipes must be queued.
+                drain_timer.start()
             try:
-                line = self._lines.get(timeout=idle_s)
+                item = self._output.get(timeout=idle_s)
             except Empty:
-                if has_exited:
-                    return  # A leftover descendant keeps stdout open.
-                # Read once more, because its last line may have just arrived.
-                has_exited = self._process.poll() is not None
                 yield None
                 continue
-            if line == _END:
-                while self._process.poll() is None:  # It has only closed stdout.
-                    with suppress(subprocess.TimeoutExpired):
-                        self._process.wait(idle_s)
-                    yield None
-                return
-            yield line.decode(errors="replace").rstrip("\n")
+            chunks = [item] if item else [(stream, b"") for stream in self._unfinished_lines]
+            for stream, chunk in chunks:
+                yield from self._split_lines(stream, chunk)
+        drain_timer.cancel()
+        while self._process.poll() is None:  # It has only closed its output.
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(idle_s)
+            yield None
+
+    def _split_lines(self, stream: int, chunk: bytes) -> Iterator[str | None]:
+        *lines, rest = (self._unfinished_lines.pop(stream) + chunk).split(b"\n")
+        if rest and (not chunk or len(rest) >= MAX_LINE_BYTES):
+            lines.append(rest)
+            rest = b""
+        if chunk:
+            self._unfinished_lines[stream] = rest
+        for line in lines:
+            if stream == _STDOUT:
+                yield line.decode(errors="replace")
+            elif self._on_stderr is not None:
+                self._on_stderr(line.decode(errors="replace"))
+        if stream == _STDERR or not lines:
+            yield None
+
+    def terminate(self) -> None:
+        """Ask the process and its descendants to end at once. `stop` must still follow."""
+        if self._process.poll() is None:
+            self._send_signal(TERMINATE)
 
     def stop(self) -> int:
         """Terminate or kill the process and its descendants, and return its exit code."""
         self._is_stopping = True
         if self._process.poll() is None:
             with suppress(subprocess.TimeoutExpired):
-                self._process.wait(1 if self._is_stdin_closed() else 0)
+                self._process.wait(1 if self._is_stdin_closed else 0)
         if self._process.poll() is None:
             self._send_signal(TERMINATE)
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(_GRACE_S)
-        kill_leftover_processes(self._attempt_id)
-        self.write("", last=True)
         if self._process.poll() is None:
             self._send_signal(KILL)
+        kill_leftover_processes(self._attempt_id)
+        self.write("", last=True)
         with suppress(subprocess.TimeoutExpired):
             return self._process.wait(_GRACE_S)
         return -int(TERMINATE)  # The process cannot be killed, and still holds the lock.
-
-    def _is_stdin_closed(self) -> bool:
-        return self._process.stdin is None or self._process.stdin.closed
 
     def _send_signal(self, signal_number: int) -> None:
         # The process may belong to another user, so signal it through the wrapper too.

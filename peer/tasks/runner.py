@@ -91,7 +91,13 @@ def build_unconfined_environment(peer: Context, *, is_trusted: bool) -> dict[str
     }
 
 
-def start_process(peer: Context, launch: Launch, name: str, lock_fd: int | None) -> TaskProcess:
+def start_process(
+    peer: Context,
+    launch: Launch,
+    name: str,
+    lock_fd: int | None,
+    on_stderr: Callable[[str], None] | None = None,
+) -> TaskProcess:
     """Start a process, through the user's `work.wrap` command if it is set.
 
     Args:
@@ -99,12 +105,15 @@ def start_process(peer: Context, launch: Launch, name: str, lock_fd: int | None)
         launch: The command, its directory and its environment.
         name: The ID of the attempt or check, by which its leftover processes are found.
         lock_fd: The descriptor of a lock for the process to inherit, if any.
+        on_stderr: Receives the lines of stderr, which are otherwise merged into the output.
 
     Raises:
         OSError: The program or the `work.wrap` command cannot be started.
     """
     launch, wrap = resolve_launch(peer, launch, name, lock_fd)
-    return TaskProcess(launch.command, launch.directory, launch.environment, lock_fd, wrap)
+    return TaskProcess(
+        launch.command, launch.directory, launch.environment, lock_fd, wrap, on_stderr
+    )
 
 
 def resolve_launch(

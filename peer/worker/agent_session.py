@@ -11,7 +11,6 @@ derived from the events that the engine prints.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from uuid import UUID
 
 from peer.core.context import Context
@@ -22,47 +21,73 @@ from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.storage.tasks import Task, TaskNote
 from peer.tasks import autonomy_budget, brain_schema, budgets, feedback
-from peer.tasks.engine_status import clear_cooldown
+from peer.tasks.engine_status import ALL_PAUSED_REASON, format_cooldown_name
 from peer.tasks.launcher import start_worker
 from peer.tasks.paths import AGENT_STATE
 from peer.tasks.permissions import get_access_level
+from peer.tasks.process import TaskProcess
 from peer.tasks.queue import GAVE_UP
 from peer.tasks.transcript import TranscriptEntry, append_transcript
+from peer.tasks.usage_windows import get_reserve_pause
 from peer.views.task_notes import format_note, is_from_submitter
+from peer.worker import rate_limits
 from peer.worker.acp.permissions import collect_answers
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
 from peer.worker.engines.api import ApiEngine
-from peer.worker.engines.base import EngineEvent, Turn
+from peer.worker.engines.base import EngineEvent, InterruptibleEngine, Turn
+from peer.worker.engines.error_kinds import classify_message, is_lost_session, is_model_limit
+from peer.worker.engines.event_fields import clean_event, clean_text
+from peer.worker.handover import build_opening_prompt
 from peer.worker.lesson_line import extract_lesson
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
-from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
 from peer.worker.select_engine import EngineChoice, select_engine
 from peer.worker.terminal.run import PAUSED, Terminal
+from peer.worker.turn_progress import TurnProgress
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 from soma_protocol.tasks import THINK, Lifecycle
 
 _COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
 _RESTARTED = "An earlier session may have begun this task. Check its files before you repeat work."
+_TURN_OVER = AttemptOutcome()  # Stops a process whose events decide the outcome.
 _STUCK = "You have produced no output for a long time. Continue, or explain what is blocking you."
 # An agent that is silent outside a tool call is nudged after half of this time, then stopped.
 MAX_IDLE_MS = 30 * 60_000
 
 
 def run_agent(attempt: Attempt) -> AttemptOutcome:
-    """Run one attempt of a task with the best available agent program, and return its outcome."""
-    if (budget_outcome := check_budget(attempt.peer, attempt.task)) is not None:
-        return budget_outcome
-    choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
-    if isinstance(choice, AttemptOutcome):
-        return choice
-    try:
-        with attempt.open_sandbox(choice.engine.arguments) as sandbox:
-            return _AgentSession(attempt, choice, sandbox).run()
-    except OSError as error:
-        return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
+    """Run one attempt of a task with the best available agent program, and return its outcome.
+
+    If that program is paused, for example by a usage limit, the next one continues at once. A task
+    of another peer or a squad is declined only when all are paused.
+    """
+    pause_reasons: dict[tuple[str, str], str] = {}
+    while True:
+        if (budget_outcome := check_budget(attempt.peer, attempt.task)) is not None:
+            return budget_outcome
+        choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
+        if isinstance(choice, AttemptOutcome):
+            return choice
+        if reason := pause_reasons.get((choice.name, choice.model)):  # Its pause is already over.
+            now_ms = attempt.peer.clock.wall_ms()
+            return AttemptOutcome(error=f"{ALL_PAUSED_REASON}: {reason}", retry_at_ms=now_ms)
+        try:
+            with attempt.open_sandbox(choice.engine.arguments) as sandbox:
+                session = _AgentSession(attempt, choice, sandbox)
+                outcome = session.run()
+        except OSError as error:
+            return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
+        # A requeued task of this peer gets the next engine anyway; any other would be declined.
+        if not session.is_engine_paused or not (
+            attempt.task.coordinator or attempt.task.options.squad
+        ):
+            return outcome
+        pause_reasons[choice.name, choice.model] = outcome.error
+        if (interruption := attempt.check_interrupt()) is not None:
+            return interruption
 
 
 def check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
@@ -77,9 +102,14 @@ def check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
 
 
 class _AgentSession:
-    """One session of an engine, which may span several turns."""
+    """One session of an engine, which may span several turns.
+
+    Attributes:
+        is_engine_paused: Whether the session ended because its engine cannot be used for a while.
+    """
 
     def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
+        self.is_engine_paused = False
         self._sandbox = sandbox
         self._subtask_starts = set[tuple[str, int]]()
         self._attempt = attempt
@@ -92,7 +122,7 @@ class _AgentSession:
             task.options.autonomous for task in self._peer.home.tasks.list_ancestry(attempt.task)
         )
         previous = choice.previous_session
-        sessions = attempt.peer.home.tasks.list_sessions(attempt.task)
+        self._task_sessions = sessions = attempt.peer.home.tasks.list_sessions(attempt.task)
         self._session = (previous and previous.handle) or str(
             UUID(bytes=attempt.peer.entropy.random_bytes(16))
         )
@@ -120,7 +150,9 @@ class _AgentSession:
         """Run turns until one ends without new notes, and record the end of the session."""
         has_tools = self._choice.engine.has_task_tools
         new_notes = self._peer.home.tasks.list_notes(self._attempt.task, undelivered=True)
-        prompt = build_prompt(self._attempt, self._choice.previous_session, has_tools=has_tools)
+        prompt = build_opening_prompt(
+            self._attempt, self._task_sessions, self._choice.previous_session, has_tools=has_tools
+        )
         agent = f"{self._choice.name} {self._choice.model}".rstrip()
         self._attempt.write_log(f"--- {agent}")
         append_transcript(self._attempt.folder, [TranscriptEntry("session", agent)])
@@ -193,7 +225,7 @@ class _AgentSession:
                 ending = self._terminal.run(turn, self._record_event, self._check_terminal_run)
                 self._resumed = ending.is_resumable
                 self._permission_answers = {}
-                if (outcome := ending.outcome or self._find_result("")) is not None:
+                if (outcome := ending.outcome or self._find_submission()) is not None:
                     return outcome
                 if ending.event.error:
                     return self._build_outcome("", ending.event)
@@ -209,7 +241,7 @@ class _AgentSession:
         self._start_subtasks()
         self._estimate_cost()
         if (outcome := check_budget(self._peer, self._attempt.task)) is not None:
-            outcome = self._find_result("") or outcome
+            outcome = self._find_submission() or outcome
         return self._attempt.check_interrupt() or outcome
 
     def _run_turn(self, prompt: str) -> AttemptOutcome:
@@ -217,53 +249,104 @@ class _AgentSession:
         attempt = self._attempt
         engine = self._choice.engine
         turn = self._build_turn(prompt)
+        self._progress = progress = TurnProgress(
+            self._peer.clock, accepts_notes=engine.accepts_live_input
+        )
+        self._reserve_reason = ""
+        self._open_tool_calls = 0
+        self._earlier_submission = self._read_submission()
         try:
-            process = attempt.start(engine.launch(turn))
+            process = attempt.start(engine.launch(turn), self._handle_stderr)
         except UsageError as error:
             return AttemptOutcome(error=str(error), is_permanent=True)
         except OSError as error:
             reason = f"cannot run {error.filename or engine.program} ({error.strerror})"
             return AttemptOutcome(error=reason, is_permanent=True)
-        answer = ""
-
-        def handle_line(line: str) -> None:
-            nonlocal answer
-            event = engine.parse_line(line)
-            answer = event.answer or answer
-            self._record_event(event)
-            if event.compacted and engine.accepts_live_input:
-                process.write(engine.encode_input(f"{_COMPACTED}\n\n{build_prompt(attempt, None)}"))
-            if event.ended and (
-                event.error
-                or not engine.accepts_live_input
-                or not self._deliver_notes(process.write)
-            ):
-                self._final_event = event
-                process.write("", last=True)
-
-        def check_interrupt() -> AttemptOutcome | None:
-            if engine.accepts_live_input and not self._final_event.ended:
-                self._deliver_notes(process.write)
-            if self._state != "stuck" and 2 * self._idle_ms() > MAX_IDLE_MS:
-                self._set_state("stuck")
-                if engine.accepts_live_input:
-                    process.write(engine.encode_input(_STUCK))
-            self._start_subtasks()
-            self._estimate_cost()
-            is_paused = self._terminal.should_pause(turn, self._reported_session)
-            return attempt.check_interrupt() or (PAUSED if is_paused else self._check_limits())
-
         process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
-        interruption = follow_output(process, handle_line, check_interrupt)
-        exit_code = process.stop()
-        if interruption is not None:
-            return interruption
-        final_event = (
-            self._final_event if self._final_event.ended else engine.handle_exit(exit_code)
+        interruption = follow_output(
+            process,
+            lambda line: self._handle_line(process, line),
+            lambda: self._poll(process, turn),
         )
-        if final_event.question:
-            return self._build_question_outcome(final_event.question)
-        return self._build_outcome(final_event.answer or answer, final_event)
+        exit_code = process.stop()
+        if interruption is not None and interruption is not _TURN_OVER:
+            return interruption
+        event = progress.final_event or progress.explain_exit(
+            clean_event(engine.handle_exit(exit_code))
+        )
+        is_lost = event.lost_session or is_lost_session(event.error)
+        self._final_event = replace(event, lost_session=is_lost)
+        if event.question:
+            return self._build_question_outcome(event.question)
+        return self._build_outcome(event.answer or progress.answer, event)
+
+    def _handle_line(self, process: TaskProcess, line: str) -> None:
+        engine = self._choice.engine
+        progress = self._progress
+        event = clean_event(engine.parse_line(line))
+        progress.add_event(event)
+        self._record_event(event)
+        if event.compacted and progress.accepts_notes:
+            prompt = build_prompt(self._attempt, None)
+            process.write(engine.encode_input(f"{_COMPACTED}\n\n{prompt}"))
+            progress.has_notes = True
+        if event.ended:
+            if event.error or not self._deliver_notes(process):
+                progress.end_turn(event)
+                process.write("", last=True)
+        elif event.calls < 0 and not self._open_tool_calls:
+            self._pause_for_reserve(process)
+
+    def _handle_stderr(self, line: str) -> None:
+        self._last_output_ms = self._peer.clock.monotonic_ms()
+        self._progress.add_stderr(clean_text(line))
+        self._attempt.write_log(clean_text(line))
+
+    def _poll(self, process: TaskProcess, turn: Turn) -> AttemptOutcome | None:
+        """Relay notes and enforce limits. Return an outcome or `_TURN_OVER` to stop the process."""
+        progress = self._progress
+        self._deliver_notes(process)
+        if self._state != "stuck" and 2 * self._idle_ms() > MAX_IDLE_MS:
+            self._set_state("stuck")
+            if progress.accepts_notes:
+                process.write(self._choice.engine.encode_input(_STUCK))
+        self._start_subtasks()
+        self._estimate_cost()
+        if (interruption := self._attempt.check_interrupt()) is not None:
+            return interruption
+        if progress.is_exit_expected:
+            return _TURN_OVER if progress.is_exit_overdue() else None
+        if self._terminal.should_pause(turn, self._reported_session):
+            return PAUSED
+        if (error := progress.find_stalled_retry()) is not None:
+            progress.end_turn(error)
+            return _TURN_OVER
+        has_submitted = self._read_submission() != self._earlier_submission
+        if has_submitted and progress.is_lingering_after_submission(self._idle_ms()):
+            self._interrupt(process)
+        return self._check_limits()
+
+    def _read_submission(self) -> tuple[str | None, str | None]:
+        """Return the result and the question that the agent has submitted with a tool."""
+        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        return task.result, task.question
+
+    def _pause_for_reserve(self, process: TaskProcess) -> None:
+        """End the turn between two tool calls if the rest of the subscription is the user's."""
+        pause = get_reserve_pause(self._peer, self._choice.name)
+        if pause and not self._progress.is_exit_expected and self._find_submission() is None:
+            self._reserve_reason = pause[1]
+            self._interrupt(process)
+
+    def _interrupt(self, process: TaskProcess) -> None:
+        """End a turn early, in a way that lets the program report its cost if it can."""
+        engine = self._choice.engine
+        if not (
+            isinstance(engine, InterruptibleEngine)
+            and process.write(engine.encode_interrupt(), last=True)
+        ):
+            process.terminate()
+        self._progress.expect_exit()
 
     def _start_subtasks(self) -> None:
         """Start a worker when the agent has added a task or answered the question of one.
@@ -343,11 +426,13 @@ class _AgentSession:
         append_transcript(self._attempt.folder, [TranscriptEntry("note", text) for text in texts])
         return texts
 
-    def _deliver_notes(self, write: Callable[[str], bool]) -> bool:
-        notes = self._take_new_notes()
+    def _deliver_notes(self, process: TaskProcess) -> bool:
+        """Send new notes to a program that reads them while it works; return whether any were."""
+        notes = self._take_new_notes() if self._progress.accepts_notes else []
         for text in notes:
             self._attempt.write_log(f"< {text}")
-        return bool(notes) and write(self._choice.engine.encode_input(join_sections(notes)))
+            self._progress.has_notes = True
+        return bool(notes) and process.write(self._choice.engine.encode_input(join_sections(notes)))
 
     def _record_event(self, event: EngineEvent) -> None:
         """Update the log, lifecycle state and recorded usage from an engine event."""
@@ -365,6 +450,8 @@ class _AgentSession:
             append_transcript(self._attempt.folder, [TranscriptEntry("message", event.text)])
         if event.text:
             self._attempt.write_log(event.text)
+        if event.usage_windows:
+            rate_limits.record_usage_windows(self._peer, self._choice.name, event.usage_windows)
         if event.is_free:
             with self._peer.home.transaction(durable=False):
                 self._peer.home.tasks.mark_session_free(self._session_row_id)
@@ -399,23 +486,23 @@ class _AgentSession:
 
     def _check_limits(self) -> AttemptOutcome | None:
         """Return an outcome if the agent has exhausted its budget or been idle for too long."""
-        # A turn's cost arrives with its answer, which is accepted even if it exceeds the budget.
-        outcome = None if self._final_event.ended else check_budget(self._peer, self._attempt.task)
+        # It is not called after the turn's end, so an answer is accepted even if its cost, which
+        # arrives with it, exceeds the budget.
+        outcome = check_budget(self._peer, self._attempt.task)
         if self._idle_ms() > MAX_IDLE_MS:
             outcome = AttemptOutcome(
                 error=f"the agent produced no output for {MAX_IDLE_MS // 60_000} minutes"
             )
-        return None if outcome is None else self._find_result(self._final_event.answer) or outcome
+        return None if outcome is None else self._find_submission() or outcome
 
-    def _find_result(self, answer: str) -> AttemptOutcome | None:
-        """Return the result or question submitted with a tool, or else the last answer, if any."""
+    def _find_submission(self) -> AttemptOutcome | None:
+        """Return the result or question that the agent has submitted with a tool, if any."""
         task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
         if task.question is not None:
             return AttemptOutcome(question=task.question)
         if task.result is not None:
             return AttemptOutcome(result=task.result, metadata=task.metadata_json)
-        # JSON can hold a lone surrogate, which cannot be stored.
-        return self._parse_answer(answer.encode(errors="replace").decode()) if answer else None
+        return None
 
     def _parse_answer(self, answer: str) -> AttemptOutcome:
         """Take from an agent's last message what it would otherwise have passed to `finish`."""
@@ -432,25 +519,35 @@ class _AgentSession:
         return AttemptOutcome(error=error)
 
     def _build_outcome(self, answer: str, event: EngineEvent) -> AttemptOutcome:
-        if (outcome := self._find_result("" if event.error else answer)) is not None:
-            clear_cooldown(self._peer, self._choice.name)
+        """Return the outcome of a turn from the agent's last answer and the final event."""
+        is_paused = self._start_cooldown(event)
+        outcome = self._find_submission()
+        if outcome is None and answer.strip() and not event.error:
+            outcome = self._parse_answer(answer)
+        if outcome is not None:
+            rate_limits.clear_finished_cooldowns(self._peer, self._choice.name, self._choice.model)
             return outcome
         if (budget_outcome := check_budget(self._peer, self._attempt.task)) is not None:
             return budget_outcome  # The engine probably stopped for this reason.
-        error = one_line(event.error or "the agent exited without a result", 300)
-        until_ms = cooldown_end_ms(event, self._now_ms())
-        if until_ms is not None:
-            start_cooldown(
-                self._peer,
-                self._choice.name,
-                error,
-                until_ms,
-                self._choice.engine.login_command,
-                event.error_kind,
-            )
-            # Another engine may be able to start at once.
-            return AttemptOutcome(error=error, retry_at_ms=self._now_ms())
-        return AttemptOutcome(error=error)
+        error = self._reserve_reason or event.error or "the agent exited without a result"
+        if not is_paused and not self._reserve_reason:
+            return AttemptOutcome(error=one_line(error, 300))
+        self.is_engine_paused = True
+        self._attempt.write_log(f"--- {self._choice.name} is paused: {one_line(error, 300)}")
+        return AttemptOutcome(error=one_line(error, 300), retry_at_ms=self._now_ms())
+
+    def _start_cooldown(self, event: EngineEvent) -> bool:
+        """Pause the engine or its model if an error is not the task's fault; return whether so."""
+        until_ms = rate_limits.cooldown_end_ms(event, self._now_ms())
+        if until_ms is None:
+            return False
+        choice = self._choice
+        name = format_cooldown_name(choice.name, choice.model if is_model_limit(event) else None)
+        error = one_line(event.error, 300)
+        kind = event.error_kind or classify_message(event.error)
+        login_command = choice.engine.login_command
+        rate_limits.start_cooldown(self._peer, name, error, until_ms, login_command, kind)
+        return True
 
     def _now_ms(self) -> int:
         return self._peer.clock.wall_ms()

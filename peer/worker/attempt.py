@@ -295,7 +295,11 @@ class Attempt:
             yield confine if self.sandbox_mode == "on" else run_unconfined
 
     def start_command(
-        self, command: Sequence[str], directory: str, sandbox: Sandbox | None
+        self,
+        command: Sequence[str],
+        directory: str,
+        sandbox: Sandbox | None,
+        on_stderr: Callable[[str], None] | None = None,
     ) -> TaskProcess:
         """Start a check, a shell task or one of the owner's programs.
 
@@ -303,26 +307,31 @@ class Attempt:
             command: The program and its arguments.
             directory: The working directory.
             sandbox: The policy from `open_sandbox`, or None to run the command unconfined.
+            on_stderr: As for `start`.
 
         Raises:
             OSError: The command cannot be started.
         """
         if sandbox is not None:
-            return self.start(launch_in_sandbox(sandbox, command, {}))
+            return self.start(launch_in_sandbox(sandbox, command, {}), on_stderr)
         environment = self.unconfined_environment() | self.identity_variables(
             resolve_sender_address(self.peer)
         )
-        return self.start(Launch(command, directory, environment))
+        return self.start(Launch(command, directory, environment), on_stderr)
 
-    def start(self, launch: Launch) -> TaskProcess:
+    def start(self, launch: Launch, on_stderr: Callable[[str], None] | None = None) -> TaskProcess:
         """Start a process for this attempt, through the user's `work.wrap` command if set.
 
         The attempt's name is put in the environment of the process.
 
+        Args:
+            launch: The command, its directory and its environment.
+            on_stderr: Receives the lines of stderr, which are otherwise merged into the output.
+
         Raises:
             OSError: The program or the `work.wrap` command cannot be started.
         """
-        return start_process(self.peer, launch, self.name, self.lock_fd)
+        return start_process(self.peer, launch, self.name, self.lock_fd, on_stderr)
 
 
 def find_work_blocker(peer: Context) -> str:

@@ -9,9 +9,15 @@ from peer.core.text import format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.sandbox.probe import find_sandbox_problem
 from peer.storage.task_options import TaskOptions
-from peer.tasks.engine_status import COOLDOWN_KEY_PREFIX, clear_cooldown, get_cooldown
+from peer.tasks.engine_status import (
+    COOLDOWN_KEY_PREFIX,
+    clear_cooldown,
+    get_cooldown,
+    read_cooldown,
+)
 from peer.tasks.launcher import start_worker
 from peer.tasks.squads import find_squad_coordinator
+from peer.tasks.usage_windows import list_windows, release_reserves
 from peer.worker import billing, select_engine
 from peer.worker.select_engine import is_engine_available, list_candidates
 from soma_protocol.tasks import LEVELS
@@ -20,10 +26,12 @@ from soma_protocol.tasks import LEVELS
 def clear_cooldowns(peer: Context) -> None:
     """Retry all agent programs now, even those paused after a rate limit or a logout.
 
-    This also cancels the delays of waiting tasks and starts a worker.
+    This also releases the reserve of windows that have reached it, cancels the delays of waiting
+    tasks, and starts a worker.
     """
     for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
         clear_cooldown(peer, name)
+    release_reserves(peer)
     with peer.home.transaction():
         peer.home.tasks.cancel_delays(peer.clock.wall_ms())
     start_worker(peer)
@@ -45,9 +53,31 @@ def describe_engines(peer: Context) -> list[dict[str, Any]]:
                 "api_key_notice": billing.describe_api_keys(peer, name, engine),
                 "rests_until": format_timestamp(cooldown[0]) if cooldown else None,
                 "why": cooldown[1] if cooldown else "",
+                "usage_windows": _describe_windows(peer, name),
+                "paused_models": _describe_paused_models(peer, name),
             }
         )
     return rows
+
+
+def _describe_windows(peer: Context, engine: str) -> list[dict[str, Any]]:
+    return [
+        {
+            "name": window.name,
+            "used_percent": window.used_percent,
+            "resets_at": format_timestamp(window.reset_at_ms),
+            "reserve_percent": 0 if window.is_released else peer.settings.work.reserve,
+        }
+        for window in list_windows(peer, engine)
+    ]
+
+
+def _describe_paused_models(peer: Context, engine: str) -> list[dict[str, Any]]:
+    return [
+        {"model": model, "rests_until": format_timestamp(cooldown[0]), "why": cooldown[1]}
+        for model in [*peer.home.state.list_suffixes(f"{COOLDOWN_KEY_PREFIX}{engine}:")]
+        if (cooldown := read_cooldown(peer, f"{engine}:{model}"))
+    ]
 
 
 def select_engines_by_level(peer: Context) -> dict[str, Any]:
@@ -57,7 +87,7 @@ def select_engines_by_level(peer: Context) -> dict[str, Any]:
             (
                 f"{name} {model}".rstrip()
                 for name, model in list_candidates(peer, TaskOptions(level=level))
-                if is_engine_available(peer, name)
+                if is_engine_available(peer, name, model)
             ),
             None,
         )

@@ -19,17 +19,18 @@ from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
+from peer.sandbox.policy import Sandbox
 from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.tasks import Task
 from peer.tasks import brain_actions
 from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import FILES
-from peer.tasks.process import TaskProcess
 from peer.tick.overlap import announce_start, describe_overlaps, publish_announcements
 from peer.tick.presence import fetch_presence
 from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
+from peer.worker.engines.event_fields import clean_text
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.select_engine import reject_task
 from peer.worker.work import Work, run_and_save
@@ -167,22 +168,31 @@ def _run_command(attempt: Attempt) -> AttemptOutcome:
             if _is_command_confined(task)
             else nullcontext() as sandbox
         ):
-            return _collect_output(
-                attempt, attempt.start_command(command, attempt.workdir, sandbox)
-            )
+            return _collect_output(attempt, command, sandbox)
     except OSError as error:
         program = error.filename or command[0]
         return AttemptOutcome(error=f"cannot run {program} ({error.strerror})", is_permanent=True)
 
 
-def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
+def _collect_output(
+    attempt: Attempt, command: list[str], sandbox: Sandbox | None
+) -> AttemptOutcome:
+    """Run a command. Only a shell task's result includes stderr, as in a terminal."""
     task = attempt.task
     lines = deque[str](maxlen=MAX_RESULT_CHARS)
+    stderr_lines = deque[str](maxlen=1)
 
     def handle_line(line: str) -> None:
-        lines.append(line)
+        lines.append(clean_text(line))
         attempt.write_log(line)
 
+    def handle_stderr(line: str) -> None:
+        if line.strip():
+            stderr_lines.append(clean_text(line))
+        attempt.write_log(line)
+
+    on_stderr = None if task.method == SHELL else handle_stderr
+    process = attempt.start_command(command, attempt.workdir, sandbox, on_stderr)
     files = [os.path.join(attempt.inputs_directory, FILES, name) for name in task.options.files]
     request = {"id": task.id, "attempt": task.attempt, "text": task.text, "files": files}
     process.write(canonical.encode(request).decode() if task.method != SHELL else "", last=True)
@@ -192,7 +202,7 @@ def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
     exit_code = process.stop()
     output = "\n".join(lines).strip()[-MAX_RESULT_CHARS:]
     if exit_code:
-        last_line = one_line(lines[-1], 200) if lines else "no output"
+        last_line = one_line((stderr_lines or lines or ["no output"])[-1], 200)
         is_confined = _is_command_confined(task) and attempt.sandbox_mode == "on"
         location = " in the sandbox" if is_confined else ""
         return AttemptOutcome(

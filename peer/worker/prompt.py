@@ -44,7 +44,7 @@ PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.
 _INSTRUCTION_FILES = ("CLAUDE.md", ".claude/CLAUDE.md", "AGENTS.md")
 _MAX_INSTRUCTION_BYTES = 32 * 1024
-_INTERRUPTED = "You were interrupted. Check what your last step did before you repeat it."
+INTERRUPTED = "You were interrupted. Check what your last step did before you repeat it."
 _REPOSITORY = (
     "You are in a private git clone, which has the accepted work of earlier tasks. The files that"
     " you leave in it are committed for you, except those that git ignores; your own commits are"
@@ -162,7 +162,7 @@ def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool =
     note_texts = [*(format_note(peer, task, note) for note in notes), *attempt.remarks]
 
     if session is not None:
-        opening = [_INTERRUPTED] if was_interrupted or not note_texts else []
+        opening = [INTERRUPTED] if was_interrupted or not note_texts else []
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
     record_shown_insights(peer, task, list_prompt_insights(prompt))

@@ -6,11 +6,19 @@ cooldown, and the task goes to the next engine or waits.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from peer.core.context import Context
 from peer.core.text import format_minute, format_timestamp
-from peer.tasks.engine_status import COOLDOWN_KEY_PREFIX
-from peer.worker.engines.base import EngineEvent, ErrorKind
-from peer.worker.engines.error_kinds import classify_message
+from peer.tasks.engine_status import (
+    COOLDOWN_KEY_PREFIX,
+    clear_cooldown,
+    format_cooldown_name,
+    read_cooldown,
+)
+from peer.tasks.usage_windows import StoredWindow, store_windows
+from peer.worker.engines.base import EngineEvent, ErrorKind, UsageWindow
+from peer.worker.engines.error_kinds import MAX_MESSAGE_CHARS, classify_message
 from peer.worker.engines.reset_times import find_reset_time
 from soma_protocol import DAY_MS, HOUR_MS
 
@@ -33,8 +41,8 @@ def cooldown_end_ms(event: EngineEvent, now_ms: int) -> int | None:
     kind = event.error_kind or classify_message(event.error)
     if not kind:
         return None
-    reset_ms = 0 if kind == "login" else event.reset_at_ms or find_reset_time(event.error, now_ms)
-    if not reset_ms or reset_ms > now_ms + MAX_COOLDOWN_MS:
+    reset_ms = event.reset_at_ms or find_reset_time(event.error[:MAX_MESSAGE_CHARS], now_ms)
+    if kind == "login" or not reset_ms or reset_ms > now_ms + MAX_COOLDOWN_MS:
         return now_ms + _DEFAULT_COOLDOWN_MS[kind]
     if reset_ms <= now_ms:
         return now_ms + _STALE_RESET_COOLDOWN_MS
@@ -48,7 +56,7 @@ def start_cooldown(
 
     Args:
         peer: The local peer.
-        engine: The engine's name.
+        engine: The engine's name, or `ENGINE:MODEL` for a limit on one model.
         error: The error that the engine reported.
         until_ms: The end of the cooldown, in Unix milliseconds.
         login_command: The command that logs the engine in, or empty.
@@ -59,7 +67,7 @@ def start_cooldown(
     notice = ""
     remedy = ""
     if kind == "usage_limit":
-        notice = f"{engine} has reached its rate limit"
+        notice = f"{engine.removesuffix(':')} has reached its rate limit"
         retry_time = format_minute(format_timestamp(until_ms))
         remedy = f"tasks resume at {retry_time} UTC; after raising the limit, run"
         remedy += f" `peer engines --retry --as {peer.name}`"
@@ -75,3 +83,25 @@ def start_cooldown(
         peer.home.state.put(key, f"{until_ms} {error}"[:500])
         if notice:
             peer.home.notices.open_or_update(key, "human", notice, remedy, peer.clock.wall_ms())
+
+
+def clear_finished_cooldowns(peer: Context, engine: str, model: str) -> None:
+    """Clear the warnings about an engine that works again.
+
+    A cooldown that is still running stays, because a parallel task has just started it.
+    """
+    for name in (engine, format_cooldown_name(engine, model)):
+        if read_cooldown(peer, name) is None:
+            clear_cooldown(peer, name)
+
+
+def record_usage_windows(peer: Context, engine: str, windows: Sequence[UsageWindow]) -> None:
+    """Store the reported usage of a subscription. Without a plausible end, it is soon forgotten."""
+    now_ms = peer.clock.wall_ms()
+    stored = []
+    for window in windows:
+        reset_at_ms = window.reset_at_ms
+        if not 0 < reset_at_ms <= now_ms + MAX_COOLDOWN_MS:
+            reset_at_ms = now_ms + _DEFAULT_COOLDOWN_MS["usage_limit"]
+        stored.append(StoredWindow(window.name, window.used_percent, reset_at_ms))
+    store_windows(peer, engine, stored)

@@ -68,7 +68,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
         previous is not None
         and is_permitted(previous.engine)
         and (
-            (is_resumable and is_engine_available(peer, previous.engine))
+            (is_resumable and is_engine_available(peer, previous.engine, previous.model))
             # The user wants to see this session, even if it has failed or reached a usage limit.
             or (is_attached(peer, task) and is_engine_installed(peer, previous.engine))
         )
@@ -79,12 +79,12 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     candidates = list_candidates(peer, task.options, task.failed_attempts)
     permitted = [(name, model) for name, model in candidates if is_permitted(name)]
     for name, model in permitted:
-        if is_engine_available(peer, name):
+        if is_engine_available(peer, name, model):
             return EngineChoice(name, get_engine(peer, name), model)
     cooldowns = [
         cooldown
-        for name, _ in permitted
-        if is_engine_installed(peer, name) and (cooldown := get_cooldown(peer, name))
+        for name, model in permitted
+        if is_engine_installed(peer, name) and (cooldown := get_cooldown(peer, name, model))
     ]
     if cooldowns:
         until_ms, reason = min(cooldowns)
@@ -197,6 +197,6 @@ def is_engine_installed(peer: Context, name: str) -> bool:
     )
 
 
-def is_engine_available(peer: Context, name: str) -> bool:
+def is_engine_available(peer: Context, name: str, model: str | None = None) -> bool:
     """Return whether an agent program is installed and not paused after a rate limit or error."""
-    return is_engine_installed(peer, name) and get_cooldown(peer, name) is None
+    return is_engine_installed(peer, name) and get_cooldown(peer, name, model) is None

@@ -113,10 +113,3 @@ def test_command_engine_accepts_text_or_json_answers() -> None:
             program.parse_line(line)
         assert program.handle_exit(0).answer == answer
         assert "code 3" in program.handle_exit(3).error
-
-
-def test_codex_startup_error_is_included_in_the_exit_message() -> None:
-    codex = CodexEngine()
-    for line in ("Error: no server of tools", "Stack backtrace:", "   0: <unknown>"):
-        codex.parse_line(line)
-    assert codex.handle_exit(1).error.endswith("1: no server of tools")

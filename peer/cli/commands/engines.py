@@ -19,7 +19,7 @@ Json = dict[str, Any]
 
 
 @click.command(epilog=output.format_examples("peer engines", "peer engines --as core --json"))
-@click.option("--retry", is_flag=True, help="End rate-limit cooldowns and retry waiting tasks")
+@click.option("--retry", is_flag=True, help="End cooldowns, release the reserve and retry tasks")
 @common_options
 def command(invocation: Invocation, retry: bool) -> None:
     """Show which agent engines are ready, and which one runs each difficulty level.
@@ -48,6 +48,7 @@ def _format_engines(summary: Json) -> Iterator[str]:
                 f"{output.sanitize_line(engine['why'])}"
             )
         yield f"{output.bold(name)}  {state}"
+        yield from _format_usage(engine)
         if engine["installed"] and engine["login"]:
             yield output.dim(f"          if the engine is not logged in: {engine['login']}")
         if engine["installed"] and engine["api_key_notice"]:
@@ -70,3 +71,17 @@ def _format_engines(summary: Json) -> Iterator[str]:
             choice += f"; to use {ready[0]}: `peer config set work.{level} {ready[0]}`"
         yield f"{level:<8}  {choice}"
     yield output.dim('to set the order: `peer config set work.normal "codex claude:haiku"`')
+
+
+def _format_usage(engine: Json) -> Iterator[str]:
+    """Yield the windows of an engine's subscription, and the models that have reached a limit."""
+    for window in engine["usage_windows"]:
+        reserve = f", {window['reserve_percent']}% reserved" if window["reserve_percent"] else ""
+        yield (
+            f"          {window['name']}: {window['used_percent']}% used{reserve};"
+            f" resets {format_minute(window['resets_at'])} UTC"
+        )
+    for pause in engine["paused_models"]:
+        model = output.sanitize_line(pause["model"]) or "the default model"
+        yield f"          {model} is in cooldown until {format_minute(pause['rests_until'])} UTC:"
+        yield f"          {output.sanitize_line(pause['why'])}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from typing import Literal, Protocol
+from typing import Literal, Protocol, runtime_checkable
 
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
@@ -130,9 +130,11 @@ class EngineEvent:
         lost_session: Whether the session to resume is gone, so that a new one must start.
         answer: The agent's answer.
         question: The question with which an agent that has no tools ended its turn.
-        error: The error that ended the turn.
+        error: The error that ended the turn. Without `ended`, an error that the program is going to
+            retry; if it has an `error_kind` and nothing follows for a minute, it ends the turn.
         error_kind: The class of the error, if a status code or a structured event gives it.
         reset_at_ms: The Unix time at which a usage limit ends, or 0 if not reported.
+        is_model_limit: Whether the usage limit leaves the engine's other models available.
         usage_windows: The subscription's windows, if the line reports them.
     """
 
@@ -152,6 +154,7 @@ class EngineEvent:
     error: str = ""
     error_kind: ErrorKind = ""
     reset_at_ms: int = 0
+    is_model_limit: bool = False
     usage_windows: tuple[UsageWindow, ...] = ()
 
 
@@ -197,3 +200,11 @@ class Engine(Protocol):
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the final event for a program that exited without ending its turn."""
+
+
+@runtime_checkable
+class InterruptibleEngine(Protocol):
+    """An engine whose program can be asked to end its turn, and then still reports its cost."""
+
+    def encode_interrupt(self) -> str:
+        """Return that request in the form that the program reads from stdin."""

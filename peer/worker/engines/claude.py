@@ -24,7 +24,11 @@ from peer.tasks.transcript import (
     format_tool_output,
     summarize_call,
 )
-from peer.worker.engines.base import EngineEvent, Turn
+from peer.worker.engines.base import EngineEvent, ErrorKind, Turn, UsageWindow
+from peer.worker.engines.error_kinds import classify_status
+from peer.worker.engines.event_fields import parse_object, read_number, read_object, read_text
+from peer.worker.engines.reset_times import parse_reset_value
+from soma_protocol.records import replace
 
 Json = dict[str, Any]
 _TOKEN_FIELDS = (
@@ -35,6 +39,16 @@ _TOKEN_FIELDS = (
     "output_tokens",
     "cache_creation_input_tokens",
 )
+# The values of `error` in the message that Claude Code makes up for a failed request.
+_ERROR_KINDS: dict[str, ErrorKind] = {
+    "rate_limit": "usage_limit",
+    "billing_error": "usage_limit",
+    "authentication_failed": "login",
+    "overloaded": "outage",
+    "server_error": "outage",
+}
+_ACCOUNT_WINDOWS = ("five_hour", "seven_day")
+_MODEL_WINDOWS = ("seven_day_opus", "seven_day_sonnet")
 _READ_TOOLS = ("Read", "Glob", "Grep")
 _LOGIN_VARIABLES = (
     "ANTHROPIC_*",
@@ -72,8 +86,14 @@ class ClaudeEngine:
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
+    def __init__(self) -> None:
+        self._rejection: Json = {}  # The limit that the last request exceeded, if any.
+        self._failed_request: Json = {}  # The last message, if it stands for an error.
+
     def launch(self, turn: Turn) -> Launch:
         """Return the command and environment that run one turn of Claude Code."""
+        self._rejection = {}
+        self._failed_request = {}
         options = ["--print", "--verbose", "--permission-prompts", "none"]
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
         if not turn.uses_owner_settings:
@@ -153,25 +173,55 @@ class ClaudeEngine:
         message = {"role": "user", "content": [{"type": "text", "text": text}]}
         return json.dumps({"type": "user", "message": message}) + "\n"
 
+    def encode_interrupt(self) -> str:
+        """Return the request that makes Claude Code end its turn and report its cost."""
+        request = {"request_id": "peer", "request": {"subtype": "interrupt"}}
+        return json.dumps({"type": "control_request", **request}) + "\n"
+
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from Claude Code into an event."""
-        try:
-            event = json.loads(line)
-        except ValueError:
-            return EngineEvent(text=line)
-        if not isinstance(event, dict):
-            return EngineEvent()
+        event = parse_object(line)
         match event.get("type"):
+            case None:
+                return EngineEvent(text=line)
             case "system":
-                compacted = event.get("subtype") == "compact_boundary"
-                return EngineEvent(session=str(event.get("session_id") or ""), compacted=compacted)
+                return _parse_system_event(event)
+            case "rate_limit_event":
+                limit = read_object(event.get("rate_limit_info"))
+                self._rejection = limit if limit.get("status") == "rejected" else {}
+                return EngineEvent(usage_windows=_list_usage_windows(limit))
             case "assistant":
+                if not event.get("parent_tool_use_id"):  # A subagent's error is only a tool result.
+                    self._failed_request = event if event.get("error") else {}
                 return _parse_assistant_event(event)
             case "user":
                 return _parse_tool_results(event)
             case "result":
-                return _parse_result_event(event)
+                return self._classify_result(_parse_result_event(event), event)
         return EngineEvent()
+
+    def _classify_result(self, result: EngineEvent, event: Json) -> EngineEvent:
+        """Add the class of the error and the reset time, which earlier events have given."""
+        cause = read_text(self._failed_request.get("error"))
+        if cause and not result.error and cause != "max_output_tokens":
+            result = replace(result, answer="", error=result.answer or cause)
+        if not result.error:
+            return result
+        kind = _ERROR_KINDS.get(cause, "")
+        if status := event.get("api_error_status"):
+            kind = kind or classify_status(status, result.error)
+        elif self._rejection and not self._rejection.get("isUsingOverage"):
+            kind = kind or "usage_limit"
+        if kind != "usage_limit":
+            return replace(result, error_kind=kind)
+        details = read_object(self._failed_request.get("api_error_params"))
+        return replace(
+            result,
+            error_kind=kind,
+            reset_at_ms=_read_reset_time(self._rejection),
+            is_model_limit=details.get("limit_kind") == "model"
+            or self._rejection.get("rateLimitType") in _MODEL_WINDOWS,
+        )
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of Claude Code in the middle of a turn."""
@@ -236,6 +286,28 @@ def _read_user_settings() -> Json:
     return settings if isinstance(settings, dict) else {}
 
 
+def _parse_system_event(event: Json) -> EngineEvent:
+    session = event.get("session_id")
+    return EngineEvent(
+        session=session if isinstance(session, str) else "",
+        compacted=event.get("subtype") == "compact_boundary",
+    )
+
+
+def _list_usage_windows(limit: Json) -> tuple[UsageWindow, ...]:
+    """Return the windows in `rate_limit_info`. Older versions report only one."""
+    windows = {str(limit.get("rateLimitType")): limit} | read_object(limit.get("unifiedWindows"))
+    return tuple(
+        UsageWindow(name, round(100 * read_number(window["utilization"])), _read_reset_time(window))
+        for name in _ACCOUNT_WINDOWS
+        if "utilization" in (window := read_object(windows.get(name)))
+    )
+
+
+def _read_reset_time(window: Json) -> int:
+    return parse_reset_value(read_number(window.get("resetsAt")), now_ms=0)
+
+
 def _list_content_blocks(event: Json) -> list[Json]:
     message = event.get("message")
     content = message.get("content") if isinstance(message, dict) else None
@@ -280,21 +352,23 @@ def _parse_tool_results(event: Json) -> EngineEvent:
 
 
 def _parse_result_event(event: Json) -> EngineEvent:
-    """Parse the final event. Only `is_error` marks an error; `subtype` may still be "success"."""
-    text = str(event.get("result") or "")
+    """Parse the final event. The `subtype` of an error may still be "success"."""
+    text = read_text(event.get("result"))
     if (structured := event.get("structured_output")) is not None:  # Present if a schema was given.
         text = json.dumps(structured)
     # `usage` covers only this turn, whereas `modelUsage` and the cost cover the whole session.
     tokens = sum(
-        int(usage.get(name) or 0)
-        for usage in (event.get("modelUsage") or {"": event.get("usage") or {}}).values()
+        int(read_number(read_object(usage).get(name)))
+        for usage in read_object(event.get("modelUsage")).values() or [event.get("usage")]
         for name in _TOKEN_FIELDS
     )
     error = ""
-    if event.get("is_error"):
-        errors = event.get("errors") or [event.get("subtype")]
-        error = text or "; ".join(map(str, errors))
-    micro_usd = round(float(event.get("total_cost_usd") or 0) * 1_000_000)
+    subtype = read_text(event.get("subtype"))
+    if event.get("is_error") or subtype.startswith("error"):
+        errors = event.get("errors")
+        details = "; ".join(map(read_text, errors if isinstance(errors, list) else [errors]))
+        error = text.strip() or details or f"Claude Code failed ({subtype or 'no reason given'})"
+    micro_usd = round(read_number(event.get("total_cost_usd")) * 1_000_000)
     return EngineEvent(
         ended=True, answer="" if error else text, error=error, tokens=tokens, micro_usd=micro_usd
     )

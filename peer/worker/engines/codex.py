@@ -32,7 +32,11 @@ from peer.tasks.transcript import (
     summarize_call,
 )
 from peer.worker.engines.base import EngineEvent, Turn
+from peer.worker.engines.codex_rollout import Rollout, count_tokens
+from peer.worker.engines.error_kinds import classify_message
+from peer.worker.engines.event_fields import parse_object, read_object, read_text
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 Json = dict[str, Any]
 _LOGIN_VARIABLES = ("OPENAI_*", "CODEX_HOME", "CODEX_API_KEY", "CODEX_CA_CERTIFICATE")
@@ -75,11 +79,15 @@ class CodexEngine:
     has_task_tools = True
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
-    _error = ""
+    _error = ""  # The last one that Codex reported, unless it has continued since.
+    _rollout: Rollout | None = None
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command and environment that run one turn of Codex."""
         self._error = ""
+        self._rollout = (
+            Rollout(_locate_home(), turn.session, resumed=True) if turn.resumed else None
+        )
         options, environment = self.build_options(turn)
         options += ["--json", "--skip-git-repo-check"]
         if not turn.uses_owner_settings:
@@ -151,34 +159,37 @@ class CodexEngine:
 
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from Codex into an event."""
-        try:
-            event = json.loads(line)
-        except ValueError:
-            if line.startswith("Error: "):
-                self._error = line.removeprefix("Error: ")
-            return EngineEvent(text=line)
-        if not isinstance(event, dict):
-            return EngineEvent()
+        event = parse_object(line)
         kind = event.get("type")
-        item = event.get("item")
-        if kind == "thread.started":
-            return EngineEvent(session=str(event.get("thread_id") or ""))
-        if kind in ("item.started", "item.completed") and isinstance(item, dict):
-            return _parse_item(item, 1 if kind == "item.started" else -1)
+        if kind is None:
+            return EngineEvent(text=line)
+        if kind == "thread.started" and isinstance(session := event.get("thread_id"), str):
+            self._rollout = self._rollout or Rollout(_locate_home(), session, resumed=False)
+            return EngineEvent(session=session)
+        if kind in ("item.started", "item.completed"):
+            self._error = ""
+            item = read_object(event.get("item"))
+            return self._add_usage(_parse_item(item, 1 if kind == "item.started" else -1))
         if kind == "turn.completed":
-            usage = event.get("usage") or {}
-            counts = [int(usage.get(f"{name}_tokens") or 0) for name in _TOKEN_KINDS]
-            return EngineEvent(ended=True, tokens=counts[0] + counts[1] - counts[2])
-        if kind in ("turn.failed", "error"):
-            message = (event.get("error") or event).get("message")
-            return EngineEvent(ended=True, error=str(message or "Codex failed"))
-        return EngineEvent()
+            tokens = count_tokens(read_object(event.get("usage")))
+            return self._add_usage(EngineEvent(ended=True, tokens=tokens))
+        if kind not in ("turn.failed", "error"):
+            return EngineEvent()
+        details = event.get("error") or event
+        message = details.get("message") if isinstance(details, dict) else details
+        self._error = read_text(message) or "Codex failed"
+        error = EngineEvent(error=self._error, error_kind=classify_message(self._error))
+        if kind == "error":  # Codex retries the request, or else `turn.failed` follows.
+            return replace(error, text=self._error)
+        return self._add_usage(replace(error, ended=True))
+
+    def _add_usage(self, event: EngineEvent) -> EngineEvent:
+        return event if self._rollout is None else self._rollout.complete_event(event)
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of Codex in the middle of a turn."""
-        return EngineEvent(
-            error=f"the agent exited with code {exit_code}: {self._error or 'no result'}"
-        )
+        error = self._error or f"the agent exited with code {exit_code} without a result"
+        return EngineEvent(error=error)
 
 
 def _confinement_settings(turn: Turn) -> Json:
@@ -249,14 +260,17 @@ def _locate_package() -> str:
     return str(next((path for path in program.parents if path.name == "@openai"), program))
 
 
+def _locate_home() -> str:
+    return os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
+
+
 def read_user_config() -> Json:
     """Return the user's `config.toml`, with its default profile applied.
 
     Raises:
         UsageError: The file cannot be read, so the user's choice of provider is unknown.
     """
-    directory = os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
-    path = Path(directory, "config.toml")
+    path = Path(_locate_home(), "config.toml")
     try:
         config = tomlkit.parse(path.read_text(encoding="utf-8-sig")).unwrap()
     except FileNotFoundError:
@@ -299,12 +313,11 @@ def _copy_model_settings() -> tuple[Json, dict[str, str]]:
 
 
 _TOOL_ITEM_TYPES = ("command_execution", "mcp_tool_call", "file_change", "web_search")
-_TOKEN_KINDS = ("input", "output", "cached_input")
 
 
 def _parse_item(item: Json, call_delta: int) -> EngineEvent:
     if item.get("type") == "agent_message":
-        text = str(item.get("text", "")) if call_delta < 0 else ""
+        text = read_text(item.get("text")) if call_delta < 0 else ""
         return EngineEvent(text=text, answer=text)
     if item.get("type") not in _TOOL_ITEM_TYPES:
         return EngineEvent()

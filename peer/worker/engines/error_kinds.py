@@ -8,9 +8,13 @@ a single word such as "login", "quota" or "connection", which a task's own outpu
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from http import HTTPStatus
 
-from peer.worker.engines.base import ErrorKind
+from peer.worker.engines.base import EngineEvent, ErrorKind
+
+MAX_CAUSE_LINES = 40  # A stack trace may follow an error.
+MAX_MESSAGE_CHARS = 8_000
 
 
 def _compile(*alternatives: str) -> re.Pattern[str]:
@@ -19,17 +23,18 @@ def _compile(*alternatives: str) -> re.Pattern[str]:
 
 _PERIOD = r"(?:usage|rate|spend(?:ing)?|session|hour(?:ly)?|daily|weekly|monthly|credit|plan)"
 _USAGE_LIMIT = _compile(
-    r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted|used up) (?:your|the)\b[^.\n]{0,60}"
+    r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted|used up) (?:your|the|an?)\b[^.\n]{0,60}"
     r"\b(?:limits?|quota|capacity|allowance|credits)\b",
     rf"\b(?:{_PERIOD}|opus|sonnet|key)[ _-]?limit (?:\w+ ){{0,2}}(?:reached|exceeded|hit)\b",
     rf"\b(?:reached|exceeded?)\b[^.\n]{{0,50}}\b{_PERIOD} limits?\b",
     r"\blimit reached\W+(?:resets|try again)",
-    r"^(?:\W*error\W+)?(?:usage|rate)[ _-]limit(?:ed)?\W*$",
+    r"(?:^|: )(?:usage|rate)[ _-]limit(?:ed)?\W*$",
     r"\b(?:been|being|are|temporarily) rate[ -]limited\b",
     r"\b(?:rate_limit|usage_limit|billing_hard_limit)_(?:error|exceeded|reached)\b",
     r"(?:RateLimit|UsageLimit|Quota|Throttling)(?:Error|Exception)\b",
     r"\b(?:insufficient|out of|no more|requires more)[ _](?:\w+ )?(?:usage|credits?|quota)\b",
-    r"\binsufficient[ _]balance\b",
+    r"\binsufficient[ _]balance\b|\bout of premium requests\b|\byou have no quota\b",
+    r"\b(?:free )?usage exceeded\b|\bupgrade to plus\b",
     r"(?<!disk )\bquota[ _](?:\w+ ){0,2}(?:exceeded|exhausted|reached)\b",
     r"\bresource(?:_| has been )exhausted\b",
     r"\bcredit balance is too low\b|\btoo many requests\b|\bpayment required\b",
@@ -51,9 +56,23 @@ _OUTAGE = _compile(
     r"\bstream disconnected\b|\bunable to connect to (?:the )?api\b|\bcannot connect to api\b",
     r"\bAPI(?:Connection|Timeout)Error\b|\berror sending request for url\b",
     r"\bapi error\W+(?:connection error|request timed out|.{0,40}fetch failed)",
-    r"^(?:\W*error\W+)?(?:connection error|request timed out)\W*$",
+    r"(?:^|: )(?:connection error|request timed out)\W*$",
     r"\b50[234]\W+(?:bad gateway|service unavailable|gateway time-?out)\b",
 )
+_MODEL_LIMIT = _compile(
+    r"\b(?:on|for) this model\b|\bswitch to another model\b|\b(?:opus|sonnet) (?:weekly )?limit\b"
+)
+_LOST_SESSION = _compile(
+    r"\bno conversation found with session id\b|\bno rollout found\b|\bthread/resume failed\b"
+)
+# Lines from a test run or a development tool, and errors that the program has retried by itself.
+_UNRELATED = re.compile(
+    r"\bFAIL(?:ED)?\b|\btest_|(?i:\bassert|\bexpected\b|\btests?\b(?!\S*[/.]\w)|\bretrying\b"
+    r"|\b(?:curl|fatal|remote|docker|gh|psql|ssh): |\bnpm (?:err|error)\b|\bgithub api\b"
+    r"|\bmcp server\b)"
+)
+_ERROR_LINE = _compile(r"error\b|\bfailed\b|\bfatal\b")
+_STACK_FRAME = re.compile(r"\s+(?:at |\d+: |File \")|\W*$")
 _STATUS = _compile(
     r"\b(?:api error|unexpected status|last status|error code|returned (?:http|status))"
     r"\W{1,3}([45]\d\d)\b"
@@ -78,11 +97,35 @@ def classify_status(status: object, message: str = "") -> ErrorKind:
 
 def classify_message(message: str) -> ErrorKind:
     """Return the kind of error for an agent program's message, or "" for an ordinary failure."""
+    lines = message[:MAX_MESSAGE_CHARS].splitlines()
+    message = "\n".join(line for line in lines if not _UNRELATED.search(line))
     status = _STATUS.search(message)
     return classify_status(status and int(status[1]), message)
 
 
+def is_model_limit(event: EngineEvent) -> bool:
+    """Return whether an error is a usage limit that leaves the engine's other models available."""
+    if (event.error_kind or classify_message(event.error)) != "usage_limit":
+        return False
+    return event.is_model_limit or bool(_MODEL_LIMIT.search(event.error))
+
+
+def is_lost_session(message: str) -> bool:
+    """Return whether Claude Code or Codex says that the session to resume was never saved."""
+    return bool(_LOST_SESSION.search(message))
+
+
+def select_cause(output: Iterable[str]) -> str:
+    """Return the part of a failed program's last lines that best explains the failure."""
+    lines = [line.strip() for line in output if not _STACK_FRAME.match(line)]
+    for index in reversed(range(len(lines))):
+        if classify_message(lines[index]):
+            return "\n".join(lines[index : index + 3])  # The reset time may follow.
+    return next(filter(_ERROR_LINE.search, reversed(lines)), lines[-1] if lines else "")
+
+
 def _classify_wording(message: str) -> ErrorKind:
+    message = message[:MAX_MESSAGE_CHARS]
     if _USAGE_LIMIT.search(message):
         return "usage_limit"
     if _LOGIN.search(message):

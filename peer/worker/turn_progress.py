@@ -1,0 +1,111 @@
+"""Decide when one run of an agent program is over, although its process may not exit.
+
+A program can linger after its last event, hang after it has submitted a result with a tool, or
+sleep for hours before it retries a request that hit a usage limit. Each has a deadline here.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from peer.core.clock import Clock
+from peer.worker.engines.base import EngineEvent
+from peer.worker.engines.error_kinds import MAX_CAUSE_LINES, select_cause
+from soma_protocol.records import replace
+
+EXIT_GRACE_MS = 3_000
+# After `finish`, the agent writes a closing message, and the program then reports the cost.
+SUBMITTED_SILENCE_MS = 10_000
+MAX_SUBMITTED_MS = 30_000
+# A note that arrives late in a turn starts another one, and may make the agent finish again.
+NOTE_EXIT_GRACE_MS = 15_000
+NOTE_SILENCE_MS = 5 * 60_000
+MAX_RETRY_WAIT_MS = 60_000
+_MAX_STDERR_LINE_CHARS = 2_000
+
+
+class TurnProgress:
+    """The state of one run of an agent program.
+
+    Attributes:
+        answer: The agent's latest answer.
+        final_event: The event that ended the turn, or None while the agent is working.
+        accepts_notes: Whether the program still reads notes from stdin.
+        has_notes: Whether a note was sent to the program while it ran.
+    """
+
+    def __init__(self, clock: Clock, *, accepts_notes: bool) -> None:
+        self.answer = ""
+        self.final_event: EngineEvent | None = None
+        self.accepts_notes = accepts_notes
+        self.has_notes = False
+        self._clock = clock
+        self._exit_deadline_ms: int | None = None
+        self._submitted_ms: int | None = None
+        self._retried_error: EngineEvent | None = None
+        self._retried_ms = 0
+        self._stderr_lines = deque[str](maxlen=MAX_CAUSE_LINES)
+
+    def add_event(self, event: EngineEvent) -> None:
+        """Take note of an event. The caller decides whether one with `ended` ends the run."""
+        self.answer = event.answer or self.answer
+        if event.error and event.error_kind and not event.ended:
+            self._retried_error = event
+            self._retried_ms = self._clock.monotonic_ms()
+        elif event.text or event.calls or event.transcript:
+            self._retried_error = None
+        has_succeeded = self.final_event is not None and not self.final_event.error
+        if has_succeeded and self.has_notes and (event.session or event.calls or event.transcript):
+            self.final_event = self._exit_deadline_ms = None  # The note has started another turn.
+
+    def add_stderr(self, line: str) -> None:
+        """Keep a line of stderr, which may explain a failure."""
+        if line.strip():
+            self._stderr_lines.append(line[:_MAX_STDERR_LINE_CHARS])
+
+    def end_turn(self, event: EngineEvent) -> None:
+        """Record the final event, and give the program a few seconds to exit."""
+        self.final_event = event
+        self.expect_exit(NOTE_EXIT_GRACE_MS if self.has_notes and not event.error else None)
+
+    def expect_exit(self, grace_ms: int | None = None) -> None:
+        """Start the time within which the program must exit, unless it is already running."""
+        self.accepts_notes = False
+        if self._exit_deadline_ms is None:
+            self._exit_deadline_ms = self._clock.monotonic_ms() + (grace_ms or EXIT_GRACE_MS)
+
+    @property
+    def is_exit_expected(self) -> bool:
+        """Whether the turn has ended or was interrupted."""
+        return self._exit_deadline_ms is not None
+
+    def is_exit_overdue(self) -> bool:
+        """Return whether the program should have exited by now."""
+        deadline_ms = self._exit_deadline_ms
+        return deadline_ms is not None and self._clock.monotonic_ms() >= deadline_ms
+
+    def is_lingering_after_submission(self, idle_ms: int) -> bool:
+        """Return whether an agent has had enough time since it submitted a result or a question.
+
+        The first call starts that time.
+
+        Args:
+            idle_ms: The time since the last output, or 0 during a tool call.
+        """
+        now_ms = self._clock.monotonic_ms()
+        if self._submitted_ms is None:
+            self._submitted_ms = now_ms
+        elapsed_ms = now_ms - self._submitted_ms
+        if self.has_notes:
+            return min(idle_ms, elapsed_ms) >= NOTE_SILENCE_MS
+        return min(idle_ms, elapsed_ms) >= SUBMITTED_SILENCE_MS or elapsed_ms >= MAX_SUBMITTED_MS
+
+    def find_stalled_retry(self) -> EngineEvent | None:
+        """Return the error for which the program has been waiting too long to retry, if any."""
+        waited_ms = self._clock.monotonic_ms() - self._retried_ms
+        return self._retried_error if waited_ms >= MAX_RETRY_WAIT_MS else None
+
+    def explain_exit(self, event: EngineEvent) -> EngineEvent:
+        """Add the cause from stderr to the error of a program that exited in mid-turn."""
+        cause = select_cause(self._stderr_lines) if event.error else ""
+        return replace(event, error=f"{event.error}: {cause}") if cause else event
