@@ -116,6 +116,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
         patch.setenv("COLUMNS", "100")
+        patch.setenv("SHLVL", "1")  # Commands count as the user's, not as a scheduler's.
         # This machine's free disk space must not affect the results.
         patch.setenv("PEER_CHECKS_DISK_WARN_PERCENT", "0")
         # Most tests use scripts outside the task's directory as agents, and must give the same

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from peer.api.runtime import RuntimeApi
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
-from soma_protocol.tasks import SETTLED_STATES
+from soma_protocol.tasks import SETTLED_STATES, infer_method
 
 if TYPE_CHECKING:
     from peer.core.text import Row
@@ -63,18 +63,21 @@ class TasksApi(RuntimeApi):
             TimedOutError: The task did not finish within `wait` seconds. It keeps running.
         """
         from peer.sessions.inbox import record_submitted_task
+        from peer.storage.task_options import DEFAULT_TASK_OPTIONS
         from peer.tasks import permissions, submit
-        from peer.tasks.user_environment import record_user_path
+        from peer.tasks.user_environment import add_account, record_user_environment
 
         peer = self.context
         parent = permissions.get_calling_task(self.context)
-        record_user_path(peer)
+        record_user_environment(peer)
         is_new = key is None or self.home.tasks.get_by_key(key) is None
         task = submit.add_task(
             peer,
             text,
             method=method,
-            options=options,
+            options=add_account(
+                peer, options or DEFAULT_TASK_OPTIONS, method or infer_method(text)
+            ),
             key=key,
             priority=priority,
             after=after,
@@ -103,9 +106,9 @@ class TasksApi(RuntimeApi):
         """
         from peer.sessions.inbox import record_submitted_task
         from peer.tasks import plans
-        from peer.tasks.user_environment import record_user_path
+        from peer.tasks.user_environment import record_user_environment
 
-        record_user_path(self.context)
+        record_user_environment(self.context)
         tasks, is_new = plans.submit_plan(self.context, plan, key)
         for task in tasks if is_new else ():
             record_submitted_task(self.context, task.id)

@@ -19,6 +19,7 @@ from peer.governance.refresh import read_local_documents
 from peer.storage.task_options import TaskOptions
 from peer.tasks.current_repository import describe_uncommitted_files
 from peer.tasks.plan_file import read_plan
+from peer.tasks.user_environment import record_user_environment
 from peer.views.models import Task
 from peer.worker.preflight import describe_limits, prepare_plan
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -85,6 +86,7 @@ def run_plan(
     plan = read_plan(path, options)
     peer = invocation.open_peer()
     read_local_documents(peer.context)  # A squad or a halt may be newer than the last tick.
+    record_user_environment(peer.context)  # The prediction of the engines depends on it.
     plan, warnings = prepare_plan(peer.context, plan, no_repo=no_repo)
     confirm_overlaps(invocation, peer.context, plan.tasks)
     tasks, is_new = peer.submit_plan(plan, key=key)

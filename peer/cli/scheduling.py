@@ -13,7 +13,7 @@ from peer.scheduling.install import (
     remove_schedule,
 )
 from peer.storage.paths import Identity
-from peer.tasks.user_environment import record_user_path
+from peer.tasks.user_environment import record_user_environment
 from soma_protocol.errors import SomaError
 
 NEVER = "never"
@@ -82,7 +82,9 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
     cron = schedule_new_peer(invocation, identity, every)
     try:
         with select_identity(invocation, identity).open_peer() as peer:
-            record_user_path(peer.context)  # Scheduled ticks need it to find the installed agents.
+            record_user_environment(
+                peer.context
+            )  # Scheduled ticks need it to find the installed agents.
             warning = peer.tick().human
     except SomaError as error:
         warning = str(error)

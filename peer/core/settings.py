@@ -277,13 +277,19 @@ class WorkSettings:
 
     slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
     light: str = define_setting(
-        "claude:haiku codex", "agents for light tasks, cheapest first", check_engine_list
+        "claude:haiku codex gemini opencode",
+        "agents for light tasks, cheapest first",
+        check_engine_list,
     )
     normal: str = define_setting(
-        "claude:sonnet codex", "agents for normal tasks, cheapest first", check_engine_list
+        "claude:sonnet codex gemini opencode",
+        "agents for normal tasks, cheapest first",
+        check_engine_list,
     )
     hard: str = define_setting(
-        "claude:opus codex", "agents for hard tasks, cheapest first", check_engine_list
+        "claude:opus codex gemini opencode",
+        "agents for hard tasks, cheapest first",
+        check_engine_list,
     )
     reserve: int = define_setting(
         10, "percentage of a subscription's usage window that tasks leave to you", in_range(0, 99)

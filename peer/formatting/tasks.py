@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from peer.tasks.merge import MergeOutcome
     from peer.views.models import Task
 
+_RUNNER_CHARS = 24
 _COLUMNS = 80
 STALE_HEARTBEAT_S = 1_800  # A worker's last heartbeat is shown once it is older than this.
 # The `peer task` subcommands to suggest in each state.
@@ -167,8 +168,16 @@ def _format_assignee(task: Task) -> str:
     return (
         f"{task.runner}, last seen {format_age(age_s)}"
         if age_s > STALE_HEARTBEAT_S
-        else task.runner
+        else _format_runner(task)
     )
+
+
+def _format_runner(task: Task) -> str:
+    """Format a task's runner for a table, where the full name of a model has no room."""
+    if task.runner_with_engine != task.runner:
+        return f"{task.engine} on {task.runner}"
+    is_long = task.runner == task.agent and len(task.runner) > _RUNNER_CHARS
+    return task.engine if task.engine and is_long else task.runner
 
 
 def _seconds_since(timestamp: str) -> float:
@@ -270,7 +279,8 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
     end = start + max_chars
     if outcome[start:end]:
         is_reported = task.result or task.question
-        lines.append(f"  reported by {sanitize_line(task.runner)}:" if is_reported else "  reason:")
+        author = sanitize_line(task.runner_with_engine)
+        lines.append(f"  reported by {author}:" if is_reported else "  reason:")
         lines += format_quoted_text(outcome[start:end])
     if len(outcome) > end:
         lines.append(f"{len(outcome) - end} more characters: call read_result with start {end}")
@@ -339,6 +349,8 @@ def _format_attempt(attempt: Row) -> str:
     parts = [attempt["worker"]]
     if attempt["engine"] and "@" not in attempt["engine"]:
         parts = [f"{attempt['engine']} {attempt['model']}".rstrip()]
+        if attempt["remote"]:
+            parts[0] += f" on {attempt['worker']}"
     if attempt["started"]:
         parts.append(f"{format_minute(attempt['started'])} UTC")
         parts.append(format_count(attempt["tokens"], "token"))

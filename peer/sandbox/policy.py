@@ -23,6 +23,7 @@ from peer.core.deletion import delete_tree
 from peer.core.providers import list_key_sources
 from peer.platform.shell import split_command
 from peer.sandbox import indexes, toolchains
+from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.ports import relay_ports
 from peer.storage.paths import get_default_home, get_home_root, list_identities
@@ -44,15 +45,6 @@ _CREDENTIAL_PATHS = (
     ".config/opencode",
     ".local/share/opencode",
 )
-# The directories that variables can move elsewhere, relative to the variable's value.
-_CREDENTIAL_VARIABLES = {
-    "CLAUDE_CONFIG_DIR": "",
-    "CODEX_HOME": "",
-    "GEMINI_CLI_HOME": ".gemini",
-    "OPENCODE_CONFIG_DIR": "",
-    "XDG_CONFIG_HOME": "opencode",
-    "XDG_DATA_HOME": "opencode",
-}
 # These are readable only if the worker runs as root or belongs to a privileged group.
 _SYSTEM_SECRETS = ("/etc/shadow*", "/etc/gshadow*", "/etc/ssh/*_key", "/etc/ssl/private")
 
@@ -232,9 +224,7 @@ def _peer_paths(peer: Context) -> list[str]:
 
 def _credential_paths(peer: Context) -> list[str]:
     paths = [os.path.expanduser(f"~/{name}") for name in _CREDENTIAL_PATHS]
-    paths += [
-        os.path.join(os.environ.get(name, ""), part) for name, part in _CREDENTIAL_VARIABLES.items()
-    ]
+    paths += list_account_paths(peer, os.environ)
     # Each of these settings holds either the name of a variable or the path of a file.
     paths += map(
         os.path.expanduser, (*list_key_sources(peer.settings), peer.settings.telegram.token)

@@ -147,6 +147,10 @@ class TaskHistory:
         """Record that a session's cost of zero was reported, and is not merely unknown."""
         self._db.write("UPDATE session SET free = 1 WHERE n = ?", session_id)
 
+    def set_session_model(self, session_id: int, model: str) -> None:
+        """Record the model that a session's engine, or its remote worker, has reported."""
+        self._db.write("UPDATE session SET model = ? WHERE n = ?", model, session_id)
+
     def set_session_state(self, session_id: int, state: Lifecycle | Literal["held"]) -> None:
         """Record an agent session's latest lifecycle state."""
         self._db.write("UPDATE session SET state = ? WHERE n = ?", state, session_id)

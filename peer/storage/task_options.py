@@ -20,6 +20,8 @@ class TaskOptions:
     Attributes:
         engine: The agent engine to use.
         model: The model to use.
+        account: The account of the shell that submitted the task, which never leaves this peer; see
+            `peer.tasks.user_environment`.
         level: The capability level from which an engine and model are chosen.
         repo: The path of the git repository to work in.
         check: A command that must succeed on the result.
@@ -58,6 +60,7 @@ class TaskOptions:
 
     engine: str = ""
     model: str = ""
+    account: str = ""
     level: Level = "normal"
     repo: str = ""
     check: str = ""

@@ -174,7 +174,7 @@ class Session(NamedTuple):
         task_row_id: The task's row id.
         attempt: The attempt that it belongs to.
         engine: The engine's name, or the address of the remote worker.
-        model: The model's name.
+        model: The model's name. For a remote worker, the engine and the model that it reported.
         handle: The engine's own session id, with which the session can be resumed.
         started_ms: The start time.
         ended_ms: The end time, or None if it is running or was interrupted.

@@ -14,7 +14,7 @@ from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
 from peer.tasks import access, budgets, integration, permissions, queue
 from peer.tasks.announcements import tally_results
-from peer.tasks.engine_status import has_available_engine
+from peer.tasks.engine_choice import list_offered_engines
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.updates import flush_outbox, report_to_coordinator, send_update
 from soma_protocol import canonical, limits, wire
@@ -194,21 +194,25 @@ def record_capacity(peer: Context, *, may_act: bool) -> None:
             peer.home.state.put(CAPACITY_KEY, encoded)
 
 
-def get_local_capacity(peer: Context) -> Capacity:
+def get_local_capacity(peer: Context, *, is_own_task: bool = False) -> Capacity:
     """Return what the local peer tells others about its ability to run tasks.
 
-    That is the number of free workers, its methods and labels, and its leases (the tasks that other
-    peers have assigned to it).
+    That is the number of free workers, its methods, labels and engines, and its leases (the tasks
+    that other peers have assigned to it).
+
+    Args:
+        peer: The local peer.
+        is_own_task: Whether to count the engines that run only the user's own tasks.
     """
     tasks = peer.home.tasks
     work = peer.settings.work
-    has_agent = has_available_engine(peer)
+    engines = list_offered_engines(peer, is_own_task=is_own_task)
     methods = [
         method
         for method in list_methods(peer)
         if method not in BUILTIN_METHODS
         and (method != SHELL or work.shell == "yes")
-        and (has_agent or not uses_agent(peer, method))
+        and (engines or not uses_agent(peer, method))
     ]
     lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.coordinator]
     return Capacity(
@@ -218,4 +222,5 @@ def get_local_capacity(peer: Context) -> Capacity:
         holds=tuple(lease_ids[: limits.held_tasks_max]),
         version=WORK_VERSION,
         answers=has_answering_agent(peer) or None,
+        engines=tuple(engines[: limits.engines_max]) or None,
     )

@@ -15,7 +15,7 @@ from peer.storage.tasks import Task
 from peer.tasks import auto_vote, autonomy_budget, budgets, dispatch, queue
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.methods import uses_agent
-from peer.tasks.user_environment import record_user_path
+from peer.tasks.user_environment import record_user_environment
 from peer.tasks.user_repository import UserRepository
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
@@ -54,7 +54,7 @@ def enable_autonomy(
         values[BUDGET_KEY] = budgets.to_micro_usd(budget)
     if repository is not None:
         values[REPOSITORY_KEY] = repository and UserRepository(os.path.abspath(repository)).path
-    record_user_path(peer)
+    record_user_environment(peer)
     with peer.home.transaction():
         peer.home.state.put_all(values)
         for task in peer.home.tasks.list_by_state(("waiting",)):

@@ -236,6 +236,8 @@ def apply_worker_event(peer: Context, task: Task, item: Item, event: TaskEvent) 
     if not sessions:
         return f"task {task.id[:8]} was never assigned to {worker}"
     used = usage.charge_worker(peer, task, worker, event.attempt, (event.tokens, event.micros))
+    if event.term == task.term:
+        usage.record_engine(peer, task, worker, event)
     if event.action in _PROGRESS_ACTIONS:
         if is_current:
             _record_progress(peer, task, sessions[-1], event)

@@ -26,13 +26,16 @@ from peer.storage.tasks import Task
 from peer.tasks import (
     assignee,
     budgets,
+    engine_offers,
     integration,
     leases,
+    permissions,
     publish,
     reviews,
     submissions,
     updates,
 )
+from peer.tasks.engine_status import list_engine_programs
 from peer.tasks.leases import get_advertised_capacity
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.squads import find_squad_coordinator
@@ -41,7 +44,12 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.task_messages import TaskSubmission
-from soma_protocol.tasks import BUILTIN_METHODS, LOCAL_ONLY_METHODS, WORK_VERSION, is_method_name
+from soma_protocol.tasks import (
+    BUILTIN_METHODS,
+    LOCAL_ONLY_METHODS,
+    MIN_WORK_VERSION,
+    is_method_name,
+)
 
 # The rest of a message is for the task's notes, its context and its result.
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
@@ -64,7 +72,7 @@ def is_outdated(peer: Context, name: str) -> bool:
     neighbour = peer.home.neighbours.all().get(peer.short_name(name))
     if neighbour is None or not neighbour.work:
         return False
-    return get_advertised_capacity(neighbour).version < WORK_VERSION
+    return get_advertised_capacity(neighbour).version < MIN_WORK_VERSION
 
 
 def select_coordinator(peer: Context, options: TaskOptions) -> str:
@@ -79,6 +87,7 @@ def select_coordinator(peer: Context, options: TaskOptions) -> str:
     else:
         address = peer.full_address(options.on) if options.on else ""
     is_usable = address not in ("", peer.address) and not is_outdated(peer, address)
+    is_usable = is_usable and engine_offers.can_coordinate(peer, address, options)
     return address if is_usable and can_assign_to(peer, address) else ""
 
 
@@ -99,8 +108,6 @@ def validate_remote_task(peer: Context, text: str, method: str, options: TaskOpt
     """
     if options.on == ALL:
         raise UsageError("a task runs on one peer; use --on NAME or --squad SQUAD")
-    if options.engine or options.model:
-        raise UsageError("--engine and --model apply only to local tasks; use --level instead")
     if method in LOCAL_ONLY_METHODS:
         raise UsageError(f"method {method} can only run locally; remove --on and --squad")
     if len(canonical.encode([text + options.check])) > _MAX_TEXT_BYTES:
@@ -115,11 +122,10 @@ def validate_remote_task(peer: Context, text: str, method: str, options: TaskOpt
         _check_pinned_worker(peer, options)
     for name in candidates:
         if peer.full_address(name) != peer.address:
-            decision = evaluate_policy(
-                peer, [TaskSubmission.kind], resolve_recipient(peer, get_authorization(peer), name)
-            )
+            decision = evaluate_policy(peer, [TaskSubmission.kind], _resolve_worker(peer, name))
             if decision.verdict in ("approve", "forbidden"):
                 raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+    engine_offers.validate_remote_engine(peer, options)
     neighbours = peer.home.neighbours.all()
     known_methods = {
         *list_methods(peer),
@@ -141,6 +147,19 @@ def validate_remote_task(peer: Context, text: str, method: str, options: TaskOpt
             raise UsageError(confinement.describe_missing_sandbox(peer, need))
 
 
+def _resolve_worker(peer: Context, name: str) -> str:
+    """Return a peer's full address, or raise NotFoundError, which explains a confused option."""
+    try:
+        return resolve_recipient(peer, get_authorization(peer), name)
+    except NotFoundError as error:
+        if name not in list_engine_programs(peer):
+            raise
+        raise NotFoundError(
+            f"no peer named {name}; --on selects a peer, so to use that program, pass --engine "
+            f"{name}"
+        ) from error
+
+
 def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
     """Assign every ready task for which a peer is available, and queue all messages that are due.
 
@@ -160,6 +179,7 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
             peer.home.tasks.promote_due(now_ms)
     if get_authorization(peer).may_act:
         reviews.advance_reviews(peer)
+    _explain_missing_engines(peer)
     for pending in _list_pending_tasks(peer):
         if select_assignee(peer, pending) is None:
             continue
@@ -179,6 +199,18 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
         *submissions.send_submissions(peer, may_pack=may_pack),
         *publish.publish_records(peer, may_pack=may_pack),
     ]
+
+
+def _explain_missing_engines(peer: Context) -> None:
+    """Set or clear the reason of each pending task whose engine no eligible peer offers."""
+    for task in _list_pending_tasks(peer):
+        reason = engine_offers.describe_missing_engine(peer, task.options, task.submitter)
+        was_missing = task.reason.startswith(engine_offers.MISSING_ENGINE_REASON)
+        if reason != task.reason and (reason or was_missing):
+            with peer.home.transaction():
+                if peer.home.tasks.get_by_row_id(task.row_id) == task:
+                    peer.home.task_sync.update(task.row_id, why=reason)
+                    peer.home.task_sync.raise_rev(task.row_id)
 
 
 def sync_tasks(peer: Context, tasks: Sequence[Task]) -> None:
@@ -267,9 +299,12 @@ def _find_available_members(peer: Context, task: Task) -> dict[str, int]:
         is_alive = neighbour is None or neighbour.state == "alive"
         if (
             not is_alive
+            or _is_halted(peer, name)
             or not can_assign_to(peer, name)
             or (peer.full_address(name) == task.submitter and not options.on_submitter)
         ):
+            continue
+        if not engine_offers.offers_engine(peer, name, options, is_own_task=not task.submitter):
             continue
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
             return {name: 1}
@@ -301,7 +336,17 @@ def _select_pinned_worker(peer: Context, task: Task) -> str | None:
         and not _supports_method(get_advertised_capacity(neighbour), task.method)
     )
     is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
-    return None if is_unavailable or not can_assign_to(peer, name) else name
+    if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
+        return None
+    has_engine = engine_offers.offers_engine(
+        peer, name, task.options, is_own_task=not task.submitter
+    )
+    return name if has_engine else None
+
+
+def _is_halted(peer: Context, name: str) -> bool:
+    """Return whether a halt applies to a member. Its liveness shows that only after a tick."""
+    return "@" not in name and bool(get_authorization(peer).get_halts_for(peer.full_address(name)))
 
 
 def _supports_method(capacity: Capacity, method: str) -> bool:
@@ -329,7 +374,9 @@ def _count_free_slots(
     tasks = peer.home.tasks
     labels = task.options.labels
     capacity = (
-        assignee.get_local_capacity(peer)
+        assignee.get_local_capacity(
+            peer, is_own_task=not permissions.list_involved_peers(peer, task)
+        )
         if name == peer.name
         else get_advertised_capacity(neighbour)
     )

@@ -1,4 +1,4 @@
-"""Predict whether a new task will have to wait for a steward."""
+"""Predict whether a new task will have to wait for a steward or an engine."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
+from peer.tasks.engine_offers import describe_missing_engine
 from peer.tasks.methods import uses_agent
 from peer.tasks.permissions import list_shared_squads
 
 
 def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | None:
-    """Explain which steward action a new task needs before it can start.
+    """Explain which steward action or engine a new task needs before it can start.
 
     The prediction uses only local state. The worker makes the actual decision.
 
@@ -22,12 +23,14 @@ def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | 
         options: The task options.
 
     Returns:
-        A message for the submitter, or None if no halt or approval is expected to block the task.
+        A message for the submitter, or None if nothing is expected to block the task.
     """
     if get_authorization(peer).halts:
         return f"{peer.name} is halted; the task starts once a steward runs `peer resume`"
     if not options.is_remote or not uses_agent(peer, method):
         return None
+    if reason := describe_missing_engine(peer, options):
+        return f"{reason}\nthe task waits until one does; `peer peers` lists their engines"
     candidates = (
         [peer.short_name(peer.full_address(options.on))]
         if options.on

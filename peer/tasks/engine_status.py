@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterable
 from typing import Final
 
 from peer.core.context import Context
 from peer.core.providers import list_enabled_providers
 from peer.platform.programs import find_program
-from peer.platform.shell import quote_argument, split_command
-from peer.tasks.environment import get_search_path
+from peer.platform.shell import split_command
 from peer.tasks.usage_windows import get_reserve_pause
+from peer.tasks.user_environment import get_search_path
 from soma_protocol import DAY_MS
 
+BUILT_IN_ENGINES: Final = ("claude", "codex", "gemini", "opencode")  # Also their executables.
 COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and notice key.
 # The start of the reason for postponing or declining a task. Coordinators recognize it.
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"
@@ -68,23 +70,20 @@ def clear_expired_cooldowns(peer: Context) -> None:
             clear_cooldown(peer, engine)
 
 
-def has_available_engine(peer: Context) -> bool:
-    """Return whether any configured agent program is installed and not paused after an error."""
-    work = peer.settings.work
-    installed = list_installed_engines(peer, f"{work.light} {work.normal} {work.hard}")
-    return any(get_cooldown(peer, name) is None for name in installed)
+def list_engine_programs(peer: Context) -> dict[str, str]:
+    """Return the executable of each built-in, enabled and configured engine, by engine name."""
+    settings = peer.settings
+    commands = {**settings.acp, **settings.engines}
+    return {
+        **{name: name for name in BUILT_IN_ENGINES},
+        # The agent that calls a provider runs in Python.
+        **dict.fromkeys(list_enabled_providers(settings), sys.executable),
+        **{name: os.path.expanduser(split_command(line)[0]) for name, line in commands.items()},
+    }
 
 
-def list_installed_engines(peer: Context, entries: str) -> list[str]:
-    """Return the names of the installed agent programs in a setting such as `work.normal`."""
-    commands = peer.settings.engines
+def list_installed_engines(peer: Context, names: Iterable[str]) -> list[str]:
+    """Return those of the named engines whose executable is on the user's PATH, in order."""
+    programs = list_engine_programs(peer)
     path = get_search_path(peer)
-    names = dict.fromkeys(entry.partition(":")[0] for entry in entries.split())
-    # The agent that calls a provider runs in Python.
-    providers = dict.fromkeys(list_enabled_providers(peer.settings), quote_argument(sys.executable))
-    commands = {**providers, **commands}
-    return [
-        name
-        for name in names
-        if find_program(os.path.expanduser(split_command(commands.get(name, name))[0]), path)
-    ]
+    return [name for name in names if name in programs and find_program(programs[name], path)]

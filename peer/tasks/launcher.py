@@ -18,13 +18,14 @@ from peer.platform.processes import get_detached_options
 from peer.storage.paths import get_home_root
 from peer.tasks.awake import is_awake_worker_needed
 from peer.tasks.environment import (
-    USER_PATH_KEY,
     WAITING_LOCK,
     is_called_by_agent,
     list_worker_slots,
     slot_lock_name,
 )
 from peer.tasks.integration import list_ready_tasks
+from peer.tasks.shell_logins import is_login_needed
+from peer.tasks.user_environment import remove_agent_values
 from soma_protocol import HOUR_MS
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
@@ -46,8 +47,8 @@ def start_worker(peer: Context, attached_task_id: str = "") -> bool:
         return False
     home = get_home_root(peer.folder)
     environment = dict(effective_environment(os.environ))
-    if is_called_by_agent() and (user_path := peer.home.state.get_text(USER_PATH_KEY)):
-        environment["PATH"] = user_path
+    if is_called_by_agent():
+        environment = remove_agent_values(peer, environment)
     # A worker belongs to the user, even if an agent's `peer do` starts it.
     for name in AGENT_MARKERS:
         environment.pop(name, None)
@@ -111,7 +112,7 @@ def _is_worker_needed(peer: Context) -> bool:
     # Only a worker polls Telegram and sends notifications.
     if peer.settings.telegram.chat or is_scan_due(peer):
         return True
-    if list_free_merge_queues(peer) or peer.home.transfers.has_pending():
+    if list_free_merge_queues(peer) or peer.home.transfers.has_pending() or is_login_needed(peer):
         return True
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()

@@ -20,10 +20,12 @@ from peer.tasks.environment import is_called_by_agent
 from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.plan_file import Plan, unknown_dependency_error
 from peer.tasks.queue import check_dependencies
+from peer.tasks.user_environment import add_account
 from peer.tasks.user_repository import UserRepository
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
+from soma_protocol.tasks import infer_method
 
 
 def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], bool]:
@@ -53,7 +55,13 @@ def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], b
         for name, task in plan.tasks.items():
             with plan.locate_errors(name):
                 prepared[name] = submit.prepare_task(
-                    peer, task.text, task.method, task.options, task.priority, task.files, parent
+                    peer,
+                    task.text,
+                    task.method,
+                    add_account(peer, task.options, task.method or infer_method(task.text)),
+                    task.priority,
+                    task.files,
+                    parent,
                 )
             with plan.locate_errors(name, "attach"):
                 staging = submit.stage_input_files(peer, prepared[name].id, task.files)

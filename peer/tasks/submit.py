@@ -23,6 +23,7 @@ from peer.storage.tasks import Task
 from peer.tasks import budgets, integration, permissions, repositories, submissions
 from peer.tasks.announcements import may_announce_new_task
 from peer.tasks.dispatch import select_coordinator, validate_remote_task
+from peer.tasks.engine_offers import split_engine_option
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.integration import has_unmerged_commits
 from peer.tasks.methods import list_methods, uses_agent
@@ -193,13 +194,16 @@ def prepare_task(
         options = replace(options, by_agent=True)
     if options.labels:
         options = replace(options, labels=validate_topics(options.labels))
-    if parent is not None and parent.is_autonomous:
-        options = replace(options, autonomous=True)
+    if parent is not None:
+        is_autonomous_task = options.autonomous or parent.is_autonomous
+        options = replace(options, autonomous=is_autonomous_task, account=parent.options.account)
+    if options.is_remote and options.engine:
+        options = split_engine_option(options)
     text, method = _validate_task(peer, text, method, options, priority)
     if parent is not None and parent.method == THINK and options.squad:
         # A peer that plans work is awake, and may be the best member for it.
         options = replace(options, on_submitter=True)
-    if parent is not None and not options.engine and uses_agent(peer, method):
+    if parent and not (options.engine or options.is_remote) and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=parent.options.engine)
     if options.private or (parent is not None and parent.options.no_lesson):

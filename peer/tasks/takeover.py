@@ -26,6 +26,7 @@ from peer.tasks import (
     submissions,
     updates,
 )
+from peer.tasks.engine_offers import can_coordinate
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.repositories import name_queue
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -85,6 +86,11 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
         tasks = _select_movable(peer, candidates)
         if not tasks:
             raise NotFoundError(f"{source} has none of your unmerged tasks; see `peer tasks`")
+        if not all(can_coordinate(peer, new, task.options) for task in tasks):
+            raise UsageError(
+                f"{destination} is not known to support --engine and --model, which a task uses; "
+                "update it and run `peer tick`"
+            )
         for task in tasks:
             if _get_sole_worker(peer, task) == old:
                 options = replace(task.options, on=peer.short_name(new))

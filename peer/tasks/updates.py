@@ -19,6 +19,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
 from peer.mail.attachments import register_attachments
 from peer.storage.tasks import Task
+from peer.tasks.engine_choice import format_shared_engine
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Attachment, Body
@@ -55,6 +56,12 @@ def report_to_coordinator(peer: Context, task: Task, action: str, text: str = ""
         if name in metadata
     }
     tokens, micro_usd = peer.home.tasks.sum_local_usage(task)
+    sessions = [
+        session
+        for session in peer.home.tasks.list_sessions(task)
+        if session.attempt == task.attempt and "@" not in session.engine
+    ]
+    engine, model = format_shared_engine(sessions[-1]) if sessions else (None, None)
     event = TaskEvent(
         task=task.id,
         term=task.term,
@@ -64,6 +71,8 @@ def report_to_coordinator(peer: Context, task: Task, action: str, text: str = ""
         made=wire.trusted(ResultMetadata, made | select_path_lists(metadata)),
         tokens=tokens,
         micros=micro_usd,
+        engine=engine,
+        model=model,
     )
     send_update(peer, task.coordinator, event, files=files)
 

@@ -13,6 +13,7 @@ from peer.core.context import Context
 from peer.storage.allowances import Amounts
 from peer.storage.tasks import MAX_USAGE, Session, Task
 from peer.tasks import budgets, updates
+from peer.tasks.engine_choice import Candidate, format_shared_engine
 from soma_protocol.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
 
 
@@ -21,11 +22,13 @@ def list_usage_records(peer: Context, task: Task) -> tuple[UsageRecord, ...]:
     store = peer.home.tasks
     totals: dict[str, Amounts] = {}
     by_attempt: dict[tuple[str, int], Amounts] = {}
+    engines: dict[tuple[str, int], tuple[str | None, str | None]] = {}
     for session in store.list_sessions(task):
         worker = session.engine if "@" in session.engine else peer.address
         tokens, micro_usd = totals.get(worker, (0, 0))
         totals[worker] = (tokens + session.tokens, micro_usd + session.micro_usd)
         by_attempt[worker, session.attempt] = totals[worker]
+        engines[worker, session.attempt] = format_shared_engine(session)
     if any(local_usage := store.sum_local_usage(task)):
         attempts = (attempt for worker, attempt in by_attempt if worker == peer.address)
         by_attempt[peer.address, max(attempts, default=0)] = local_usage
@@ -42,6 +45,8 @@ def list_usage_records(peer: Context, task: Task) -> tuple[UsageRecord, ...]:
             micros=micro_usd,
             reserved_tokens=portions.get((worker, attempt), (0, 0))[0],
             reserved_micros=portions.get((worker, attempt), (0, 0))[1],
+            engine=engines.get((worker, attempt), (None, None))[0],
+            model=engines.get((worker, attempt), (None, None))[1],
         )
         for (worker, attempt), (tokens, micro_usd) in by_attempt.items()
     )[-MAX_RECORD_USAGE:]
@@ -74,6 +79,25 @@ def charge_worker(peer: Context, task: Task, worker: str, attempt: int, total: A
         )
         store.republish_usage(task.row_id)
     return tokens, micro_usd
+
+
+def record_engine(peer: Context, task: Task, worker: str, report: TaskEvent | UsageRecord) -> None:
+    """Store the engine and model with which another peer has run an attempt.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        worker: That peer's full address.
+        report: Its event, or its entry in a record.
+    """
+    if report.engine is None:
+        return
+    reported = str(Candidate(report.engine, report.model or ""))
+    for session in reversed(peer.home.tasks.list_sessions(task)):
+        if (session.engine, session.attempt) == (worker, report.attempt):
+            if session.model != reported:
+                peer.home.tasks.set_session_model(session.row_id, reported)
+            return
 
 
 def _sum_sessions(sessions: Sequence[Session]) -> Amounts:
@@ -121,6 +145,7 @@ def import_usage(peer: Context, task: Task, entries: Sequence[UsageRecord]) -> N
             if not task.coordinator:  # An earlier allowance has paid for it.
                 peer.home.allowances.exclude_session(session_id)
         charge_worker(peer, task, entry.worker, entry.attempt, (entry.tokens, entry.micros))
+        record_engine(peer, task, entry.worker, entry)
     decided = {attempt.attempt for attempt in store.list_attempts(task) if attempt.outcome}
     for session in store.list_sessions(task):
         if "@" in session.engine and session.ended_ms is None and session.attempt in decided:

@@ -15,6 +15,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import autonomy_budget, brain, confinement, queue
 from peer.tasks.auto_vote import parse_vote
+from peer.tasks.engine_choice import parse_candidates
 from peer.tasks.engine_status import list_installed_engines
 from peer.tasks.user_repository import UserRepository
 from peer.voting.electorate import get_votable_keys
@@ -177,7 +178,8 @@ def _list_missing_permissions(peer: Context) -> Iterator[MissingRequirement]:
 
 def _list_missing_resources(peer: Context) -> Iterator[MissingRequirement]:
     """Yield the obstacles that the user can remove."""
-    if not list_installed_engines(peer, peer.settings.work.normal):
+    names = [entry.engine for entry in parse_candidates(peer.settings.work.normal)]
+    if not list_installed_engines(peer, names):
         yield MissingRequirement(
             name="engine",
             text="no engine of the setting work.normal is installed, so nothing runs",

@@ -136,7 +136,10 @@ class Task(JsonModel):
         commit: Its latest commit on the integration branch, or None if it has changed nothing.
         merged: Whether the user's branch has that commit.
         pending_action: The user's latest command, until the coordinator has confirmed it.
-        agent: The agent that last ran the task.
+        agent: The engine and model that last ran the task, or the address of a peer that has not
+            reported them.
+        engine: The engine that last ran the task, on whichever peer, or None if it is unknown.
+        model: That engine's model, or None if it is unknown.
         lease_renewed_at: The time at which a remote worker last renewed its lease.
         lifecycle: The state of the local agent until the task ends: warm, busy, idle, paused, dead,
             stuck or compacted.
@@ -187,6 +190,14 @@ class Task(JsonModel):
     more: Row
     runner: str
     is_own: bool
+    engine: str | None = None
+    model: str | None = None
+
+    @property
+    def runner_with_engine(self) -> str:
+        """The `runner`, with the engine if that is another peer, such as `codex on core`."""
+        is_remote = self.engine and self.runner == self.worker != self.agent
+        return f"{self.agent} on {self.runner}" if is_remote else self.runner
 
     @property
     def is_unmerged(self) -> bool:

@@ -26,7 +26,12 @@ from peer.tasks.unmerged import UserBranch
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.questions import is_awaiting_user
 from peer.views.status import list_attention_items
-from peer.views.tasks import get_check_result, get_displayed_state, list_tasks_to_merge
+from peer.views.tasks import (
+    describe_agent,
+    get_check_result,
+    get_displayed_state,
+    list_tasks_to_merge,
+)
 from peer.views.tasks import list_attention_items as list_task_notices
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
@@ -134,6 +139,8 @@ class WorkReport(JsonModel):
             if task["brain"]:
                 labels.append("self-initiated")
             labels.append(task["id"][:8])
+            if task["agent"]:
+                labels.append(task["agent"])
             if task["state"] != "done":
                 labels.append(task["state"])
             if task["pending_action"] not in (None, "merged"):
@@ -150,6 +157,8 @@ def _describe_ready_task(task: Row) -> Entry:
     if task["files"] is not None:
         facts.append(f"{format_count(task['files'], 'file')}, +{task['added']} -{task['removed']}")
     facts.append({None: "no check", 0: "check passed"}.get(task["check"], "check failed"))
+    if task["agent"]:
+        facts.append(f"by {task['agent']}")
     if task["reviewer"]:
         facts.append(f"accepted by {task['reviewer']}{', its author' * task['is_self_reviewed']}")
     if task["cost"]:
@@ -184,6 +193,7 @@ def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:
         yield row | {
             "id": task.id,
             "text": one_line(task.text, 100),
+            "agent": describe_agent(peer, task),
             "check": check and check["status"],
             "cost": micro_usd / 1_000_000,
             "reviewer": peer.short_name(review["reviewer"]) if is_accepted else None,
@@ -299,6 +309,7 @@ def _list_task_rows(
                 "state": state,
                 "since": task.since_ms,
                 "text": one_line(task.text or task.method, 100),
+                "agent": describe_agent(peer, task),
                 "brain": permissions.is_brain_task(peer, task),
                 "result": one_line((state == "done" and task.result) or reason, _MAX_QUOTE_CHARS),
                 "pending_action": next(

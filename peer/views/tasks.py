@@ -15,6 +15,7 @@ from peer.storage import statistics
 from peer.storage.task_options import decode_options
 from peer.storage.tasks import Session, Task, TaskAttempt
 from peer.tasks.cluster_budget import find_exhausted_reason
+from peer.tasks.engine_choice import Candidate, get_session_engine
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.methods import uses_agent
@@ -53,6 +54,7 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
     code = task.code
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
+    ran = _find_last_engine(sessions)
     return models.Task(
         id=task.id,
         text=task.text,
@@ -72,7 +74,9 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         commit=code.landed[-1] if code.landed else None,
         merged=task.is_merged and bool(code.landed),
         pending_action=task.pending_action,
-        agent=f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
+        agent=str(ran or sessions[-1].engine) if sessions else None,
+        engine=ran.engine if ran else None,
+        model=(ran.model or None) if ran else None,
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, sessions),
         priority=task.priority,
@@ -90,6 +94,19 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         runner=_describe_runner(peer, task),
         is_own=not task.submitter,
     )
+
+
+def _find_last_engine(sessions: list[Session]) -> Candidate | None:
+    return get_session_engine(sessions[-1]) if sessions else None
+
+
+def describe_agent(peer: Context, task: Task) -> str | None:
+    """Return the engine and model that last ran a task, and their peer if it is another one."""
+    sessions = peer.home.tasks.list_sessions(task)
+    if (ran := _find_last_engine(sessions)) is None:
+        return None
+    worker = sessions[-1].engine
+    return f"{ran} on {peer.short_name(worker)}" if "@" in worker else str(ran)
 
 
 def _name_peer(peer: Context, address: str) -> str:
@@ -174,7 +191,9 @@ def _describe_runner(peer: Context, task: Task) -> str:
     if attempts and attempts[-1].worker not in ("", peer.address):
         return peer.short_name(attempts[-1].worker)
     sessions = peer.home.tasks.list_sessions(task)
-    engine = f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else task.method
+    engine = sessions[-1].engine if sessions else task.method
+    if sessions and "@" not in engine:
+        return str(get_session_engine(sessions[-1]))
     return LOCAL_USER if engine == peer.address else peer.short_name(engine)
 
 
@@ -205,7 +224,7 @@ def get_task_details(peer: Context, task: Task) -> Row:
     details = {
         _RENAMED_OPTIONS.get(name, name): options[name]
         for name in field_names(type(task.options))
-        if name in options and name != "coordinator"
+        if name in options and name not in ("coordinator", "account")
     }
     return details | {
         "tries": task.failed_attempts,
@@ -252,7 +271,7 @@ def _summarize_attempts(peer: Context, task: Task) -> list[Row]:
     choices = peer.home.tasks.get_choices(task)
     return [
         {"attempt": number, "worker": _name_peer(peer, worker), "outcome": outcome}
-        | {"choice": choices.get(number)}
+        | {"choice": choices.get(number), "remote": worker not in ("", peer.address)}
         | _summarize_sessions([session for session in sessions if session.attempt == number])
         for number, worker, outcome in sorted(attempts.values())
     ]
@@ -267,9 +286,10 @@ def _summarize_sessions(sessions: list[Session]) -> Row:
     if not sessions:
         return dict.fromkeys(("engine", "model", "session", "started", "ended", "reason")) | usage
     last = sessions[-1]
+    engine, model = get_session_engine(last) or (last.engine, "")
     return usage | {
-        "engine": last.engine,
-        "model": last.model,
+        "engine": engine,
+        "model": model,
         "session": last.handle,
         "started": format_timestamp(sessions[0].started_ms),
         "ended": format_timestamp(last.ended_ms) if last.ended_ms else None,
@@ -313,8 +333,9 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
             continue
         short_id = task.id[:8]
         title = one_line(task.text or task.method, 60)
+        by_agent = f" ({agent})" if (agent := describe_agent(peer, task)) else ""
         if task.state == "review":
-            text = f"the result of task {short_id} needs your review: {title}"
+            text = f"the result of task {short_id}{by_agent} needs your review: {title}"
             remedy = (
                 f"review it with `peer task show {short_id}`, then run `peer task accept "
                 f"{short_id}` or `peer task return {short_id} REASON`"
@@ -322,7 +343,7 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
         elif task.open_dependencies:
             continue
         else:
-            text = f"task {short_id} failed: {title}: {one_line(task.reason, 100)}"
+            text = f"task {short_id}{by_agent} failed: {title}: {one_line(task.reason, 100)}"
             remedy = (
                 f"read the details with `peer task show {short_id}`, then retry it with `peer task "
                 f"retry {short_id}` or dismiss it with `peer task cancel {short_id}`"

@@ -34,7 +34,12 @@ def _parse_int_param(query: Query, name: str, default: int) -> int:
 
 _ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
-    ("peers", lambda peer, query: build_peer_rows(peer.peers(), list_active_work(peer.context))),
+    (
+        "peers",
+        lambda peer, query: build_peer_rows(
+            peer.context, peer.peers(), list_active_work(peer.context)
+        ),
+    ),
     ("liveness", lambda peer, query: peer.liveness_history()),
     ("activity", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),
     ("notices", lambda peer, query: peer.notices()),

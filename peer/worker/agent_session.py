@@ -21,6 +21,7 @@ from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.storage.tasks import Task, TaskNote
 from peer.tasks import autonomy_budget, brain_schema, budgets, feedback
+from peer.tasks.engine_choice import is_model_name
 from peer.tasks.engine_status import ALL_PAUSED_REASON, format_cooldown_name
 from peer.tasks.launcher import start_worker
 from peer.tasks.paths import AGENT_STATE
@@ -40,6 +41,7 @@ from peer.worker.engines.error_kinds import classify_message, is_lost_session, i
 from peer.worker.engines.event_fields import clean_event, clean_text
 from peer.worker.handover import build_opening_prompt
 from peer.worker.lesson_line import extract_lesson
+from peer.worker.missing_login import check_login
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.select_engine import EngineChoice, select_engine
@@ -71,6 +73,8 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
         choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
         if isinstance(choice, AttemptOutcome):
             return choice
+        if postponed := check_login(attempt.peer, attempt.task, choice.name, choice.engine):
+            return postponed
         if reason := pause_reasons.get((choice.name, choice.model)):  # Its pause is already over.
             now_ms = attempt.peer.clock.wall_ms()
             return AttemptOutcome(error=f"{ALL_PAUSED_REASON}: {reason}", retry_at_ms=now_ms)
@@ -455,6 +459,9 @@ class _AgentSession:
         if event.is_free:
             with self._peer.home.transaction(durable=False):
                 self._peer.home.tasks.mark_session_free(self._session_row_id)
+        if is_model_name(event.model):
+            with self._peer.home.transaction(durable=False):
+                self._peer.home.tasks.set_session_model(self._session_row_id, event.model)
         if event.session or event.tokens or event.micro_usd:
             self._session = event.session or self._session
             self._reported_session = event.session or self._reported_session

@@ -9,6 +9,7 @@ from peer.core.text import format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.sandbox.probe import find_sandbox_problem
 from peer.storage.task_options import TaskOptions
+from peer.tasks.engine_choice import list_candidates
 from peer.tasks.engine_status import (
     COOLDOWN_KEY_PREFIX,
     clear_cooldown,
@@ -19,7 +20,7 @@ from peer.tasks.launcher import start_worker
 from peer.tasks.squads import find_squad_coordinator
 from peer.tasks.usage_windows import list_windows, release_reserves
 from peer.worker import billing, select_engine
-from peer.worker.select_engine import is_engine_available, list_candidates
+from peer.worker.select_engine import is_engine_available
 from soma_protocol.tasks import LEVELS
 
 

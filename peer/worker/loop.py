@@ -47,6 +47,7 @@ from peer.tasks.launcher import (
 )
 from peer.tasks.methods import uses_agent
 from peer.tasks.process import kill_leftover_processes
+from peer.tasks.shell_logins import wait_with_login
 from peer.tick.overlap import publish_announcements
 from peer.tick.presence import fetch_presence, publish_presence
 from peer.worker.attempt import find_work_blocker, format_attempt_id
@@ -127,6 +128,8 @@ def _run_until_idle(
         if merge_thread.is_busy:
             awake.update_inhibitor(peer, inhibitor)
         if merge_thread.wait_for_step():
+            continue
+        if not find_work_blocker(peer) and wait_with_login(peer):
             continue
         if count is None:
             return total  # Other workers hold all slots.

@@ -60,7 +60,8 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
     if task.state != "done":
         reason = task.reason or task.state
         raise SomaError(
-            f"{engine} came to no decision: {reason}; see `peer task tail {task.id[:8]}`"
+            f"{task.engine or engine} came to no decision: {reason}; "
+            f"see `peer task tail {task.id[:8]}`"
         )
     return task
 

@@ -102,7 +102,8 @@ def predict_assignee(
     if key is not None and peer.home.tasks.get_by_key(key) is not None:
         return None
     if options.is_remote:
-        return options.on or f"a free member of {options.squad}"
+        worker = options.on or f"a free member of {options.squad}"
+        return f"{options.engine.partition(':')[0]} on {worker}" if options.engine else worker
     return predict_engine(peer, options) if uses_agent(peer, method) else None
 
 

@@ -1,20 +1,32 @@
 """Select the engine for a task: the cheapest one for its level that is installed and available.
 
-The settings `work.light`, `work.normal` and `work.hard` list engines, cheapest first, each with an
-optional model. Each failed attempt escalates to the next level. An interrupted session is resumed
-with the same engine.
+`peer.tasks.engine_choice` ranks the candidates. Each failed attempt escalates to the next level. An
+interrupted session is resumed with the same engine.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+
 from peer.core.context import Context
-from peer.core.providers import describe_disabled_provider, list_enabled_providers, list_providers
-from peer.platform.programs import find_program
+from peer.core.providers import describe_disabled_provider, list_providers
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
-from peer.tasks.confinement import SandboxMode, describe_missing_sandbox
-from peer.tasks.engine_status import ALL_PAUSED_REASON, get_cooldown
-from peer.tasks.terminal_state import has_interface, is_attached
+from peer.tasks.confinement import SandboxMode, describe_missing_sandbox, is_own_task
+from peer.tasks.engine_choice import (
+    Candidate,
+    find_choice_refusal,
+    list_candidates,
+    list_required_engines,
+)
+from peer.tasks.engine_status import (
+    ALL_PAUSED_REASON,
+    get_cooldown,
+    list_engine_programs,
+    list_installed_engines,
+)
+from peer.tasks.login_exposure import find_login_refusal
+from peer.tasks.terminal_state import is_attached
 from peer.worker.engines import ENGINES, CommandEngine, Engine
 from peer.worker.engines.acp import AcpEngine
 from peer.worker.engines.acp_profiles import CustomProfile
@@ -23,7 +35,6 @@ from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record
-from soma_protocol.tasks import escalate_level
 
 
 @record
@@ -54,9 +65,12 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     Returns:
         The engine and model, or an outcome that says why no engine is available.
     """
+    is_own = is_own_task(peer, task)
 
-    def is_permitted(name: str) -> bool:
-        return mode != "no-shell" or name not in (*peer.settings.engines, *peer.settings.acp)
+    def find_obstacle(name: str, model: str) -> str:
+        if mode == "no-shell" and name in (*peer.settings.engines, *peer.settings.acp):
+            return describe_missing_sandbox(peer, f"the engine {name}")
+        return find_login_refusal(peer, name, model, is_own_task=is_own)
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
     is_resumable = (
@@ -66,7 +80,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     )
     if (
         previous is not None
-        and is_permitted(previous.engine)
+        and not find_obstacle(previous.engine, previous.model)
         and (
             (is_resumable and is_engine_available(peer, previous.engine, previous.model))
             # The user wants to see this session, even if it has failed or reached a usage limit.
@@ -77,7 +91,20 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
             previous.engine, get_engine(peer, previous.engine), previous.model, previous
         )
     candidates = list_candidates(peer, task.options, task.failed_attempts)
-    permitted = [(name, model) for name, model in candidates if is_permitted(name)]
+    obstacles = {
+        candidate: find_obstacle(*candidate)
+        for candidate in candidates
+        if is_engine_installed(peer, candidate.engine)
+    }
+    permitted = [candidate for candidate, obstacle in obstacles.items() if not obstacle]
+    if refusal := _find_refusal(peer, task, candidates, obstacles):
+        # No other peer can take a task that was sent to this one.
+        is_final = bool(task.options.on) and task.result is None
+        return (
+            AttemptOutcome(error=refusal, is_permanent=True)
+            if is_final
+            else reject_task(peer, task, refusal)
+        )
     for name, model in permitted:
         if is_engine_available(peer, name, model):
             return EngineChoice(name, get_engine(peer, name), model)
@@ -92,15 +119,43 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
             error=f"{ALL_PAUSED_REASON}: {reason}",
             retry_at_ms=until_ms,
         )
-    for name, _ in candidates:
-        if not is_permitted(name):
-            return reject_task(peer, task, describe_missing_sandbox(peer, f"the engine {name}"))
+    if obstacles:
+        return reject_task(peer, task, next(iter(obstacles.values())))
     if task.coordinator or task.options.squad:  # Another peer may have a suitable engine.
         return reject_task(peer, task, "no suitable agent is installed")
-    names = ", ".join(dict.fromkeys(name for name, _ in permitted))
+    names = ", ".join(dict.fromkeys(name for name, _ in candidates))
     return AttemptOutcome(
         error=f"no suitable agent is installed ({names}); see `peer engines` for instructions",
         is_permanent=True,
+    )
+
+
+def _find_refusal(
+    peer: Context, task: Task, candidates: Sequence[Candidate], obstacles: Mapping[Candidate, str]
+) -> str:
+    """Return why this peer does not run another peer's task as it was requested, or "".
+
+    Args:
+        peer: The local peer.
+        task: The task to run.
+        candidates: Its candidates, of which the first has the engine and model that it names.
+        obstacles: For each installed candidate, the reason why it must not run the task, or "".
+    """
+    options = task.options
+    if not task.submitter or not candidates:
+        return ""
+    if options.engine or options.model:
+        refusal = find_choice_refusal(peer, candidates[0])
+        return refusal or obstacles.get(candidates[0], "")
+    required = list_required_engines(peer, options)
+    usable = [candidate.engine for candidate, obstacle in obstacles.items() if not obstacle]
+    if not required or not usable or not set(required).isdisjoint(usable):
+        return ""
+    problems = (text for candidate, text in obstacles.items() if candidate.engine == required[0])
+    problem = next(problems, "it is not installed")
+    return (
+        f"{peer.name} was connected for {required[0]}, but {problem}; for another program, "
+        f"add --engine {usable[0]}"
     )
 
 
@@ -118,29 +173,6 @@ def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
     if task.coordinator or task.options.squad or task.result is not None:
         return AttemptOutcome(error=reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     return AttemptOutcome(error=reason, is_permanent=True)
-
-
-def list_candidates(
-    peer: Context, options: TaskOptions, failed_attempts: int = 0
-) -> list[tuple[str, str]]:
-    """Return the (agent program, model) pairs that could run a task, in order of preference.
-
-    Args:
-        peer: The local peer.
-        options: The task's options, which may name the level, engine or model.
-        failed_attempts: The number of levels to escalate. Engines of lower levels follow as
-            fallbacks.
-    """
-    levels = dict.fromkeys(
-        escalate_level(options.level, escalation) for escalation in range(failed_attempts, -1, -1)
-    )
-    entries = options.engine or " ".join(getattr(peer.settings.work, level) for level in levels)
-    candidates = [
-        (name, model) for name, _, model in (entry.partition(":") for entry in entries.split())
-    ]
-    if options.terminal:
-        candidates = [entry for entry in candidates if has_interface(peer, entry[0])]
-    return [(name, options.model or model) for name, model in candidates]
 
 
 def predict_engine(peer: Context, options: TaskOptions) -> str:
@@ -175,8 +207,7 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
 
 def list_engine_names(peer: Context) -> list[str]:
     """Return the names of all built-in and configured agent programs, installed or not."""
-    providers = list_enabled_providers(peer.settings)
-    return list(dict.fromkeys([*ENGINES, *providers, *peer.settings.engines, *peer.settings.acp]))
+    return list(list_engine_programs(peer))
 
 
 def get_engine(peer: Context, name: str) -> Engine:
@@ -192,9 +223,7 @@ def get_engine(peer: Context, name: str) -> Engine:
 
 def is_engine_installed(peer: Context, name: str) -> bool:
     """Return whether an agent program is known and its executable is on PATH."""
-    return (
-        name in list_engine_names(peer) and find_program(get_engine(peer, name).program) is not None
-    )
+    return bool(list_installed_engines(peer, [name]))
 
 
 def is_engine_available(peer: Context, name: str, model: str | None = None) -> bool:

@@ -19,6 +19,9 @@ name_pattern = "[a-z0-9]([a-z0-9-]*[a-z0-9])?"
 cluster_pattern = rf"{name_pattern}(\.{name_pattern})*"
 address_pattern = f"{name_pattern}@{cluster_pattern}"
 session_pattern = "[a-z0-9][a-z0-9._-]*"
+engine_pattern = r"[a-z0-9][a-z0-9_-]*"
+# A model's name becomes an argument of a program, so it can be neither an option nor a file's path.
+model_pattern = r"[A-Za-z0-9]+(?:[._:/@+-][A-Za-z0-9]+)*(?:\[[A-Za-z0-9]+\])?"
 repository_pattern = "[A-Za-z0-9][A-Za-z0-9._-]*"
 
 _NAME_CHARACTERS = frozenset("abcdefghijklmnopqrstuvwxyz0123456789-")

@@ -34,6 +34,7 @@ from soma_protocol.wire import (
     Between,
     ClusterName,
     Count,
+    EngineName,
     Epoch,
     Epochs,
     Hash,
@@ -228,9 +229,10 @@ class Capacity:
         methods: The methods that it can start now, besides the built-in ones.
         labels: The task labels that it accepts. If empty, it accepts all.
         holds: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
-        version: The version of the task protocol. Only peers with version 2 get tasks.
+        version: The version of the task protocol. Only peers with version 2 or later get tasks.
         answers: True if it lets an agent research the questions that are assigned to it.
         results: The recent outcomes of the tasks that its planner has proposed.
+        engines: The engines that can start another peer's task now, most preferred first.
     """
 
     free: Count
@@ -240,6 +242,7 @@ class Capacity:
     version: Count = 1
     answers: bool | None = None
     results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
+    engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
 
 
 @record(kw_only=True)

@@ -20,10 +20,12 @@ from soma_protocol.wire import (
     AtMost,
     Between,
     Count,
+    EngineName,
     Epoch,
     ItemId,
     Line,
     Matches,
+    ModelName,
     Text,
     Topics,
     Word,
@@ -64,6 +66,8 @@ class SharedOptions:
         no_lesson: Whether its worker must not publish a lesson.
         autonomous: Whether a daily budget pays for the task, so that a worker whose engine reports
             no cost must estimate it.
+        engine: The only engine that may run the task.
+        model: The model that its engine should use.
     """
 
     level: Level = "normal"
@@ -84,6 +88,8 @@ class SharedOptions:
     private: bool = False
     no_lesson: bool = False
     autonomous: bool = False
+    engine: EngineName | None = None
+    model: ModelName | None = None
 
 
 @record(kw_only=True)
@@ -190,6 +196,8 @@ class UsageRecord:
         micros: The cost, in millionths of a dollar.
         reserved_tokens: The attempt's token limit, until the worker has reported its end.
         reserved_micros: The same for its cost limit.
+        engine: The last engine that ran the attempt, as the worker reports it.
+        model: That engine's model.
     """
 
     worker: AddressText
@@ -198,6 +206,8 @@ class UsageRecord:
     micros: Count = 0
     reserved_tokens: Count = 0
     reserved_micros: Count = 0
+    engine: EngineName | None = None
+    model: ModelName | None = None
 
     @property
     def reserved(self) -> tuple[int, int]:
@@ -368,6 +378,8 @@ class TaskEvent:
         made: The facts about a result.
         tokens: The tokens that a worker has used on all attempts at the task.
         micros: The cost of those attempts, in millionths of a dollar.
+        engine: The last engine that a worker has run in this attempt.
+        model: That engine's model.
         usage: For `usage`, all that the sender knows of.
         allowance: With a command or `sync`, the latest terms of the recipient's allowance.
     """
@@ -383,5 +395,7 @@ class TaskEvent:
     made: ResultMetadata = ResultMetadata()
     tokens: Count = 0
     micros: Count = 0
+    engine: EngineName | None = None
+    model: ModelName | None = None
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None

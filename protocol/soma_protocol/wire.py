@@ -40,6 +40,8 @@ from soma_protocol.names import (
     check_cluster,
     check_name,
     cluster_pattern,
+    engine_pattern,
+    model_pattern,
     name_pattern,
     repository_pattern,
     session_pattern,
@@ -266,5 +268,7 @@ Permille = Annotated[int, Between(0, 1000)]
 Text = Annotated[str, Length(0, limits.text_chars_max)]
 Line = Annotated[str, Matches(r"[^\x00-\x1f\x7f-\x9f]*", limits.line_chars_max)]
 Word = Annotated[str, Matches(r"[a-z0-9][a-z0-9._/-]*", limits.word_chars_max)]
+EngineName = Annotated[str, Matches(engine_pattern, limits.word_chars_max)]
+ModelName = Annotated[str, Matches(model_pattern, limits.model_chars_max)]
 Topics = Annotated[tuple[Word, ...], AtMost(limits.topics_max)]
 Epochs = Annotated[tuple[Epoch, ...], AtMost(limits.earlier_epochs_max)]

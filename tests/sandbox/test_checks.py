@@ -10,7 +10,7 @@ import pytest
 
 from peer.tasks.access import decide_access, find_access_blocker, list_access_requests
 from peer.tasks.checks import CheckBlockedError
-from peer.tasks.user_environment import record_user_path
+from peer.tasks.user_environment import record_user_environment
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from tests.sandbox.support import Json, has_ended, join_squad, user_home
@@ -58,7 +58,7 @@ def test_setup_gets_the_users_indexes_without_credentials(
     )
     with monkeypatch.context() as shell:  # A scheduled worker lacks the variables of the shell.
         shell.setenv("PIP_FIND_LINKS", f"{home}/wheels")
-        record_user_path(project.peer)
+        record_user_environment(project.peer)
     project.submit(setup=f"cat $PIP_FIND_LINKS/name; echo $UV_DEFAULT_INDEX; ! cat {settings} 2>&-")
     assert project.check().output == "wheel\nhttps://uv.example.org/simple"
 

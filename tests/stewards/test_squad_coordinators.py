@@ -10,9 +10,9 @@ import pytest
 
 from peer import Peer
 from peer.platform.programs import find_program
-from peer.tasks.engine_status import has_available_engine
-from peer.tasks.environment import get_search_path
+from peer.tasks.engine_choice import list_offered_engines
 from peer.tasks.squads import find_squad_coordinator
+from peer.tasks.user_environment import get_search_path
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
@@ -135,7 +135,7 @@ def test_peer_invited_to_squad_needs_no_settings(
     assert get_squad(laptop)["coordinator"] == "server"
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))  # Schedulers use a short PATH.
     with Peer.open(home=str(tmp_path / "server")) as peer:
-        assert has_available_engine(peer.context)
+        assert list_offered_engines(peer.context)
         (tmp_path / "system").mkdir()
         (tmp_path / "system/codex").touch(mode=0o755)
         monkeypatch.setenv("PATH", str(tmp_path / "system"))

@@ -18,7 +18,7 @@ from peer.stewards.decisions import list_incoming_request_notices
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import brain, brain_prompt, commands, queue, submit
-from peer.tasks.environment import get_search_path
+from peer.tasks.user_environment import get_search_path
 from peer.views.report import build_report
 from peer.worker.methods import run_brain_cycle
 from peer.worker.outcome import AttemptOutcome

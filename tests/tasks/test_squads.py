@@ -236,7 +236,7 @@ def test_undispatchable_task_is_rejected_when_added() -> None:
     for text, method, options, message in (
         ("x", "", TaskOptions(on="all"), "runs on one peer"),
         ("x", "", TaskOptions(on="kay", squad="dev"), "not in squad"),
-        ("x", "", TaskOptions(on="scout", model="opus"), "--level"),
+        ("x", "", TaskOptions(on="scout", model="--yolo"), "invalid model"),
         ("x", "tidy", TaskOptions(squad="dev"), "unknown method"),
         ("x", "report", scout, "only run locally"),
         ("ü" * 32_700, "", scout, "--attach"),

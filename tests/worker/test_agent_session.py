@@ -21,7 +21,7 @@ from peer.tasks import commands, launcher, process, submit
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.paths import get_task_dir
 from peer.tasks.process import TaskProcess
-from peer.tasks.user_environment import record_user_path
+from peer.tasks.user_environment import record_user_environment
 from peer.tick.runner import run_monitored_tick
 from peer.views import tasks
 from peer.views.status import list_attention_items
@@ -331,7 +331,7 @@ def test_rate_limit_notice_suggests_a_command_that_resumes_the_task(
     ]
     assert notice.level == "human", "stewards are notified"
     (harness.base / "fault").unlink()
-    record_user_path(harness.peer)
+    record_user_environment(harness.peer)
     PeerCli(harness.base)(*notice.remedy.split("`")[1].split()[1:])
     wait_until(lambda: harness.reload(task).state == "done")
     assert harness.list_cooldown_notices() == []

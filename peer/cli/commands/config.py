@@ -17,7 +17,7 @@ from peer.formatting.terminal import wrap_line
 from peer.governance.authorization import get_authorization
 from peer.scheduling.install import find_installed_scheduler
 from peer.tasks.environment import is_called_by_agent
-from peer.tasks.user_environment import record_user_path
+from peer.tasks.user_environment import record_user_environment
 from peer.worker import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
 
@@ -87,7 +87,7 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
         path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
     if name in ("brain.every", "telegram.chat", "answer.with"):
-        record_user_path(invocation.open_context())
+        record_user_environment(invocation.open_context())
     resolved = {setting.name: setting for setting in settings.resolve_settings(folder, os.environ)}
     # A setting whose name the user has chosen is no longer listed once it is removed.
     description = settings.get_definition(name).metadata["means"]

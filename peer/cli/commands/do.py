@@ -24,6 +24,7 @@ from peer.tasks.current_repository import describe_uncommitted_files
 from peer.tasks.eligibility import describe_blocker
 from peer.tasks.methods import uses_agent
 from peer.tasks.plan_file import TaskRequest
+from peer.tasks.user_environment import record_user_environment
 from peer.views.models import Task
 from peer.worker.preflight import (
     collect_warnings,
@@ -73,7 +74,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
 )
 @click.option("--method", default="", metavar="M", help="Skill or program that runs the task")
 @click.option(
-    "--engine", default="", metavar="E", help="Agent engine, such as claude (see `peer engines`)"
+    "--engine", default="", metavar="E", help="Agent program, such as codex; also with --on"
 )
 @click.option("--model", default="", metavar="M", help="Model for the engine to use")
 @click.option(
@@ -227,6 +228,7 @@ def _run_task(
     peer = invocation.open_peer()
     # Pick up a squad or a halt that was signed since the last tick.
     read_local_documents(peer.context)
+    record_user_environment(peer.context)  # The prediction of the engine depends on it.
     options = request.options
     method = request.method or infer_method(request.text)
     repository_note = ""
@@ -326,6 +328,8 @@ def _print_result(invocation: Invocation, peer: Peer, task: Task) -> None:
     elif task.state == "done":
         # The result is untrusted, so commands in it are not completed.
         click.echo(output.sanitize_text(task.result or ""))
+        if task.engine:
+            output.print_note(f"run by {output.sanitize_line(task.runner_with_engine)}")
         if task.is_unmerged:
             output.print_note(f"`peer task diff {short_id}` · `peer task merge {short_id}`")
     elif task.question is not None:
@@ -343,7 +347,8 @@ def _print_result(invocation: Invocation, peer: Peer, task: Task) -> None:
         reason = task.reason or "it needs a steward's approval; see `peer approvals`"
         raise HumanNeededError(f"task {short_id} cannot start yet: {reason}")
     if task.state != "done":
+        runner = f" ({task.runner_with_engine})" if task.engine else ""
         raise SomaError(
-            f"task {short_id} {task.state}: {task.reason or 'no reason given'}; to run it again: "
-            f"`peer task retry {short_id}`"
+            f"task {short_id}{runner} {task.state}: {task.reason or 'no reason given'}; "
+            f"to run it again: `peer task retry {short_id}`"
         )

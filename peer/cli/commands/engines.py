@@ -12,7 +12,7 @@ from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.tasks.tmux import describe_tmux
-from peer.tasks.user_environment import record_user_path
+from peer.tasks.user_environment import record_user_environment
 from peer.worker.engine_overview import clear_cooldowns, describe_engines, select_engines_by_level
 
 Json = dict[str, Any]
@@ -27,7 +27,7 @@ def command(invocation: Invocation, retry: bool) -> None:
     Add another program as an engine with `peer config set engines.NAME COMMAND`.
     """
     peer = invocation.open_peer().context
-    record_user_path(peer)  # Scheduled ticks must find the engines that are shown as ready.
+    record_user_environment(peer)  # Scheduled work must find the engines that are shown as ready.
     if retry:
         clear_cooldowns(peer)
     value: Json = {"engines": describe_engines(peer), "levels": select_engines_by_level(peer)}

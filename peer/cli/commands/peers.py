@@ -8,7 +8,7 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.text import one_line
+from peer.core.text import Row, one_line
 from peer.formatting import output
 from peer.formatting.status import build_neighbour_rows
 from peer.governance.authorization import get_authorization
@@ -22,7 +22,7 @@ _TITLE_CHARS = 55
 @click.command(epilog=output.format_examples("peer peers", "peer peers --as core --json"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """List the other members, their state and their announced work as of your last tick.
+    """List the other members, their state, engines and announced work as of your last tick.
 
     A peer that misses its announced heartbeat becomes late, then suspect, then dead. `peer
     reputation` explains the reputation column.
@@ -34,10 +34,24 @@ def command(invocation: Invocation) -> None:
         [f"you can also message the stewards: {', '.join(stewards)}"] if stewards else []
     )
     work = list_active_work(peer.context)
-    rows = build_peer_rows(neighbours, work)
+    rows = build_peer_rows(peer.context, neighbours, work)
     output.print_result(
-        invocation, rows, lambda: [*_format_peers(neighbours), *steward_lines, *_format_work(work)]
+        invocation,
+        rows,
+        lambda: [
+            *_format_peers(neighbours),
+            *steward_lines,
+            *_format_engines(rows),
+            *_format_work(work),
+        ],
     )
+
+
+def _format_engines(rows: list[Row]) -> Iterator[str]:
+    """Yield a table of the engines that the other members offer, most preferred first."""
+    if cells := [(row["name"], ", ".join(row["engines"])) for row in rows if row["engines"]]:
+        yield ""
+        yield from output.format_table(("NAME", "ENGINES"), cells)
 
 
 def _format_work(work: list[AnnouncedWork]) -> Iterator[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
@@ -10,6 +11,7 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.context import open_peer
 from peer.formatting import output
 from peer.scheduling.install import (
     inspect_schedule,
@@ -18,7 +20,8 @@ from peer.scheduling.install import (
     remove_schedule,
 )
 from peer.storage.paths import Identity
-from soma_protocol.errors import HomeError
+from peer.tasks.user_environment import record_user_environment
+from soma_protocol.errors import HomeError, SomaError
 
 SCHEDULERS = click.Choice(["systemd", "cron", "launchd", "windows"])
 ALL_OPTION = click.option("--all", "all_peers", is_flag=True, help="Every peer of this home")
@@ -74,7 +77,14 @@ def install_job(
         dry_run=dry_run,
         on_fallback=_warn_about_fallback,
     )
-    _run_for_peers(invocation, all_peers, action, _format_install, output.print_committed)
+
+    def install_for_peer(folder: str, identity: Identity) -> dict[str, Any]:
+        value = action(folder, identity)
+        if not dry_run:
+            _record_environment(folder, identity)
+        return value
+
+    _run_for_peers(invocation, all_peers, install_for_peer, _format_install, output.print_committed)
 
 
 @command.command(
@@ -119,6 +129,14 @@ def print_job(
         preview_schedule, invocation.home, cron=cron, scheduler=scheduler, daemon=resident
     )
     _run_for_peers(invocation, all_peers, action, _format_units)
+
+
+def _record_environment(folder: str, identity: Identity) -> None:
+    """Record the shell's variables, which the job lacks. Its ticks report a damaged home."""
+    with suppress(SomaError):
+        peer = open_peer(folder, identity, defer_key=True)
+        with closing(peer.home):
+            record_user_environment(peer)
 
 
 def _warn_about_fallback(scheduler: str, problem: str) -> None:

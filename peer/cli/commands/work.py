@@ -6,12 +6,15 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.context import open_peer
+from peer.core.context import Context, open_peer
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.tasks.environment import apply_user_path
-from peer.worker.loop import run_worker
+from peer.storage.tasks import Task
+from peer.tasks.user_environment import use_user_environment
+from peer.worker.loop import TaskRunner, run_worker
 from peer.worker.methods import make_task_runner
+from peer.worker.outcome import AttemptOutcome
+from soma_protocol.tasks import BUILTIN_METHODS
 
 
 @click.command(epilog=output.format_examples("peer work", "peer work --as core"))
@@ -24,8 +27,21 @@ def command(invocation: Invocation, attached: str) -> None:
     It also stays to keep the machine awake while tasks are delayed or on other peers.
     """
     peer = open_peer(*invocation.identity())
-    apply_user_path(peer)
-    task_count = run_worker(peer, make_task_runner, attached)
+    with use_user_environment(peer, None):
+        task_count = run_worker(peer, _make_account_runner, attached)
     output.print_result(
         invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
     )
+
+
+def _make_account_runner(slot: int) -> TaskRunner:
+    """Return a function that runs each task with its own account, whichever shell started this."""
+    runner = make_task_runner(slot)
+
+    def run_task(peer: Context, task: Task) -> AttemptOutcome:
+        if task.method in BUILTIN_METHODS:
+            return runner(peer, task)
+        with use_user_environment(peer, task.options.account):
+            return runner(peer, task)
+
+    return run_task

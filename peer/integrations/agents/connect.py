@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 
+from peer.core.context import open_peer
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.connections import (
@@ -30,6 +31,7 @@ from peer.sessions.registry import list_live_sessions
 from peer.stewards.signing import SigningSession
 from peer.storage import open_home_in, paths
 from peer.storage.paths import Identity
+from peer.tasks.engine_choice import record_connection
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
@@ -87,6 +89,9 @@ def connect_agent(
     if not dry_run:
         ensure_member(locator, identity, get_signing, exists=exists)
         installation = install.install_connection(agent, placeholders, obstacle, dry_run=False)
+        if previous is not None and paths.is_same_path(previous.home or locator.home, locator.home):
+            _record_connection(locator, previous.address, agent, is_connected=False)
+        _record_connection(locator, identity.address, agent, is_connected=True)
 
     notes = [*installation.notes, *(note.format_map(placeholders) for note in agent.notes)]
     steps = [*check_search_path(), *list_manual_steps(agent, may_start_program=not dry_run)]
@@ -127,6 +132,9 @@ def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) ->
     placeholders = install.build_placeholders(agent.name, home, identity)
     installation = install.remove_connection(agent, placeholders, dry_run=dry_run)
 
+    if connection is not None and not dry_run:
+        _record_connection(locator, name, agent, is_connected=False)
+
     notes = []
     if connection is not None and not peers:
         notes.append(
@@ -148,6 +156,18 @@ def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) ->
     return ConnectResult(
         identity=identity, name=name, installation=installation, steps=steps, notes=notes
     )
+
+
+def _record_connection(
+    locator: Locator, name: str, agent: AgentProgram, *, is_connected: bool
+) -> None:
+    """Make a program the default engine of the named local peer, or end that."""
+    for folder, identity in find_peers(locator, name):
+        # The program's configuration has already changed, and a damaged home must not undo that.
+        with suppress(SomaError):
+            peer = open_peer(folder, identity, defer_key=True)
+            with closing(peer.home):
+                record_connection(peer, agent.name, is_connected=is_connected)
 
 
 def _list_session_names(folder: str, agent: AgentProgram) -> list[str]:

@@ -42,6 +42,7 @@ from peer.tasks import confinement, feedback, submit
 from peer.tasks.brain import may_brain_recall
 from peer.tasks.commands import submit_command
 from peer.tasks.context_files import collect_context_files
+from peer.tasks.engine_offers import check_tool_choice
 from peer.tasks.environment import AGENT_VARIABLE
 from peer.tasks.methods import find_skill, list_skills
 from peer.tasks.paths import get_task_dir
@@ -53,6 +54,7 @@ from peer.tasks.terminal_state import take_pending_prompt
 from peer.views.task_notes import format_note
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_QUESTION_CHARS, THINK
 
 if TYPE_CHECKING:
@@ -230,16 +232,24 @@ class AttemptTools:
         method: str = "",
         on: str = "",
         squad: str = "",
+        *,
+        engine: str = "",
+        model: str = "",
     ) -> Iterator[str]:
         """Submit a background task for another agent, which sees only this text.
 
         `after`: IDs of tasks to wait for; it gets their results. `method`: a skill, or empty. `on`:
-        a peer to run it. `squad`: a squad to run it. Repeating a call adds no second task.
+        a peer to run it. `squad`: a squad to run it. `engine`, `model`: a program, such as codex,
+        and its model. Repeating a call adds no second task.
         """
         parent = self.task
-        digest = hashlib.sha256("\0".join((text, after, method, on, squad)).encode()).hexdigest()
+        arguments = (text, after, method, on, squad, engine, model)
+        digest = hashlib.sha256("\0".join(arguments).encode()).hexdigest()
         key = f"{parent.id}:{digest}"
-        options = TaskOptions(on=on, squad=squad)
+        options = TaskOptions(on=on, squad=squad, engine=engine, model=model)
+        if model and not engine and not options.is_remote:
+            options = replace(options, engine=parent.options.engine.partition(":")[0])
+        check_tool_choice(peer.context, options)
         if peer.home.tasks.get_by_key(key) is None and (
             warning := self._overlap_guard.warn_once(peer.context, text, method, options, parent)
         ):

@@ -30,6 +30,7 @@ from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.tasks import confinement
 from peer.tasks.eligibility import describe_blocker
+from peer.tasks.engine_offers import check_tool_choice
 from peer.tasks.permissions import list_shared_squads
 from peer.tasks.user_repository import UserRepository
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -59,6 +60,8 @@ class TaskSubmitter:
         repo: str = "",
         check: str = "",
         after: str = "",
+        engine: str = "",
+        model: str = "",
     ) -> Iterator[str]:
         """Submit a background task to another agent, which does not see your conversation.
 
@@ -67,11 +70,15 @@ class TaskSubmitter:
         it no repository. The default is "." on this machine and "none" on another peer.
         check: a shell command that must succeed on the result, such as "make test".
         after: comma-separated IDs of your earlier tasks; it gets their results and their code.
+        engine, model: a program, such as codex, and its model.
         """
         context = peer.context
         read_local_documents(context)  # A squad or a halt may be newer than the last tick.
         method = infer_method(text)
-        options = TaskOptions(on=on, squad=squad, check=check, by_agent=True)
+        options = TaskOptions(
+            on=on, squad=squad, check=check, by_agent=True, engine=engine, model=model
+        )
+        check_tool_choice(context, options)
         dependencies = [self.resolve_own_task(peer, id) for id in after.replace(",", " ").split()]
         if check:
             _require_sandboxed_shell(context, options)

@@ -32,6 +32,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import submit
 from peer.tasks.commands import submit_command
+from peer.views.tasks import describe_agent
 from soma_protocol.errors import SomaError
 
 LABEL = "telegram"
@@ -215,7 +216,7 @@ def _handle_text(peer: Context, entry: _Input) -> str:
             case ["/report"]:
                 return format_outgoing_report(peer, 24)
             case ["/show", task_id]:
-                return _format_task(peer.home.tasks.get(task_id))
+                return _format_task(peer, peer.home.tasks.get(task_id))
             case [word, *_] if word.startswith("/"):
                 return _HELP
         task = submit.add_task(
@@ -242,7 +243,7 @@ def add_chat_notifications(peer: Context, common: Sequence[Notification]) -> lis
     notifications = [entry for entry in common if not entry.key.startswith("question:")]
     recent = peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
     notifications += [
-        Notification(task.id, _format_task(task))
+        Notification(task.id, _format_task(peer, task))
         for task in reversed(recent)
         if task.state == "done" and not task.submitter and LABEL in task.options.labels
     ]
@@ -260,9 +261,10 @@ def add_chat_notifications(peer: Context, common: Sequence[Notification]) -> lis
     return notifications
 
 
-def _format_task(task: Task) -> str:
+def _format_task(peer: Context, task: Task) -> str:
     outcome = task.question if task.state == "needs_input" else task.result or task.reason
-    return f"{task.id[:8]} {task.state}: {one_line(task.text, 80)}{quote_text(outcome or '')}"
+    state = f"{task.state} ({agent})" if (agent := describe_agent(peer, task)) else task.state
+    return f"{task.id[:8]} {state}: {one_line(task.text, 80)}{quote_text(outcome or '')}"
 
 
 def _send_notification(peer: Context, notification: Notification) -> None:

@@ -1,0 +1,51 @@
+"""The files and directories to which environment variables move an agent program's login.
+
+A sandbox hides those of every account that the user's shells have selected, not only of its own.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+
+from peer.core.context import Context
+
+# The path that each variable relocates, relative to the variable's value.
+ACCOUNT_PATH_VARIABLES = {
+    "CLAUDE_CONFIG_DIR": "",
+    "CODEX_HOME": "",
+    "GEMINI_CLI_HOME": ".gemini",
+    "OPENCODE_CONFIG": "",
+    "OPENCODE_CONFIG_DIR": "",
+    "XDG_CONFIG_HOME": "opencode",
+    "XDG_DATA_HOME": "opencode",
+    "AWS_CONFIG_FILE": "",
+    "AWS_SHARED_CREDENTIALS_FILE": "",
+    "AWS_WEB_IDENTITY_TOKEN_FILE": "",
+    "AZURE_CONFIG_DIR": "",
+    "CLAUDE_CODE_CLIENT_KEY": "",
+    "CLOUDSDK_CONFIG": "",
+    "GOOGLE_APPLICATION_CREDENTIALS": "",
+}
+_RECORDED_KEY = "account-paths"
+_MAX_RECORDED_PATHS = 200
+
+
+def list_account_paths(peer: Context, environment: Mapping[str, str]) -> list[str]:
+    """Return the recorded paths and those that an environment selects, which need not exist."""
+    recorded = json.loads(peer.home.state.get_text(_RECORDED_KEY) or "[]")
+    selected = [
+        os.path.abspath(os.path.join(environment[name], part))
+        for name, part in ACCOUNT_PATH_VARIABLES.items()
+        if environment.get(name)
+    ]
+    return list(dict.fromkeys([*recorded, *selected]))
+
+
+def record_account_paths(peer: Context, environment: Mapping[str, str]) -> None:
+    """Add the paths that an environment selects to those that every sandbox hides."""
+    if list_account_paths(peer, environment) != list_account_paths(peer, {}):
+        with peer.home.transaction(durable=False):
+            paths = list_account_paths(peer, environment)[-_MAX_RECORDED_PATHS:]
+            peer.home.state.put(_RECORDED_KEY, json.dumps(paths))

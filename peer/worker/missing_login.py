@@ -1,0 +1,67 @@
+"""Postpone a task whose account logs in with a secret that this worker does not have."""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.context import Context
+from peer.sandbox.environment import PROXY_VARIABLES, select_variables
+from peer.storage.tasks import Task
+from peer.tasks.engine_status import ALL_PAUSED_REASON
+from peer.tasks.shell_logins import MISSING_LOGIN_REASON
+from peer.tasks.user_environment import load_account, override_environment
+from peer.worker.billing import list_withheld_keys
+from peer.worker.engines import Engine
+from peer.worker.outcome import AttemptOutcome
+from soma_protocol import HOUR_MS
+
+_NOTICE_KEY_PREFIX = "shell-login:"
+_PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
+
+
+def check_login(peer: Context, task: Task, name: str, engine: Engine) -> AttemptOutcome | None:
+    """Return an outcome and warn the user if an engine would run without its account's secret.
+
+    The program would otherwise fall back to a stored login, which may be another account. Call
+    this inside `use_user_environment`.
+
+    Args:
+        peer: The local peer.
+        task: The task to run.
+        name: The name of the selected engine.
+        engine: That engine.
+    """
+    key = _NOTICE_KEY_PREFIX + name
+    now_ms = peer.clock.wall_ms()
+    secrets = load_account(peer, task.options.account).secrets
+    missing = _list_missing_secrets(peer, name, engine, [*secrets.keys() - os.environ.keys()])
+    if not missing:
+        if secrets:
+            with peer.home.transaction(durable=False):
+                peer.home.notices.resolve(key, now_ms)
+        return None
+    problem = f"{name} needs {' and '.join(missing)}, and secrets are not stored"
+    command = f"`peer engines --retry --as {peer.name}`"
+    remedy = f"run {command} in a shell that has the same value"
+    with peer.home.transaction():
+        advice = f"{remedy}; for unattended work, store the login in {name}'s own settings"
+        peer.home.notices.open_or_update(key, "human", f"tasks wait: {problem}", advice, now_ms)
+    reason = f"{MISSING_LOGIN_REASON}: {problem}; {remedy}"
+    if task.coordinator or task.options.squad:  # A coordinator never fails a task for this reason.
+        reason = f"{ALL_PAUSED_REASON}: {name} needs a login that only a shell on {peer.name} has"
+    return AttemptOutcome(error=reason, retry_at_ms=now_ms + HOUR_MS)
+
+
+def _list_missing_secrets(peer: Context, name: str, engine: Engine, absent: list[str]) -> list[str]:
+    """Return those of the absent variables that an engine would use if they were set."""
+    if not absent:
+        return []
+    with override_environment(dict.fromkeys(absent, _PLACEHOLDER)):
+        login = engine.login_environment()
+        if name in (*peer.settings.engines, *peer.settings.acp):
+            login |= select_variables(os.environ, peer.settings.work.secrets.split())
+        if name == "opencode":  # These replace its configuration and its stored logins.
+            login |= select_variables(os.environ, ["OPENCODE_*_CONTENT"])
+        login |= select_variables(os.environ, PROXY_VARIABLES)
+        withheld = list_withheld_keys(peer, engine)
+    return sorted(key for key in absent if login.get(key) == _PLACEHOLDER and key not in withheld)
