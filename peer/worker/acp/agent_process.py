@@ -93,7 +93,7 @@ class AgentProcess:
     def _write_log(self, line: str) -> None:
         if line := line[:_MAX_LOG_LINE_CHARS].rstrip():
             self._last_lines.append(line)
-            print(line, file=sys.stderr, flush=True)
+            sys.stderr.write(f"{line}\n")
 
     async def wait_for_exit(self) -> None:
         """Wait until the agent has exited, even if a descendant keeps its pipes open."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from peer.tasks.transcript import EntryKind, TranscriptEntry, summarize_call
 from peer.worker.acp.fields import Json, get_field, get_number, get_text, list_objects
 from peer.worker.acp.job import Job
@@ -17,7 +19,8 @@ _CHUNKS_PER_SIGN_OF_LIFE = 50
 
 def print_event(event: EngineEvent) -> None:
     """Send an event to the worker."""
-    print(encode_event(event), flush=True)
+    sys.stdout.write(f"{encode_event(event)}\n")
+    sys.stdout.flush()
 
 
 class Reporter:
