@@ -36,6 +36,9 @@ from tests.support.network import FolderNetwork
 
 TASK_TEXT = "Count the sheep."
 DONE: list[Json] = [{"say": "Done."}]
+OPENCODE_ERROR = (
+    'level=ERROR message="stream error" small=false error.error="Quota exceeded. Retry in 2 hours"'
+)
 GEMINI = {
     "protocolVersion": 1,
     "agentInfo": {"name": "gemini-cli"},
@@ -224,15 +227,12 @@ def test_turn_that_does_not_end_with_an_answer_is_a_failed_attempt_with_its_caus
     assert cause in harness.peer.home.tasks.list_sessions(task)[0].reason
 
 
-OPENCODE_ERROR = 'level=ERROR message="stream error" small=false error.error="Retry in 2 hours"'
-
-
 @pytest.mark.parametrize(
     "steps",
     [
-        [{"error": {"code": 429, "message": "Come back in 2 hours"}}],
+        [{"error": {"code": 429, "message": "Try again in 2 hours"}}],
         [{"think": '[Retry 1/9] {"code":429} Retry in 2 hours. Retrying in 5s...'}, {"wait": None}],
-        [{"wait": {"log": OPENCODE_ERROR.replace("Retry", "Rate limit. Retry")}}],
+        [{"wait": {"log": OPENCODE_ERROR}}],
     ],
 )
 def test_usage_limit_pauses_the_engine_until_its_reset_even_if_the_agent_keeps_retrying(
