@@ -70,6 +70,7 @@ COMMANDS = {
         "autonomy": "Let a peer answer, pursue goals and vote, within a budget",
         "think": "Let a peer choose its next task from its goals",
         "brain": "Show a peer's identity files, goals and skills",
+        "skills": "List a peer's skills, and explain any that cannot be used",
     },
     "Knowledge": {
         "ask": "Ask all peers a question",

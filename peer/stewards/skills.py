@@ -11,6 +11,7 @@ import os
 import unicodedata
 
 from peer.core.secret_formats import find_secret
+from peer.core.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.stewards.charters import get_base_charter, sign_skills
 from peer.stewards.signing import SigningSession
 from peer.stewards.squads import check_squad_name, describe_squads, load_draft_roster
@@ -18,7 +19,6 @@ from soma_protocol import limits, tasks
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter, SquadSkill
 
-SKILL_FILE = "SKILL.md"
 _RESERVED_NAMES = (*tasks.BUILTIN_METHODS, tasks.AGENT, tasks.SHELL, tasks.THINK)
 _JOINERS = "\u200c\u200d"  # Some scripts and emoji need these two invisible characters.
 
@@ -32,7 +32,7 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
         name: The skill's name. It defaults to that of the file, or of the folder of a `SKILL.md`.
 
     Raises:
-        UsageError: The file cannot be read, or a name or the text is invalid.
+        UsageError: The file cannot be read, or a name or its content is invalid.
     """
     check_squad_name(squad)
     path = os.path.abspath(os.path.join(path, SKILL_FILE) if os.path.isdir(path) else path)
@@ -52,6 +52,10 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
     except UnicodeDecodeError as error:
         raise UsageError(f"{path} is not valid UTF-8; convert it first") from error
     _check_text(text)
+    try:
+        parse_skill(text, name)
+    except SkillError as error:
+        raise UsageError(f"{path} cannot be used: {error.problem}", error.remedy) from error
     return SquadSkill(squad=squad, name=name, text=text)
 
 

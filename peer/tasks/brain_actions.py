@@ -25,7 +25,7 @@ from peer.tasks import permissions, queue, submit
 from peer.tasks.brain import LABEL, OVERLAP, WAITING, find_by_prefix, hash_value, load_goals
 from peer.tasks.brain_schema import Proposal, parse_proposal
 from peer.tasks.feedback import publish_verdicts, store_verdicts
-from peer.tasks.methods import list_skills
+from peer.tasks.methods import list_automatic_skills
 from peer.tasks.overlap import find_overlapping_work, measure_overlap
 from peer.tasks.repositories import identify_task_repository
 from peer.tasks.team_work import AnnouncedWork
@@ -163,7 +163,7 @@ def _validate_task(peer: Context, proposal: Proposal) -> None:
     tasks = peer.home.tasks
     subject = proposal["on"]
     details = proposal["details"]
-    if proposal["method"] not in (AGENT, *list_skills(peer)):
+    if proposal["method"] not in (AGENT, *(skill.name for skill in list_automatic_skills(peer))):
         raise UsageError(f"unknown method {proposal['method'][:40]}")
     if not subject.strip() or not details.strip():
         raise UsageError("the proposal has no subject or no details")

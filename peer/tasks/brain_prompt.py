@@ -34,7 +34,7 @@ from peer.tasks.brain import (
 )
 from peer.tasks.brain_schema import SCHEMA
 from peer.tasks.budgets import format_dollars
-from peer.tasks.methods import extract_skill_description, find_skill, list_skills
+from peer.tasks.methods import list_automatic_skills
 from peer.tasks.team_work import list_active_work
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import list_proposals
@@ -201,7 +201,6 @@ def _describe_status(peer: Context) -> Iterator[str]:
 
 
 def _describe_skills(peer: Context) -> Iterator[str]:
-    for name in list_skills(peer):
-        if skill := find_skill(peer, name):
-            description = one_line(extract_skill_description(skill.text), 200)
-            yield f"{name}: {quote_untrusted(description) if skill.squad else description}"
+    for skill in list_automatic_skills(peer):
+        description = skill.document.description
+        yield f"{skill.name}: {quote_untrusted(description) if skill.squad else description}"

@@ -26,7 +26,7 @@ from peer.tasks.dispatch import select_coordinator, validate_remote_task
 from peer.tasks.engine_offers import split_engine_option
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.integration import has_unmerged_commits
-from peer.tasks.methods import list_methods, uses_agent
+from peer.tasks.methods import find_skill, list_methods, uses_agent
 from peer.tasks.paths import FILES, get_task_dir
 from peer.tasks.queue import check_dependencies, next_occurrence_ms
 from peer.tasks.terminal_state import describe_missing_interface, has_interface
@@ -339,7 +339,7 @@ def _validate_task(
         validate_remote_task(peer, text, tasks.AGENT, TaskOptions(on=options.reviewer))
     if options.is_remote:
         validate_remote_task(peer, text, method, options)
-    elif method not in BUILTIN_METHODS and method not in (*list_methods(peer), THINK):
+    elif not _is_local_method(peer, method):
         raise UsageError(
             f"unknown method {method[:40]!r}; choose from {', '.join(list_methods(peer))}"
         )
@@ -367,6 +367,12 @@ def _validate_terminal(peer: Context, method: str, options: TaskOptions) -> None
         if not has_interface(peer, engine := entry.partition(":")[0]):
             raise UsageError(f"{describe_missing_interface(engine)}; remove --terminal or --engine")
     require_tmux()
+
+
+def _is_local_method(peer: Context, method: str) -> bool:
+    """Return whether a method exists on this peer; raise UsageError for an unusable skill."""
+    is_skill = find_skill(peer, method) is not None
+    return is_skill or method in (tasks.AGENT, THINK) or not uses_agent(peer, method)
 
 
 def copy_task_files(

@@ -45,6 +45,7 @@ from peer.tasks.cluster_budget import list_cluster_budgets
 from peer.views import tasks
 from peer.views.models import Goal, Neighbour, Session, Status
 from peer.views.questions import list_direct_questions
+from peer.views.skills import list_skill_notices
 from peer.voting import tally
 from peer.voting.proposals import list_proposals
 from soma_protocol import canonical
@@ -238,6 +239,7 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
         *list_direct_questions(peer, summarize=summarize),
         *tasks.list_attention_items(peer, summarize=summarize),
         *list_notices(peer),
+        *list_skill_notices(peer),
     ]
 
 

@@ -25,7 +25,7 @@ from peer.tasks.checks import prepare_additions
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
 from peer.tasks.leases import is_stale_coordinator
-from peer.tasks.methods import Skill, find_skill
+from peer.tasks.methods import Skill, UnusableSkillError, find_skill
 from peer.tasks.paths import AGENT_LOGIN, FILES, LOG, get_task_dir
 from peer.tasks.process import TaskProcess
 from peer.tasks.result_files import locate_working_directory
@@ -94,9 +94,29 @@ class Attempt:
         return os.path.join(self.folder, "inputs")
 
     @cached_property
+    def _skill_or_error(self) -> Skill | UnusableSkillError | None:
+        try:
+            return find_skill(self.peer, self.task.method, self.task)
+        except UnusableSkillError as error:
+            return error
+
+    @property
     def skill(self) -> Skill | None:
-        """The skill that the task's method names, if it is available; fixed while it runs."""
-        return find_skill(self.peer, self.task.method, self.task)
+        """The skill that the task's method names, if it is usable; fixed while it runs."""
+        return self._skill_or_error if isinstance(self._skill_or_error, Skill) else None
+
+    def describe_missing_skill(self) -> str:
+        """Explain why `skill` is None. Another peer is not told any local path."""
+        error = self._skill_or_error
+        method = self.task.method
+        if not isinstance(error, UnusableSkillError):
+            return f"the skill {method} was withdrawn, or is not available for this task"
+        if not (self.task.submitter or self.task.coordinator):
+            return str(error)
+        return (
+            f"the skill {method} cannot be used on {self.peer.name}: {error.cause}; run "
+            "`peer skills` there"
+        )
 
     @cached_property
     def sandbox_mode(self) -> confinement.SandboxMode:
@@ -131,9 +151,17 @@ class Attempt:
         for name, text in collect_context_files(self.peer, self.task).items():
             with open(os.path.join(directory, f"{name}.txt"), "w", encoding="utf-8") as file:
                 file.write(text)
-        source = self.skill.folder if self.skill else ""
-        if source and permissions.get_access_level(self.peer, self.task) == "own":
-            shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)
+        skill = self.skill
+        if skill is None or not skill.folder:
+            return
+        is_own = permissions.get_access_level(self.peer, self.task) == "own"
+        if is_own or skill.document.shares_files:
+            shutil.copytree(
+                skill.folder,
+                os.path.join(directory, SKILL_INPUT),
+                symlinks=True,
+                ignore=shutil.ignore_patterns(".git" if is_own else ".*"),
+            )
 
     def run_setup(self) -> AttemptOutcome | None:
         """Copy files into the workspace and run the repository's setup, after `prepare_inputs`.

@@ -226,8 +226,7 @@ def _get_method_command(attempt: Attempt) -> list[str]:
 def _run_agent_task(attempt: Attempt, run_engine: Work) -> AttemptOutcome:
     method = attempt.task.method
     if method not in (AGENT, THINK) and attempt.skill is None:
-        reason = f"the skill {method} was withdrawn, or is not available for this task"
-        return reject_task(attempt.peer, attempt.task, reason)
+        return reject_task(attempt.peer, attempt.task, attempt.describe_missing_skill())
     if overlaps := announce_start(attempt.peer, attempt.task):
         description = "\n".join(describe_overlaps(overlaps))
         attempt.write_log(description)

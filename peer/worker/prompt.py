@@ -315,8 +315,16 @@ def _describe_commands(attempt: Attempt) -> Iterator[str]:
 
 def _describe_skill(attempt: Attempt, skill: Skill) -> str:
     directory = os.path.join(attempt.inputs_directory, SKILL_INPUT)
-    location = f" Its files are in {directory}." if os.path.isdir(directory) else ""
-    return f"Follow the skill {skill.name}.{location}\n\n{skill.format_instructions()}"
+    instructions = skill.format_instructions()
+    heading = f"Follow the skill {skill.name}."
+    if os.path.isdir(directory):
+        heading += f" Its files are in {directory}, to which its relative paths refer."
+        instructions = instructions.replace("${CLAUDE_SKILL_DIR}", directory)
+    elif skill.folder:
+        heading += " Its other files are private. If the task needs them, report that it failed."
+    if "ARGUMENTS" in instructions:  # Inserting the text would take it out of its quotation.
+        heading += " Where it refers to ARGUMENTS, use the text of the task."
+    return f"{heading}\n\n{instructions}"
 
 
 def _describe_context_files(attempt: Attempt) -> Iterator[str]:

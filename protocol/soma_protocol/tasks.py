@@ -158,7 +158,7 @@ RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats
 MAX_SUBTASK_DEPTH = 3
 MAX_REVIEW_ROUNDS = 3  # If the last of these reviews returns the result too, the user decides.
 
-is_method_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch
+is_method_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,63}").fullmatch
 _SLEEP = re.compile(
     r"sleep (?:for )?(\d{1,6}) ?(s|seconds?|m|minutes?|h|hours?)?\.?", re.IGNORECASE
 )

@@ -18,7 +18,7 @@ from peer.platform.programs import restrict_search_path
 from tests.support.peer_cli import PeerCli, make_network
 
 COMMON = {"--home", "--network", "--as", "--json"}
-SLOW = {"pydantic", "cryptography", "croniter", "watchdog"}
+SLOW = {"pydantic", "cryptography", "croniter", "watchdog", "yaml"}
 
 
 @pytest.fixture(scope="module")

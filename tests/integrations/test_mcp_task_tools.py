@@ -375,7 +375,7 @@ def test_read_skill_accepts_only_listed_skill_names(peer: PeerCli, use_attempt: 
 
     async def scenario() -> None:
         async with connect_mcp(peer, "") as client:
-            assert await client("read_skill") == "counting"
+            assert (await client("read_skill")).startswith("counting\nfix-bug\n")
             assert "Count twice." in await client("read_skill", name="counting")
             for invalid_name in ("..", ".", "counting/../", "agent"):
                 assert "choose from: counting" in await client(

@@ -13,7 +13,7 @@ from peer.core.autonomy import is_autonomous
 from peer.formatting import output
 from peer.governance.refresh import read_local_documents
 from peer.tasks import brain
-from peer.tasks.methods import list_skills
+from peer.tasks.methods import list_skill_problems, list_skills
 
 
 @click.command(epilog=output.format_examples("peer brain", "peer autonomy on"))
@@ -28,10 +28,13 @@ def command(invocation: Invocation) -> None:
     peer = invocation.open_context()
     read_local_documents(peer)  # Pick up a goal that was signed since the last tick.
     folder = brain.initialize_brain(peer)
+    problems = list_skill_problems(peer)
+    broken_names = {source.name for source, _ in problems}
     value = {
         "folder": folder,
         "goals": brain.load_goals(peer),
-        "skills": list_skills(peer),
+        "skills": [name for name in list_skills(peer) if name not in broken_names],
+        "skill_problems": [str(error) for _, error in problems],
         "every": peer.settings.brain.every,
         "autonomous": is_autonomous(peer),
         "empty": [name for name in brain.FILES if not brain.read_brain_file(peer, name)],
@@ -47,6 +50,8 @@ def _format_brain(summary: dict[str, Any]) -> Iterator[str]:
     for goal_id, text in summary["goals"].items():
         yield f"  goal    {goal_id}: {output.sanitize_line(text)}"
     yield f"  skills  {', '.join(summary['skills']) or 'none'}"
+    for problem in summary["skill_problems"]:
+        yield f"  broken  {output.sanitize_line(problem)}"
     every = summary["every"]
     frequency = "on its own" if summary["autonomous"] else "when asked: `peer think`"
     if every:

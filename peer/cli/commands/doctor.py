@@ -17,6 +17,7 @@ from peer.health.doctor.findings import Finding, FixResult, fix_and_recheck
 from peer.integrations.agents.doctor import check_connections
 from peer.integrations.agents.session_checks import check_sessions
 from peer.integrations.notifications.doctor import check_notifications
+from peer.views.skills import check_skills
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
 LEVEL_LABELS = {"ok": "ok  ", "warn": "warn", "bad": "FAIL"}
@@ -69,6 +70,7 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
         *check_connections(invocation.home, [identity for _, identity in identities]),
         *check_sessions(identities),
         *check_notifications(identities),
+        *check_skills(identities),
     ]
 
 

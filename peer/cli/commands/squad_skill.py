@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator, Sequence
 
@@ -10,13 +11,13 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import load_charters, open_signing, passphrase_option
+from peer.core.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.skills import approve_skill, read_skill_file, withdraw_skill
 from peer.storage.paths import expand_user_path
-from peer.tasks.methods import extract_skill_description
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import SquadSkill
 
@@ -69,6 +70,10 @@ def add_skill(
         else f"{skill.name} is already approved for {squad} with this text",
         f"to use it: `peer do --squad {squad} --method {skill.name} TEXT`",
     ]
+    if os.path.isdir(path) and any(
+        name != SKILL_FILE and not name.startswith(".") for name in os.listdir(path)
+    ):
+        output.print_note(f"peer: only {SKILL_FILE} is shared, not the other files of the folder")
     value = {"squad": squad, "name": skill.name, "changed": changed}
     output.print_committed(invocation, value, lambda: lines)
 
@@ -127,7 +132,10 @@ def _load_skills(invocation: Invocation) -> list[SquadSkill]:
 
 
 def _describe_skill(skill: SquadSkill) -> str:
-    return one_line(extract_skill_description(skill.text), _DESCRIPTION_CHARS)
+    try:
+        return one_line(parse_skill(skill.text, skill.name).description, _DESCRIPTION_CHARS)
+    except SkillError as error:
+        return f"cannot be used: {error}"
 
 
 def _format_skills(skills: Sequence[SquadSkill]) -> Iterator[str]:

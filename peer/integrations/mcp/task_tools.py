@@ -44,7 +44,7 @@ from peer.tasks.commands import submit_command
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.engine_offers import check_tool_choice
 from peer.tasks.environment import AGENT_VARIABLE
-from peer.tasks.methods import find_skill, list_skills
+from peer.tasks.methods import find_skill, list_automatic_skills, list_skill_problems
 from peer.tasks.paths import get_task_dir
 from peer.tasks.permissions import get_access_level
 from peer.tasks.queue import GAVE_UP
@@ -325,11 +325,13 @@ def share_insight(
 
 def read_skill(peer: Peer, name: str = "") -> Iterator[str]:
     """Show the instructions of a skill; without a name, list the available skills."""
-    skills = list_skills(peer.context)
     skill = find_skill(peer.context, name)
-    if skill is None:
-        if name:
-            raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(skills)}")
-        yield "\n".join(skills) or "No skills"
+    if skill is not None:
+        location = f"(from {skill.folder})\n" if skill.folder else ""
+        yield location + skill.format_instructions()
         return
-    yield f"(from {skill.folder})\n{skill.text}" if skill.folder else skill.format_instructions()
+    names = [skill.name for skill in list_automatic_skills(peer.context)]
+    if name:
+        raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(names)}")
+    problems = [str(error) for _, error in list_skill_problems(peer.context)]
+    yield "\n".join([*names, *problems]) or "No skills"

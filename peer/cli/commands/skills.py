@@ -1,0 +1,56 @@
+"""`peer skills`: list the skills that a peer's agents can follow, and those that are broken."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+
+import click
+
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options
+from peer.core.text import Row, one_line
+from peer.formatting import output
+from peer.governance.refresh import read_local_documents
+from peer.storage.paths import make_private_folder
+from peer.tasks.paths import SKILLS
+from peer.views.skills import describe_skills
+
+_DESCRIPTION_CHARS = 48
+
+
+@click.command(epilog=output.format_examples("peer skills", "peer skills --path"))
+@click.option("--path", "shows_path", is_flag=True, help="Print the folder for your own skills")
+@common_options
+def command(invocation: Invocation, *, shows_path: bool) -> None:
+    """List this peer's skills, and explain any that cannot be used.
+
+    A skill is a folder with a SKILL.md in the Agent Skills format, which Claude Code and Codex also
+    use. Run one with `peer do --method NAME TEXT`.
+    """
+    peer = invocation.open_context()
+    if shows_path:
+        folder = os.path.join(peer.folder or "", SKILLS)
+        make_private_folder(folder)
+        output.print_result(invocation, {"path": folder}, lambda: [folder])
+        return
+    read_local_documents(peer)  # Pick up a skill that was signed since the last tick.
+    rows = describe_skills(peer)
+    output.print_result(invocation, rows, lambda: _format_skills(rows))
+
+
+def _format_skills(rows: Sequence[Row]) -> Iterator[str]:
+    cells = [
+        (
+            row["name"],
+            f"squad {row['squad']}" if row["squad"] else row["source"],
+            one_line(row["description"] or "cannot be used", _DESCRIPTION_CHARS),
+        )
+        for row in rows
+    ]
+    yield from output.format_table(("SKILL", "FROM", "DESCRIPTION"), cells)
+    for row in rows:
+        if row["problem"]:
+            yield output.sanitize_line(f"{row['problem']}; {row['remedy']}")
+        for warning in row["warnings"]:
+            yield output.sanitize_line(f"{row['name']} works, but {warning}")

@@ -1,0 +1,169 @@
+"""Parse a `SKILL.md` in the Agent Skills format (https://agentskills.io/specification).
+
+Many published skills depart from the specification in ways that agent programs accept, so such a
+departure is only a warning. A skill is refused if its meaning cannot be determined.
+
+The text may come from another peer. Its YAML is loaded as plain strings, lists and mappings: tags
+construct nothing, and an alias is a reference that is never expanded, because only strings are
+read. `allowed-tools` is never read, since a skill cannot grant permissions.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, NamedTuple
+
+from soma_protocol.errors import UsageError
+
+SKILL_FILE = "SKILL.md"
+MAX_SKILL_BYTES = 100_000
+SHARE_FILES_KEY = "peer-share-files"  # Under `metadata`.
+_MAX_FRONT_MATTER_CHARS = 16_000
+_MAX_FIELD_CHARS = {"name": 64, "description": 1024, "compatibility": 500}  # As specified.
+_SPECIFIED_NAME = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
+_DELIMITER = re.compile(r"^---[ \t]*$", re.MULTILINE)
+# A top-level field whose value is neither quoted nor a block, with its continuation lines.
+_PLAIN_FIELD = re.compile(r"""^([\w-]+):[ \t]+([^\s"'|>#].*(?:\n[ \t].*)*)""", re.MULTILINE)
+_NEEDS_QUOTES = re.compile(r"^[\[{*!%@`]|:(\s|$)")
+
+
+class SkillError(UsageError):
+    """A skill cannot be used. `problem` and `remedy` say why and how to fix it."""
+
+
+class SkillDocument(NamedTuple):
+    """The content of a `SKILL.md`.
+
+    Attributes:
+        description: The purpose of the skill, on one line.
+        body: The instructions, without the front matter.
+        compatibility: The skill's requirements for its environment, or "".
+        is_manual: Whether only the user may select it (`disable-model-invocation`).
+        shares_files: Whether the agents of other peers' tasks get its bundled files.
+        warnings: Its departures from the specification.
+    """
+
+    description: str
+    body: str
+    compatibility: str = ""
+    is_manual: bool = False
+    shares_files: bool = False
+    warnings: tuple[str, ...] = ()
+
+
+def parse_skill(text: str, name: str) -> SkillDocument:
+    """Parse the text of a `SKILL.md`.
+
+    Args:
+        text: The file's content, with any line endings and an optional byte order mark.
+        name: The name under which the skill is installed.
+
+    Raises:
+        SkillError: The front matter is malformed, or the skill is empty.
+    """
+    front_matter, body = _split_front_matter(text)
+    fields, warnings = _load_fields(front_matter)
+    description = _get_text(fields, "description")
+    if not body and not description:
+        raise SkillError("it has no instructions", "write them below the front matter")
+    metadata = fields.get("metadata")
+    first_line = " ".join(body.partition("\n")[0].lstrip("#").split())
+    return SkillDocument(
+        description=(description or first_line)[: _MAX_FIELD_CHARS["description"]],
+        body=body or description,
+        compatibility=_get_text(fields, "compatibility")[: _MAX_FIELD_CHARS["compatibility"]],
+        is_manual=_is_true(fields, "disable-model-invocation"),
+        shares_files=isinstance(metadata, dict) and _is_true(metadata, SHARE_FILES_KEY),
+        warnings=(*warnings, *_list_departures(fields, name)),
+    )
+
+
+def _split_front_matter(text: str) -> tuple[str, str]:
+    """Return the YAML front matter, which may be empty, and the body."""
+    text = re.sub(r"\r\n?", "\n", text.removeprefix("\ufeff")).lstrip("\n")
+    if not _DELIMITER.match(text):
+        return "", text.strip()
+    parts = _DELIMITER.split(text, maxsplit=2)
+    if len(parts) < 3:
+        raise SkillError("its front matter does not end", "add a line with --- after the fields")
+    if len(parts[1]) > _MAX_FRONT_MATTER_CHARS:
+        raise SkillError(
+            f"its front matter is longer than {_MAX_FRONT_MATTER_CHARS:,} characters",
+            "move the text below it",
+        )
+    return parts[1], parts[2].strip()
+
+
+def _load_fields(front_matter: str) -> tuple[dict[str, Any], list[str]]:
+    """Return the fields of the front matter, and a warning if it had to be repaired."""
+    if not front_matter.strip():
+        return {}, []
+    warnings = []
+    try:
+        fields = _load_yaml(front_matter)
+    except SkillError:
+        fields = _load_yaml(_PLAIN_FIELD.sub(_quote_value, front_matter))
+        warnings.append("the front matter is not valid YAML until its values are put in quotes")
+    if not isinstance(fields, dict | None):
+        raise SkillError("its front matter has no fields", "write lines such as `name: NAME`")
+    return fields or {}, warnings
+
+
+def _load_yaml(source: str) -> object:
+    import yaml  # Deferred: ticks list skills by name and never parse them.
+
+    try:
+        return yaml.load(source, yaml.BaseLoader)  # noqa: S506 (this loader ignores all tags)
+    except (yaml.YAMLError, RecursionError, ValueError, OverflowError) as error:
+        # The parser's own message quotes the file, and this one may be sent to another peer.
+        mark = getattr(error, "context_mark", None) or getattr(error, "problem_mark", None)
+        position = f" near line {mark.line + 1}" if mark else ""
+        raise SkillError(
+            f"its front matter is not valid YAML{position}",
+            "check the quotes, brackets and indentation",
+        ) from error
+
+
+def _quote_value(field: re.Match[str]) -> str:
+    """Quote a value such as `Use when: ...` or `[file] [format]`, which Claude Code accepts."""
+    key, value = field.groups()
+    is_unclosed = value[0] in "[{" and not {"]", "}"} & set(value)
+    if is_unclosed or not _NEEDS_QUOTES.search(value):
+        return field[0]
+    padding = "\n" * value.count("\n")  # Later errors keep their line numbers.
+    return f"{key}: {json.dumps(' '.join(value.split()), ensure_ascii=False)}{padding}"
+
+
+def _get_text(fields: dict[str, Any], key: str) -> str:
+    """Return a field as one line of valid Unicode, or "" if it is missing or not a string."""
+    value = fields.get(key)
+    if not isinstance(value, str):
+        return ""
+    # JSON-style escapes give surrogates, of which only pairs are characters.
+    value = value.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+    return " ".join(re.sub(r"[\x00-\x1f\x7f-\x9f]", " ", value).split())
+
+
+def _is_true(fields: dict[str, Any], key: str) -> bool:
+    return _get_text(fields, key).lower() in ("true", "yes", "on")
+
+
+def _list_departures(fields: dict[str, Any], name: str) -> list[str]:
+    """Describe each rule of the specification that a usable skill breaks."""
+    departures = []
+    if _get_text(fields, "name") != name:
+        departures.append(f"the front matter should have `name: {name}`")
+    if not _SPECIFIED_NAME.fullmatch(name):
+        departures.append("the name should have only letters and digits, with single hyphens")
+    if not _get_text(fields, "description"):
+        departures.append("the front matter should have a `description` that is a text")
+    departures += [
+        f"`{key}` should have at most {limit} characters"
+        for key, limit in _MAX_FIELD_CHARS.items()
+        if len(_get_text(fields, key)) > limit
+    ]
+    metadata = fields.get("metadata") or {}
+    if not isinstance(metadata, dict) or not all(isinstance(v, str) for v in metadata.values()):
+        departures.append("`metadata` should map keys to texts")
+    return departures

@@ -1,0 +1,82 @@
+"""Report a peer's skills and their problems, for `peer skills`, `peer status` and `peer doctor`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+
+from peer.core.context import Context, open_peer
+from peer.core.notice import Notice
+from peer.core.text import Row, format_timestamp, one_line
+from peer.health.doctor.findings import Findings, finding_warn
+from peer.storage.paths import Identity
+from peer.tasks.methods import (
+    SkillSource,
+    UnusableSkillError,
+    list_skill_problems,
+    list_skill_sources,
+    load_skill,
+)
+from soma_protocol.errors import SomaError
+
+_MAX_PROBLEM_CHARS = 1_000
+
+
+def describe_skills(peer: Context) -> list[Row]:
+    """Return one row for each of the peer's skills, usable or not, sorted by name."""
+    sources = sorted(list_skill_sources(peer), key=lambda source: source.name)
+    return [_describe_skill(peer, source) for source in sources]
+
+
+def _describe_skill(peer: Context, source: SkillSource) -> Row:
+    row: Row = {
+        "name": _make_printable(source.name),
+        "source": "squad" if source.squad else "own",
+        "squad": source.squad or None,
+        "file": _make_printable(source.file) or None,
+        "description": "",
+        "problem": None,
+        "remedy": None,
+        "warnings": [],
+    }
+    if source.is_builtin:
+        row["source"] = "built-in"
+    try:
+        document = load_skill(peer, source).document
+    except UnusableSkillError as error:
+        return row | {"problem": error.problem, "remedy": error.remedy}
+    return row | {"description": document.description, "warnings": list(document.warnings)}
+
+
+def _make_printable(path: str) -> str:
+    """Replace the bytes of a file name that are not UTF-8, which JSON cannot hold."""
+    return path.encode(errors="replace").decode()
+
+
+def list_skill_notices(peer: Context) -> list[Notice]:
+    """Return a notice for each skill that cannot be used."""
+    since = format_timestamp(peer.clock.wall_ms())
+    return [
+        Notice(
+            f"skill:{source.squad}:{_make_printable(source.name)}",
+            "warn",
+            one_line(error.problem, _MAX_PROBLEM_CHARS),
+            error.remedy,
+            since,
+            peer.name,
+        )
+        for source, error in list_skill_problems(peer)
+    ]
+
+
+def check_skills(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Report the unusable skills of the given peer directories and identities."""
+    for folder, identity in identities:
+        try:
+            peer = open_peer(folder, identity, defer_key=True)
+            with closing(peer.home):
+                notices = list_skill_notices(peer)
+        except SomaError:
+            continue  # The checks of the home and the settings report this.
+        for notice in notices:
+            yield finding_warn(f"{identity.name}: skills", notice.text, notice.remedy)

@@ -1,0 +1,180 @@
+"""Tests of skills in the Agent Skills format: parsing, selection and reports of broken ones."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.api.peer import Peer
+from peer.core.skill_format import SkillError, parse_skill
+from peer.storage.task_options import TaskOptions
+from peer.views.models import Task
+from tests.support.cli_tasks import add_script_engine
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.polling import wait_until
+
+BUILTIN_SKILLS = ["fix-bug", "health-check", "outreach", "post-content", "research"]
+BROKEN = '---\ndescription: "never closed\n---\nSort.'
+ALIAS_BOMB = "a0: &a0 [x, x]\n" + "".join(
+    f"a{level}: &a{level} [*a{level - 1}, *a{level - 1}]\n" for level in range(1, 100)
+)
+
+
+@pytest.fixture
+def cli(tmp_path: Path) -> PeerCli:
+    """Return a network in which the engine of the default peer, core, echoes its prompt."""
+    network = make_network(tmp_path)
+    network.env |= {"PEER_NAME": "core", "PEER_WORK_SANDBOX": "off"}
+    add_script_engine(network, "parrot", 'printf "%s" "$1"')
+    return network
+
+
+def write_skill(cli: PeerCli, name: str, content: str | bytes) -> Path:
+    file = cli.get_peer_dir("core") / "brain/skills" / name / "SKILL.md"
+    file.parent.mkdir(parents=True)
+    file.write_bytes(content.encode() if isinstance(content, str) else content)
+    return file
+
+
+def list_rows(cli: PeerCli) -> dict[str, Any]:
+    return {row["name"]: row for row in cli("skills", "--json").json}
+
+
+def run_for_scout(cli: PeerCli, method: str) -> Task:
+    """Run a task that scout submits to core, and return it once scout sees its end."""
+    cli("squad", "add", "dev", "core", "scout", "--as", "kay")
+    cli.tick_all()
+    with Peer.open(home=str(cli.home), name="scout") as scout:
+        task = scout.do("Sort the invoices.", method=method, options=TaskOptions(on="core"))
+
+        def is_finished() -> bool:
+            cli("tick")
+            scout.tick()
+            return scout.task(task.id).state in ("done", "failed")
+
+        wait_until(is_finished)
+        return scout.task(task.id)
+
+
+@pytest.mark.parametrize(
+    ("text", "description"),
+    [
+        ("---\ndescription: >-\n  By\n  month.\n---\nSort.", "By month."),
+        ("---\ndescription: |\n  By\n  ---\n  month.\n---\nSort.", "By --- month."),
+        ("\ufeff---\r\ndescription: 'By month.'\r\n--- \r\nSort.\r\n", "By month."),
+        ("---\ndescription: Use when: asked\n  or told\n---\nSort.", "Use when: asked or told"),
+        ("---\ndescription: By month.\nargument-hint: [a] [b]\n---\nSort.", "By month."),
+        ("---\ndescription: no\nmetadata: {version: 1.0}\n---\nSort.", "no"),
+        ('---\ndescription: "\\ud83d\\ude00 \\ud800\\e"\n---\nSort.', "\U0001f600 \ufffd"),
+        ("---\ndescription: !!python/object/apply:os.abort []\n---\nSort.", "Sort."),
+        pytest.param(f"---\n{ALIAS_BOMB}description: *a99\n---\nSort.", "Sort.", id="bomb"),
+        ("---\n---\nSort.", "Sort."),
+        ("Sort.", "Sort."),
+    ],
+)
+def test_skill_that_agent_programs_accept_is_parsed(text: str, description: str) -> None:
+    document = parse_skill(text, "sort")
+    assert (document.description, document.body) == (description, "Sort.")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        BROKEN,
+        "---\ndescription: [never closed\n---\nSort.",
+        "---\nname: sort\nSort.",
+        "---\n- name\n---\nSort.",
+        '---\ndescription: "\\UFFFFFFFF"\n---\nSort.',
+        pytest.param(f"---\nname:\n  {'- ' * 5_000}x\n---\nSort.", id="deep"),
+        pytest.param(f"---\nlicense: {'x' * 17_000}\n---\nSort.", id="long"),
+    ],
+)
+def test_malformed_skill_raises_skill_error(text: str) -> None:
+    with pytest.raises(SkillError):
+        parse_skill(text, "sort")
+
+
+def test_builtin_skills_follow_the_specification_and_run_in_a_new_home(cli: PeerCli) -> None:
+    assert "independent sources" in cli("do", "--wait", "--method", "research", "valves").stdout
+    rows = list_rows(cli)
+    assert list(rows) == BUILTIN_SKILLS
+    assert not any(row["problem"] or row["warnings"] for row in rows.values())
+
+
+def test_builtin_skill_runs_on_a_new_remote_worker(cli: PeerCli) -> None:
+    assert "independent sources" in (run_for_scout(cli, "research").result or "")
+
+
+def test_broken_skill_is_reported_everywhere_and_not_replaced(cli: PeerCli) -> None:
+    file = str(write_skill(cli, "research", BROKEN))
+    assert file in cli("do", "--method", "research", "valves", code=2).stderr
+    assert list_rows(cli)["research"]["file"] == file
+    assert "research" not in cli("brain", "--json").json["skills"]
+    for command in ("skills", "brain", "status", "attention", "doctor"):
+        assert file in cli.run([command, "--json"]).stdout, command
+
+
+def test_broken_skill_fails_a_remote_task_without_revealing_its_path(cli: PeerCli) -> None:
+    write_skill(cli, "research", BROKEN)
+    task = run_for_scout(cli, "research")
+    assert task.state == "failed"
+    assert "YAML" in (task.reason or "")
+    assert str(cli.home) not in (task.reason or "")
+
+
+def test_every_unusable_entry_is_listed_with_a_remedy(cli: PeerCli) -> None:
+    folder = write_skill(cli, "latin", b"caf\xe9").parents[1]
+    for name, content in {"Two Words": "Sort.", "shell": "Sort.", "huge": "x" * 200_000}.items():
+        write_skill(cli, name, content)
+    write_skill(cli, "a" * 64, "Sort.")
+    (folder / "loose.md").write_text("Sort.")
+    (folder / "dangling").symlink_to("missing")
+    (folder / "pipe").mkdir()
+    os.mkfifo(folder / "pipe/SKILL.md")
+    broken = {name for name, row in list_rows(cli).items() if row["problem"] and row["remedy"]}
+    assert broken == {"latin", "Two Words", "shell", "huge", "loose", "dangling", "pipe"}
+
+
+def test_planner_sees_whole_descriptions_and_no_manual_skills(cli: PeerCli) -> None:
+    write_skill(cli, "sort", "---\ndescription: >-\n  Sorts invoices\n  by month.\n---\nSort.")
+    write_skill(cli, "launch", "---\ndisable-model-invocation: true\n---\nLaunch rockets.")
+    Path(cli("brain", "--json").json["folder"], "GOALS.md").write_text("- Keep the books.")
+    prompt = cli("think", "--dry-run", "--json").json["page"]
+    assert "Sorts invoices by month." in prompt
+    assert "rockets" not in prompt
+
+
+def test_own_task_gets_bundled_files_but_no_front_matter(cli: PeerCli) -> None:
+    file = write_skill(cli, "sort", "---\nallowed-tools: Bash(*)\n---\n${CLAUDE_SKILL_DIR}/run.sh")
+    file.with_name("run.sh").write_text("sort")
+    prompt = cli("do", "--wait", "--json", "--method", "sort", "invoices").json["result"]
+    [script] = [line for line in prompt.splitlines() if line.endswith("/run.sh")]
+    assert Path(script).read_text() == "sort"
+    assert "Bash(*)" not in prompt
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_remote_task_gets_bundled_files_only_if_shared(cli: PeerCli, *, is_shared: bool) -> None:
+    file = write_skill(cli, "sort", f"---\nmetadata:\n  peer-share-files: {is_shared}\n---\nSort.")
+    file.with_name("run.sh").write_text("sort")
+    file.with_name(".env").write_text("private")
+    task = run_for_scout(cli, "sort")
+    copies = (cli.get_peer_dir("core") / "tasks" / task.id / "inputs/skill").glob("*")
+    assert {copy.name for copy in copies} == ({"SKILL.md", "run.sh"} if is_shared else set())
+
+
+def test_steward_cannot_approve_a_broken_skill(cli: PeerCli) -> None:
+    cli("squad", "add", "dev", "core", "--as", "kay")
+    file = write_skill(cli, "sort", BROKEN)
+    cli("squad", "skill", "add", "dev", str(file), "--as", "kay", code=2)
+
+
+def test_idle_tick_and_send_do_not_import_yaml(cli: PeerCli) -> None:
+    write_skill(cli, "sort", "---\nname: sort\n---\nSort.")
+    cli.warm = False
+    for command in (["tick"], ["send", "scout", "hello"]):
+        assert "yaml" not in cli(*command, env={"PYTHONPROFILEIMPORTTIME": "1"}).stderr
