@@ -298,6 +298,7 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
 
 
 _DISPLAYED_OPTIONS = (
+    "terminal",
     "on",
     "squad",
     "engine",
@@ -407,6 +408,8 @@ def _format_next_actions(task: Task) -> Iterator[str]:
         return
     elif task.state == "review" and task.more.get("repo"):
         actions = ("diff", *actions)
+    elif task.terminal and task.state == "running":
+        actions = ("attach", *actions[1:])
     commands = [
         f"peer task {action.format(short_id) if '{}' in action else f'{action} {short_id}'}"
         for action in actions

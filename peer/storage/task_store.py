@@ -692,10 +692,10 @@ class TaskStore(TaskHistory):
             )
         )
 
-    def withdraw_question(self, task: Task) -> None:
+    def withdraw_question(self, task: Task, question: str) -> None:
         """Delete the question of a running attempt, which the user has answered in a terminal."""
         sql = "UPDATE task SET question = NULL WHERE n = ? AND attempt = ? AND state = 'running'"
-        self._db.write(sql, task.row_id, task.attempt)
+        self._db.write(f"{sql} AND question = ?", task.row_id, task.attempt, question)
 
     def reopen_result(self, task: Task, metadata_json: str, now_ms: int) -> None:
         """Requeue a task that awaits review. Unlike a return, this keeps and does not judge it."""

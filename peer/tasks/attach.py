@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import os
 import socket
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -27,7 +26,7 @@ from peer.platform.pseudo_terminal import HAS_PSEUDO_TERMINALS
 from peer.platform.terminal import is_terminal
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import commands, integration, queue, terminal_state, viewer
+from peer.tasks import budgets, commands, integration, queue, terminal_state, viewer
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.launcher import start_worker
 from peer.tasks.methods import uses_agent
@@ -65,7 +64,9 @@ def attach_task(peer: Context, task: Task, *, finish: bool, log: Callable[[str],
     tmux = TmuxSession(folder)
     with _hold_attach_lock(folder, task):
         marker = Path(folder, terminal_state.FINISH_MARKER)
+        error_file = Path(folder, terminal_state.OPEN_ERROR)
         marker.unlink(missing_ok=True)
+        error_file.unlink(missing_ok=True)
         if finish:
             marker.touch()
         with viewer.listen_for_worker(os.path.join(folder, terminal_state.ATTACH_SOCKET)) as server:
@@ -74,12 +75,10 @@ def attach_task(peer: Context, task: Task, *, finish: bool, log: Callable[[str],
             connection = _wait_for_worker(peer, task, server, tmux)
         if connection is not None:
             viewer.show_interface(connection)
-            return
-        try:
-            tmux.join()
-        except subprocess.CalledProcessError as error:
-            if tmux.is_running():  # tmux has printed the reason.
-                raise SomaError("tmux cannot use this terminal", "check TERM") from error
+        elif not tmux.join() and tmux.is_running():  # tmux has printed the reason.
+            raise SomaError("tmux cannot use this terminal", "check the variable TERM")
+        if error_file.exists():
+            raise SomaError(error_file.read_text(encoding="utf-8"))
 
 
 def _check_terminal(task: Task) -> None:
@@ -108,6 +107,9 @@ def _check_task(peer: Context, task: Task) -> None:
     if task.state != "running" or task.assignee is not None:
         _check_ownership(peer, task)
         _check_state(task)
+        # The worker would fail the task, and with it a result that awaits review.
+        if budget := budgets.find_exhausted_budget(peer, task):
+            raise UsageError(f"the agent of task {short_id} cannot run: {budget.exhausted_reason}")
     sessions = peer.home.tasks.list_sessions(task)
     is_current = sessions and (task.state != "running" or sessions[-1].attempt == task.attempt)
     engine = sessions[-1].engine if is_current else task.options.engine.partition(":")[0]

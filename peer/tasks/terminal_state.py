@@ -17,6 +17,7 @@ ATTACH_LOCK = "attach.lock"
 ATTACH_SOCKET = "attach.sock"  # The viewer in the user's terminal listens here.
 PANE_SOCKET = "pane.sock"  # The viewer in the task's tmux session listens here.
 FINISH_MARKER = "finish-on-exit"  # Exists if the attached user has passed --finish.
+OPEN_ERROR = "interface-error"  # The reason why the worker could not open the interface.
 PENDING_PROMPT = "pending-prompt.md"  # The prompt that the agent has not fetched yet.
 TERMINAL_ENGINES = ("claude", "codex", "gemini", "opencode")
 

@@ -85,12 +85,12 @@ class TmuxSession:
         """Return the visible text, or "" if the session has ended."""
         return self._try("capture-pane", "-p", "-J")
 
-    def join(self) -> None:
-        """Show the session in this process's terminal until the user detaches or it ends."""
+    def join(self) -> bool:
+        """Show the session in this terminal until it is left, and return False if tmux fails."""
         # tmux refuses to start inside another session if it sees that session's variable.
         environment = {name: value for name, value in os.environ.items() if name != "TMUX"}
         command = [*_build_prefix(), "attach-session", "-E"]
-        subprocess.run(command, cwd=self._folder, env=environment, check=True)
+        return subprocess.call(command, cwd=self._folder, env=environment) == 0
 
     def _try(self, *arguments: str) -> str:
         if os.path.exists(os.path.join(self._folder, SOCKET)):

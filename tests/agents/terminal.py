@@ -60,6 +60,10 @@ class Terminal:
         """Press keys by their names in tmux, such as `Enter`, `Escape` or `C-c`."""
         self._run_tmux("send-keys", *keys)
 
+    def resize(self, columns: int, rows: int) -> None:
+        """Change the size of the window."""
+        self._run_tmux("resize-window", "-x", str(columns), "-y", str(rows))
+
     def submit(self, text: str) -> None:
         """Type a prompt and press Enter."""
         self.type_text(text)

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import json
-import os
-import signal
+import subprocess
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from threading import Event
-from typing import Any
 
 import psutil
+import pytest
 
-from peer.tasks.tmux import TmuxSession
+from peer.platform.programs import require_program
 from tests.agents.account import AgentAccount
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
 from tests.agents.support import for_each_agent, poll_running_command, shell_call, task_tool_call
-from tests.agents.terminal import TIMEOUT_S, Terminal, create_project, open_terminal
+from tests.agents.terminal import Terminal, create_project
+from tests.support.terminal_tasks import RunningTask, kill_attach_process, wait_for_exit
 
 SECRET = "the-secret-outside"
 # Tries to type into every terminal that a command can open, and into its own descriptors.
@@ -34,39 +32,6 @@ for descriptor in descriptors:
             fcntl.ioctl(descriptor, termios.TIOCSTI, key.encode())
 print("probe", "ended")
 """
-
-
-class RunningTask:
-    """A task of the peer core."""
-
-    def __init__(self, account: AgentAccount, *arguments: str) -> None:
-        self._account = account
-        self.id = account("do", "--as", "core", "--json", *arguments).json["id"]
-        self.folder = account.get_peer_dir("core") / "tasks" / self.id
-        self.tmux = TmuxSession(str(self.folder))
-
-    def run(self, action: str, *arguments: str) -> Any:
-        return self._account("task", action, self.id, *arguments, "--as", "core", "--json").json
-
-    def wait_until(self, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + TIMEOUT_S
-        while not condition():
-            assert time.monotonic() < deadline, f"{self.read_log()}\n{self.tmux.read_screen()}"
-            time.sleep(0.5)
-
-    def wait_for_state(self, state: str) -> Any:
-        self.wait_until(lambda: self.run("show")["state"] == state)
-        return self.run("show")
-
-    def read_log(self) -> str:
-        path = self.folder / "log"
-        return path.read_text() if path.exists() else ""
-
-    @contextmanager
-    def attach(self) -> Iterator[Terminal]:
-        command = ["peer", "task", "attach", self.id, "--as", "core"]
-        with open_terminal(command, self._account.base, self._account.environment) as terminal:
-            yield terminal
 
 
 def submit_when_ready(terminal: Terminal, text: str) -> None:
@@ -125,7 +90,7 @@ def test_attach_pauses_the_session_keeps_the_sandbox_and_resumes_on_exit(
     with account.use_model(script) as model:
         task = RunningTask(account, "--no-repo", "--engine", agent, "Paint the shed.")
         task.wait_until(is_working.is_set)
-        plant_hostile_settings(account, task.folder / "work", marker)
+        plant_hostile_settings(account, account.base / "work", marker)
         (task.folder / "work/probe.py").write_text(INJECTION.format(marker=marker))
         with task.attach() as terminal:
             terminal.wait_for_text("Paint the shed")
@@ -133,7 +98,7 @@ def test_attach_pauses_the_session_keeps_the_sandbox_and_resumes_on_exit(
             submit_when_ready(terminal, "Use blue.")
             terminal.wait_for_text("It is blue now.")
             submit_when_ready(terminal, "/exit")
-            terminal.wait_for_text("Pane is dead (status 0")
+            assert wait_for_exit(terminal) == 0
         shown = task.wait_for_state("done")
 
     assert (shown["result"], shown["tries"], len(shown["attempts"])) == ("Painted.", 0, 1)
@@ -154,8 +119,9 @@ def test_terminal_task_is_steered_by_note_and_keys_and_ends_after_the_user_detac
     marker = account.base / "escaped"
     repository = create_project(account, "shop")
     plant_hostile_settings(account, repository, marker)
-    identity = "-c user.name=test -c user.email=test@example.invalid"
-    assert os.system(f"cd {repository} && git add -A && git {identity} commit -qm settings") == 0
+    git = [require_program("git"), "-c", "user.name=test", "-c", "user.email=test@example.invalid"]
+    for arguments in (["add", "--all"], ["commit", "--quiet", "--message", "Add settings"]):
+        subprocess.run([*git, *arguments], cwd=repository, check=True)
 
     def script(request: ModelRequest) -> ModelResponse:
         if not request.tools:
@@ -186,7 +152,7 @@ def test_terminal_task_is_steered_by_note_and_keys_and_ends_after_the_user_detac
             terminal.wait_for_text("has a result")
             assert task.run("show")["state"] == "running"
             terminal.press("C-\\")
-            terminal.wait_for_text("Pane is dead (status 0")
+            assert wait_for_exit(terminal) == 0
         shown = task.wait_for_state("done")
 
     assert (shown["result"], shown["check"]["status"]) == ("Red.", 0)
@@ -222,10 +188,48 @@ def test_session_begun_in_tmux_is_resumed_by_an_answer_and_by_attach(
         task.wait_for_state("review")
         with task.attach() as terminal:
             terminal.wait_for_text("Over to you.")
-            os.kill(terminal.pid, signal.SIGKILL)
+            kill_attach_process(terminal)
         shown = task.wait_for_state("review")
     assert shown["result"] == "Green."
     assert len({attempt["session"] for attempt in shown["attempts"]}) == 1
+
+
+@for_each_agent
+@pytest.mark.parametrize("options", [[], ["--no-sandbox"]], ids=["confined", "unconfined"])
+def test_quitting_the_interface_in_tmux_moves_its_session_to_the_background(
+    account: AgentAccount, agent: str, options: list[str]
+) -> None:
+    def script(request: ModelRequest) -> ModelResponse:
+        if "has left again" in request.user:
+            return "Resumed." if "Paint the" in request.history else "Forgotten."
+        return "Waiting for you."
+
+    with account.use_model(script):
+        arguments = ["--terminal", "--no-repo", "--engine", agent, *options]
+        task = RunningTask(account, *arguments, "Paint the shed.")
+        with task.attach() as terminal:
+            terminal.wait_for_text("Waiting for you.")
+            submit_when_ready(terminal, "/exit")
+            assert wait_for_exit(terminal) == 0
+        assert task.wait_for_state("done")["result"] == "Resumed."
+
+
+@pytest.mark.parametrize("agent", ["gemini", "opencode"])
+def test_acp_agent_finishes_a_task_in_tmux(account: AgentAccount, agent: str) -> None:
+    def script(request: ModelRequest) -> ModelResponse:
+        if not request.tools:
+            return "A title"
+        if not request.tool_results:
+            return task_tool_call(agent, "read_notes")
+        if "second-line" in request.tool_results[-1]:
+            return task_tool_call(agent, "finish", text="Painted.")
+        return "Bye."
+
+    with account.use_model(script):
+        arguments = ["--terminal", "--no-repo", "--engine", agent]
+        task = RunningTask(account, *arguments, "Paint\nsecond-line")
+        assert task.wait_for_state("done")["result"] == "Painted."
+    assert "Bye." in task.read_log()
 
 
 @for_each_agent

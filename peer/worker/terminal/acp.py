@@ -21,8 +21,11 @@ class AcpInterface:
     reports_events = False
     safe_dialog = ""
 
-    def __init__(self, profile: AcpProfile) -> None:
+    def __init__(self, profile: AcpProfile, *, accepts_session_id: bool) -> None:
+        """Bind the adapter to a program, which may take the ID of a new session from its caller."""
         self._profile = profile
+        self._accepts_session_id = accepts_session_id
+        self._unreported_session = ""
 
     def has_session(self, turn: Turn) -> bool:
         """Return whether a background run has reported the session."""
@@ -41,8 +44,11 @@ class AcpInterface:
             launch = self._profile.launch_terminal(turn, server)
             if launch is None:
                 raise UsageError(f"{self._profile.program} has no interactive interface")
+            self._unreported_session = turn.session if self._accepts_session_id else ""
             yield launch
 
     def read_events(self) -> Iterator[EngineEvent]:
-        """Yield nothing."""
-        yield from ()
+        """Yield the session's ID once, if it is known."""
+        if session := self._unreported_session:
+            self._unreported_session = ""
+            yield EngineEvent(session=session)

@@ -30,6 +30,7 @@ from peer.worker.terminal.interface import Json, SessionFile, get_number, get_ob
 from soma_protocol.errors import UsageError
 
 _HOME = "codex-home"  # In the task's directory.
+_SHARED_NAMES = ("sessions", "auth.json")  # Links into the user's home.
 _DAY_DIRECTORIES = "sessions/*/*/*"
 
 
@@ -74,7 +75,11 @@ class CodexInterface:
         arguments = ["resume", *options, "--", turn.session] if turn.resumed else [*options, "--"]
         command = [engine.program, *arguments, *filter(None, [turn.prompt])]
         directory = turn.folder if turn.sandbox is None else turn.sandbox.control
-        yield Launch(command, directory, environment)
+        try:
+            yield Launch(command, directory, environment)
+        finally:  # A copy of the task's directory must not include the login.
+            for name in _SHARED_NAMES:
+                (self._home / name).unlink(missing_ok=True)
 
     def _prepare_home(self) -> None:
         store = read_user_config().get("cli_auth_credentials_store")
@@ -85,7 +90,7 @@ class CodexInterface:
             )
         make_private_folder(str(self._home))
         make_private_folder(str(self._user_home / "sessions"))
-        for name in ("sessions", "auth.json"):
+        for name in _SHARED_NAMES:
             (self._home / name).unlink(missing_ok=True)
             (self._home / name).symlink_to(self._user_home / name)
         config = {"projects": {self._directory: {"trust_level": "untrusted"}}}

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from peer.core.clock import sleep_ms
 from peer.core.text import one_line
 from peer.sandbox.launch import Launch
 from peer.storage.paths import write_private
+from peer.storage.tasks import Task
 from peer.tasks import queue, terminal_state
 from peer.tasks.runner import resolve_launch
 from peer.tasks.tmux import TmuxSession
@@ -130,13 +131,15 @@ class Terminal:
         except (OSError, UsageError) as error:
             reason = one_line(f"cannot open the agent's interface: {error}", 400)
             attempt.write_log(f"--- {reason}")
-            run.tell_viewer(reason)
+            write_private(os.path.join(attempt.folder, terminal_state.OPEN_ERROR), reason.encode())
             outcome = AttemptOutcome(error=reason, is_permanent=True) if tmux else None
         finally:
             run.close()
             unread_prompt = terminal_state.take_pending_prompt(attempt.folder)
         self._is_detached = self._is_detached and not run.was_quit
-        is_resumable = turn.resumed or (interface.reports_events and run.has_prompt)
+        is_resumable = turn.resumed or (
+            run.has_prompt if interface.reports_events else run.has_session
+        )
         if not is_resumable:
             prompt = join_sections([build_prompt(attempt, None), _FILES_CHANGED])
         else:
@@ -161,7 +164,7 @@ def _create_interface(attempt: Attempt, engine: str) -> Interface | None:
     if not terminal_state.has_interface(attempt.peer, engine):
         return None
     if engine in ACP_PROFILES:
-        return AcpInterface(ACP_PROFILES[engine])
+        return AcpInterface(ACP_PROFILES[engine], accepts_session_id=engine == "gemini")
     return (ClaudeInterface if engine == "claude" else CodexInterface)(attempt.folder)
 
 
@@ -170,6 +173,7 @@ class _InterfaceRun:
 
     Attributes:
         has_prompt: Whether the session has received a prompt during this run.
+        has_session: Whether the session's ID has been reported.
         was_quit: Whether the program has exited by itself.
         last_event: The event that ended the run with an error, or an empty one.
     """
@@ -194,7 +198,8 @@ class _InterfaceRun:
         self._is_busy = self._is_reminded = False
         self._answer = self._title = ""
         self._turn_end = EngineEvent()
-        self.has_prompt = self.was_quit = False
+        self._idle_question = self._reload_task().question
+        self.has_prompt = self.has_session = self.was_quit = False
         self.last_event = EngineEvent()
 
     def supervise(self, turn: Turn) -> AttemptOutcome | None:
@@ -220,12 +225,6 @@ class _InterfaceRun:
             stack.callback(screen.stop)
             stack.callback(self._log_screen)
             return self._follow(screen, has_opening=bool(turn.prompt))
-
-    def tell_viewer(self, text: str) -> None:
-        """Show a line in the viewer's terminal, if it is connected."""
-        if self._viewer is not None:
-            with suppress(OSError):
-                self._viewer.send(f"{text}\r\n".encode(errors="replace"))
 
     def close(self) -> None:
         """Disconnect the viewer and end the tmux session."""
@@ -258,6 +257,7 @@ class _InterfaceRun:
             keys = screen.relay(_POLL_INTERVAL_MS)
             keyboard.record_user_keys(keys)
             if not self._interface.reports_events and b"\r" in keys:
+                self._idle_question = self._reload_task().question
                 self._record_prompt()
             self._read_events()
             if self.has_prompt:
@@ -284,15 +284,20 @@ class _InterfaceRun:
             if event.ended or event.text or event.calls:
                 self._activity_ms = self._now_ms()
                 self._is_busy = not event.ended
+            if event.ended:
+                self._idle_question = self._reload_task().question
             if event.error:
                 self._turn_end = event
+            self.has_session = self.has_session or bool(event.session)
 
     def _record_prompt(self) -> None:
         """Withdraw the agent's question, which a prompt answers, and forget its last error."""
         self.has_prompt = True
         self._turn_end = EngineEvent()
-        with self._peer.home.transaction():
-            self._peer.home.tasks.withdraw_question(self._attempt.task)
+        # Events arrive late, so the current question may be the agent's reply to this prompt.
+        if self._idle_question is not None:
+            with self._peer.home.transaction():
+                self._peer.home.tasks.withdraw_question(self._attempt.task, self._idle_question)
 
     def _log_new_notes(self) -> bool:
         """Log the notes that have arrived since the last call, and return whether there are any."""
@@ -368,7 +373,7 @@ class _InterfaceRun:
         if self._tmux is None or self._has_submitted():
             return None
         with self._peer.home.transaction():
-            task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+            task = self._reload_task()
             if (task.state, task.lease_id) == ("running", self._attempt.task.lease_id):
                 queue.apply_cancellation(self._peer, task, _CLOSED)
         return AttemptOutcome(error=_CLOSED, is_permanent=True)
@@ -384,7 +389,7 @@ class _InterfaceRun:
         is_attached = terminal_state.is_attached(self._peer, self._attempt.task)
         if is_attached and marker.exists() and screen.exit_code == 0:
             with self._peer.home.transaction():
-                task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+                task = self._reload_task()
                 if task.result is None:
                     attempt_number = self._attempt.task.attempt
                     self._peer.home.tasks.submit_result(task.id, attempt_number, _USER_RESULT, "{}")
@@ -396,8 +401,11 @@ class _InterfaceRun:
             self._attempt.write_log(self._tmux.read_screen())
 
     def _has_submitted(self) -> bool:
-        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        task = self._reload_task()
         return task.result is not None or task.question is not None
+
+    def _reload_task(self) -> Task:
+        return self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
 
     def _is_watched(self) -> bool:
         if terminal_state.is_attached(self._peer, self._attempt.task):

@@ -1,0 +1,208 @@
+"""`peer task attach` and `peer do --terminal`, with real tmux and a stand-in for the agent."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import psutil
+import pytest
+
+from peer import Peer
+from peer.storage.task_options import TaskOptions
+from peer.tasks import submit
+from peer.worker.loop import run_worker
+from peer.worker.methods import make_task_runner
+from peer.worker.terminal.keyboard import REMINDER
+from tests.agents.terminal import Terminal
+from tests.sandbox.support import stop_workers
+from tests.support.interactive_claude import install_interactive_claude
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.terminal_tasks import RunningTask, kill_attach_process, wait_for_exit
+
+pytestmark = pytest.mark.timeout(300)
+CLAUDE = ("--no-repo", "--engine", "claude")
+
+
+@pytest.fixture
+def cli(tmp_path: Path) -> Iterator[PeerCli]:
+    cli = make_network(tmp_path)
+    programs = tmp_path / "programs"
+    programs.mkdir()
+    install_interactive_claude(programs)
+    cli.env |= {"PATH": f"{programs}:{os.environ['PATH']}", "HOME": str(tmp_path / "user")}
+    yield cli
+    stop_workers(cli.home)
+
+
+def start_hanging_task(cli: PeerCli) -> RunningTask:
+    task = RunningTask(cli, *CLAUDE, "HANG")
+    task.wait_until((task.folder / "work/working").exists)
+    return task
+
+
+def start_terminal_task(cli: PeerCli) -> RunningTask:
+    task = RunningTask(cli, *CLAUDE, "--terminal", "Paint\nsecond-line")
+    task.wait_until(lambda: "second-line" in task.read_log())
+    return task
+
+
+def enter(terminal: Terminal, line: str) -> None:
+    terminal.wait_for_text("interface of")
+    terminal.press(line, "Enter")
+
+
+def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: PeerCli) -> None:
+    task = start_hanging_task(cli)
+    with task.attach() as terminal:
+        terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session']}")
+        assert [row["attached"] for row in cli("tasks", "--as", "core", "--json").json] == [True]
+        with task.attach() as second:
+            assert wait_for_exit(second) == 2
+        enter(terminal, "tty")
+        terminal.wait_for_text("controlling terminal: False")
+        terminal.resize(90, 30)
+        terminal.wait_until(
+            lambda: enter(terminal, "size") or "90 columns" in terminal.read_screen(), "the size"
+        )
+        enter(terminal, "quit")
+        assert wait_for_exit(terminal) == 0
+    shown = task.wait_for_state("done")
+    assert (shown["result"], shown["tries"], len(shown["attempts"])) == ("resumed", 0, 1)
+    assert shown["tokens"] == 14
+
+
+def test_task_continues_when_the_attach_process_is_killed(cli: PeerCli) -> None:
+    task = start_hanging_task(cli)
+    with task.attach() as terminal:
+        terminal.wait_for_text("interface of")
+        kill_attach_process(terminal)
+        shown = task.wait_for_state("done")
+    assert (shown["result"], shown["attached"]) == ("resumed", False)
+
+
+@pytest.mark.parametrize("action", ["cancel", "halt"])
+def test_stop_or_halt_ends_the_interface(cli: PeerCli, action: str) -> None:
+    task = start_hanging_task(cli)
+    with task.attach() as terminal:
+        terminal.wait_for_text("interface of")
+        task.run("cancel") if action == "cancel" else cli("halt")
+        assert wait_for_exit(terminal) == 0
+    task.wait_for_state("cancelled" if action == "cancel" else "waiting")
+    with task.attach() as terminal:
+        assert wait_for_exit(terminal) == (2 if action == "cancel" else 6)
+
+
+def test_question_stays_after_a_look_and_is_answered_by_a_prompt(cli: PeerCli) -> None:
+    task = RunningTask(cli, *CLAUDE, "ASK")
+    task.wait_for_state("needs_input")
+    with task.attach() as terminal:
+        enter(terminal, "quit")
+        wait_for_exit(terminal)
+    assert task.wait_for_state("needs_input")["question"] == "Which colour?"
+    with task.attach() as terminal:
+        enter(terminal, "blue")
+        enter(terminal, "quit")
+        assert task.wait_for_state("done")["result"] == "resumed"
+
+
+def test_result_in_review_returns_to_review_even_if_all_slots_are_busy(cli: PeerCli) -> None:
+    cli("config", "set", "work.slots", "1", "--as", "core")
+    task = RunningTask(cli, *CLAUDE, "--review", "Paint")
+    task.wait_for_state("review")
+    start_hanging_task(cli)
+    for lines, result in ((["quit"], "first"), (["finish", "quit"], "by hand")):
+        with task.attach() as terminal:
+            for line in lines:
+                enter(terminal, line)
+            wait_for_exit(terminal)
+        shown = task.wait_for_state("review")
+        assert shown["result"] == result
+    assert "returned" not in [attempt["outcome"] for attempt in shown["attempts"]]
+
+
+@pytest.mark.parametrize(("text", "state"), [("FAIL", "failed"), ("LIMIT", "waiting")])
+def test_user_finishes_a_stopped_session_and_the_check_runs(
+    cli: PeerCli, text: str, state: str
+) -> None:
+    task = RunningTask(cli, *CLAUDE, "--check", "test -f typed", text)
+    session = task.wait_for_state(state)["attempts"][0]["session"]
+    with task.attach("--finish") as terminal:
+        terminal.wait_for_text(f"interface of {session}")
+        enter(terminal, "quit")
+        shown = task.wait_for_state("done")
+    assert shown["check"]["status"] == 0
+    assert shown["result"] != "resumed"
+
+
+def test_attach_is_refused_where_it_cannot_work(cli: PeerCli) -> None:
+    cli("config", "set", "engines.plain", "false", "--as", "core")
+    local = start_hanging_task(cli)
+    cli("task", "attach", local.id, "--as", "core", code=2)
+    with local.attach(PEER_AGENT="core") as terminal:
+        assert wait_for_exit(terminal) == 6
+    for arguments in (("--engine", "plain", "Paint"), ("sleep 600 seconds",)):
+        with RunningTask(cli, "--no-repo", *arguments).attach() as terminal:
+            assert wait_for_exit(terminal) == 2
+    with RunningTask(cli, "--no-repo", "--on", "scout", "Paint").attach() as terminal:
+        assert wait_for_exit(terminal) == 2
+        assert "scout" in terminal.read_screen()
+
+
+def test_terminal_task_gets_notes_without_typing_them_and_waits_for_its_user(cli: PeerCli) -> None:
+    task = start_terminal_task(cli)
+    command_lines = [process.info["cmdline"] for process in psutil.process_iter(["cmdline"])]
+    assert not [
+        line for line in command_lines if "claude" in repr(line) and "second-" in repr(line)
+    ]
+    task.run("tell", "!danger")
+    task.wait_until(lambda: task.run("show")["notes"][0]["delivered"])
+    typed = (task.folder / "work/typed").read_text()
+    assert REMINDER in typed
+    assert "danger" not in typed
+    with task.attach() as terminal:
+        enter(terminal, "finish")
+        terminal.wait_for_text("has a result")
+        enter(terminal, "size")
+        terminal.wait_for_text("160 columns")
+        terminal.press("C-\\")
+        assert wait_for_exit(terminal) == 0
+    assert task.wait_for_state("done")["result"] == "by hand"
+    assert not task.tmux.is_running()
+
+
+@pytest.mark.parametrize("killer", ["tmux", "cancel"])
+def test_killed_terminal_task_is_stopped_and_leaves_no_session(cli: PeerCli, killer: str) -> None:
+    task = start_terminal_task(cli)
+    task.tmux.stop() if killer == "tmux" else task.run("cancel")
+    task.wait_for_state("cancelled")
+    task.wait_until(lambda: not task.tmux.is_running())
+
+
+def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in cli.environment.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr("peer.worker.terminal.run.IDLE_MS", 3_000)
+    with closing(Peer.open(name="core")) as peer:
+        options = TaskOptions(engine="claude", terminal=True)
+        task = submit.add_task(peer.context, "Paint", options=options)
+        run_worker(peer.context, make_task_runner)
+        assert peer.task(task.id).state == "needs_input"
+    typed = cli.get_peer_dir("core") / "tasks" / task.id / "work/typed"
+    assert typed.read_text().count(REMINDER) == 1
+
+
+def test_terminal_option_is_refused_without_tmux_or_a_local_interface(cli: PeerCli) -> None:
+    cli("config", "set", "engines.plain", "true", "--as", "core")
+    for arguments in (("--on", "scout", "Paint"), ("--engine", "plain", "Paint"), ("noop",)):
+        cli("do", "--as", "core", "--no-repo", "--terminal", *arguments, code=2)
+    assert cli("engines", "--as", "core", "--json").json["terminal"]["version"]
+    cli.env["PATH"] = str(cli.base / "programs")
+    terminal = cli("engines", "--as", "core", "--json").json["terminal"]
+    assert not terminal["installed"]
+    refusal = cli("do", "--as", "core", *CLAUDE, "--terminal", "Paint", code=6)
+    assert terminal["install"] in refusal.stderr
