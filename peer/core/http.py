@@ -9,13 +9,15 @@ import os
 import re
 import urllib.error
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from http import HTTPStatus
 from typing import Any
 
 from peer.core import version
 from peer.core.text import one_line
+from soma_protocol.records import record
 
-_MAX_ERROR_BYTES = 4_096
+_MAX_BODY_BYTES = 64 << 20
 
 
 class HttpRequestError(Exception):
@@ -24,6 +26,29 @@ class HttpRequestError(Exception):
 
 class HttpConnectionError(HttpRequestError):
     """The server could not be reached, or the connection broke."""
+
+
+@record
+class HttpResponse:
+    """A server's response.
+
+    Attributes:
+        status: The status code.
+        headers: The headers.
+        text: The body.
+        secrets: The parts of the request that may be secret.
+    """
+
+    status: int
+    headers: Mapping[str, str]
+    text: str
+    secrets: Sequence[str]
+
+    def redact(self, text: str) -> str:
+        """Remove the request's secrets from a text, because a server may echo a key."""
+        for secret in self.secrets:
+            text = text.replace(secret, "…")
+        return text
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
@@ -50,34 +75,69 @@ def post_json(
     Raises:
         HttpRequestError: The connection failed or the server returned an error status.
     """
-    data = json.dumps(payload, ensure_ascii=False).encode(errors="replace")
-    all_headers = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
+    response = send_request(url, payload, headers, timeout_s)
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        error_text = one_line(response.redact(response.text), 200)
+        raise HttpRequestError(f"the server returned HTTP {response.status}: {error_text}")
     try:
-        with urllib.request.build_opener(_NoRedirects).open(
-            urllib.request.Request(url, data, all_headers), timeout=timeout_s
-        ) as response:
-            content = response.read()
-    except urllib.error.HTTPError as error:
-        with error:
-            error_text = error.read(_MAX_ERROR_BYTES).decode(errors="replace")
-        for token in re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()])):
-            error_text = error_text.replace(token, "…")  # The server may echo a key.
-        raise HttpRequestError(
-            f"the server returned HTTP {error.code}: {one_line(error_text, 200)}"
-        ) from error
-    except (OSError, http.client.HTTPException) as error:
-        reason = getattr(error, "reason", error)
-        raise HttpConnectionError(
-            f"the server could not be reached ({type(reason).__name__})"
-        ) from error
-    except ValueError:
-        # The original message may quote a key.
-        raise HttpRequestError("the URL or the key contains an invalid character") from None
-    try:
-        body = json.loads(content)
+        body = json.loads(response.text)
     except ValueError:
         body = {}  # Webhooks often reply with a plain "ok".
     return body if isinstance(body, dict) else {}
+
+
+def send_request(
+    url: str,
+    payload: dict[str, Any] | None,
+    headers: Mapping[str, str],
+    timeout_s: int,
+    *,
+    use_proxy: bool = True,
+) -> HttpResponse:
+    """Send a request and return the response, whatever its status.
+
+    Args:
+        url: The URL. Redirects are not followed.
+        payload: The JSON body of a POST request, or None for a GET request.
+        headers: Additional request headers.
+        timeout_s: The socket timeout.
+        use_proxy: Whether the proxy in the environment applies.
+
+    Raises:
+        HttpRequestError: The request is invalid, the connection failed or the body is too large.
+    """
+    data = None
+    if payload is not None:
+        data = json.dumps(payload, ensure_ascii=False).encode(errors="replace")
+    all_headers = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
+    proxies = urllib.request.ProxyHandler(None if use_proxy else {})
+    try:
+        try:
+            request = urllib.request.Request(url, data, all_headers)
+            response = urllib.request.build_opener(_NoRedirects, proxies).open(
+                request, None, timeout_s
+            )
+        except urllib.error.HTTPError as error:
+            response = error
+        with response:
+            content = response.read(_MAX_BODY_BYTES + 1)
+            if len(content) > _MAX_BODY_BYTES:
+                raise HttpRequestError(f"the response is larger than {_MAX_BODY_BYTES >> 20} MiB")
+            response.read()  # Only this call reports a body that is shorter than announced.
+    except (OSError, http.client.HTTPException) as error:
+        reason = error.reason if isinstance(error, urllib.error.URLError) else error
+        description = getattr(reason, "strerror", None) or type(reason).__name__
+        if isinstance(reason, TimeoutError):
+            raise HttpConnectionError(
+                f"the server did not answer in {timeout_s} seconds"
+            ) from error
+        raise HttpConnectionError(f"the server could not be reached ({description})") from error
+    except ValueError:
+        # The original message may quote a key.
+        raise HttpRequestError("the URL or the key contains an invalid character") from None
+    secrets = re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()]))
+    text = content.decode("utf-8-sig", errors="replace")
+    return HttpResponse(response.status, dict(response.headers), text, secrets)
 
 
 def read_secret(name: str) -> str:

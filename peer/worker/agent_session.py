@@ -14,6 +14,7 @@ import os
 from uuid import UUID
 
 from peer.core.context import Context
+from peer.core.providers import list_key_sources
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
 from peer.platform.shell import split_command
@@ -410,6 +411,9 @@ class _AgentSession:
             environment = dict(self._sandbox.environment)
         login = engine.login_environment()
         login |= select_variables(os.environ, self._peer.settings.work.secrets.split())
+        if isinstance(engine, ApiEngine):  # A command's output goes to this provider.
+            for name in list_key_sources(self._peer.settings):
+                environment.pop(name, None)
         for name in list_withheld_keys(self._peer, engine):
             environment.pop(name, None)
             login.pop(name, None)
