@@ -132,7 +132,7 @@ class _AgentSession:
             UUID(bytes=attempt.peer.entropy.random_bytes(16))
         )
         # The name is derived, so that the log is found even if the start was never recorded.
-        if isinstance(choice.engine, ApiEngine):
+        if isinstance(choice.engine, ApiEngine) and previous is None:
             failures = sum(bool(session.ended_ms and session.reason) for session in sessions)
             self._session = f"{choice.name}-{failures}"
         self._state: Lifecycle = "idle"

@@ -11,9 +11,6 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 
-from mcp import Client, MCPError, StdioServerParameters
-from mcp.client.stdio import stdio_client
-
 from peer.core.http import read_secret
 from peer.core.providers import Provider
 from peer.sandbox.launch import Launch
@@ -67,6 +64,9 @@ def _create_tool_process(job: Json) -> ToolProcess:
 
 
 async def _run_job(job: Json, stack: AsyncExitStack) -> None:
+    from mcp import Client, MCPError, StdioServerParameters
+    from mcp.client.stdio import stdio_client
+
     texts = _Input()
     log = SessionLog(job["log"])
     if job["resumed"] and not log.messages:

@@ -131,7 +131,7 @@ class ApiAgent:
             reminder = [Message("user", _TRUNCATED if reply.is_truncated else _EMPTY)]
         if reply.is_truncated:
             raise ModelError(
-                "the model's replies were truncated; raise the server's output limit or context size"
+                "the replies were truncated; raise the server's output limit or context size"
             )
         raise ModelError("the model's replies were empty or had only reasoning; try another model")
 

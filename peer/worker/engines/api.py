@@ -18,7 +18,8 @@ from peer.worker.engines.driver import decode_event
 from soma_protocol.records import field_names
 
 _READ_TOOLS = ("read_file", "list_files", "search_files")
-# By their names in `work.tools`. A rule such as `Bash(make:*)` cannot be enforced and grants nothing.
+# By their names in `work.tools`. A rule such as `Bash(make:*)` is not enforced, so it grants
+# nothing.
 _GRANTED_TOOLS = {"Bash": "shell", "Edit": "edit_file", "Write": "write_file"}
 
 
