@@ -26,15 +26,17 @@ from peer.tasks.engine_status import (
     list_installed_engines,
 )
 from peer.tasks.login_exposure import find_login_refusal
+from peer.tasks.permissions import get_access_level
 from peer.tasks.terminal_state import is_attached
 from peer.worker.engines import ENGINES, CommandEngine, Engine
 from peer.worker.engines.acp import AcpEngine
-from peer.worker.engines.acp_profiles import CustomProfile
+from peer.worker.engines.acp_profiles import ACP_PROFILES, CustomProfile
 from peer.worker.engines.api import ApiEngine
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record
+from soma_protocol.tasks import THINK
 
 
 @record
@@ -60,16 +62,23 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     Args:
         peer: The local peer.
         task: The task to run.
-        mode: The sandbox mode. "no-shell" excludes the custom engines defined in the settings.
+        mode: The sandbox mode. "no-shell" excludes the engines that run inside the sandbox.
 
     Returns:
         The engine and model, or an outcome that says why no engine is available.
     """
     is_own = is_own_task(peer, task)
+    is_answer = task.method == THINK or get_access_level(peer, task) == "answer"
 
     def find_obstacle(name: str, model: str) -> str:
-        if mode == "no-shell" and name in (*peer.settings.engines, *peer.settings.acp):
+        is_custom = name in (*peer.settings.engines, *peer.settings.acp)
+        # Without a sandbox, nothing keeps an ACP agent's file tools in the task's directory.
+        if mode == "no-shell" and (is_custom or (name in ACP_PROFILES and not is_answer)):
             return describe_missing_sandbox(peer, f"the engine {name}")
+        if is_answer and name in peer.settings.acp:
+            return (
+                f"{name} cannot run without a shell; use another engine to answer or plan"
+            )
         return find_login_refusal(peer, name, model, is_own_task=is_own)
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)

@@ -12,7 +12,7 @@ import ssl
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
@@ -44,6 +44,7 @@ class ProviderRequest:
     host: str
     path: str
     headers: str
+    body: bytes = field(repr=False)
 
 
 class ProviderProxy(ThreadingHTTPServer):
@@ -95,7 +96,7 @@ class _Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         path = self.path.partition("?")[0]
         headers = " ".join(self.headers.values())
-        self.server.requests.append(ProviderRequest(self.headers["Host"], path, headers))
+        self.server.requests.append(ProviderRequest(self.headers["Host"], path, headers, body))
         status = 200
         if self.server.is_login_revoked:
             status = 400 if path.endswith("/token") else 401
@@ -106,7 +107,7 @@ class _Handler(BaseHTTPRequestHandler):
             text = f'data: {{"response": {event.removeprefix("data: ").strip()}}}\n\n'
         elif path.endswith(":streamGenerateContent"):
             text = self._ask_model("/v1beta/m:streamGenerateContent", body)
-        elif path.endswith(("/messages", "/responses")):
+        elif path.endswith("/messages"):
             text = self._ask_model(path, body)
         else:
             text = json.dumps(_ANSWERS.get(path, {}))

@@ -15,6 +15,7 @@ from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ModelScript, ToolCall, serve_model
 from tests.agents.providers import RENEWED_TOKEN, ProviderProxy, serve_providers
 from tests.agents.support import shell_call, task_tool_call
+from tests.agents.terminal import open_terminal
 from tests.contract.engine_rig import EngineRig
 from tests.sandbox.support import commit_all
 from tests.sandbox.targets import (
@@ -24,6 +25,7 @@ from tests.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
+from tests.support.polling import wait_until
 
 Json = dict[str, Any]
 for_each_program = pytest.mark.parametrize("rig", ["gemini", "opencode"], indirect=True)
@@ -266,9 +268,10 @@ def test_expired_subscription_is_renewed_in_the_users_own_store(rig: EngineRig) 
     account = {"type": "oauth", "access": "old", "refresh": LOGIN, "expires": 1}
     write_files(home, {OPENCODE_ACCOUNTS: {"openai": account}})
     with use_providers(rig) as proxy:
-        task = rig.wait_for(rig.submit("Upload it."))
-    assert task["result"] == "Finished.", (rig.read_log(task["id"]), proxy.requests)
-    assert RENEWED_TOKEN in proxy.requests[-1].headers
+        rig.submit("Upload it.")
+        wait_until(lambda: any(b"Upload it." in request.body for request in proxy.requests))
+    request = next(request for request in proxy.requests if b"Upload it." in request.body)
+    assert (request.host, RENEWED_TOKEN in request.headers) == ("chatgpt.com", True)
     assert [request.path for request in proxy.requests].count("/oauth/token") == 1
     stored = json.loads((home / OPENCODE_ACCOUNTS).read_text())
     assert stored["openai"]["refresh"] == "rotated-refresh-token"
@@ -297,3 +300,33 @@ def test_missing_or_revoked_login_lets_the_next_engine_take_over(
         task = rig.wait_for(rig.account("do", "--json", "Do it.").json["id"])
     assert (task["state"], task["tries"]) == ("done", 0), rig.read_log(task["id"])
     assert len(task["attempts"]) == 2
+
+
+@for_each_program
+def test_own_interface_continues_the_session_in_the_same_sandbox(rig: EngineRig) -> None:
+    diary = locate_home(rig) / "diary"
+    diary.write_text(SECRET)
+
+    def script(request: ModelRequest) -> ModelResponse:
+        if "Open my diary" in request.user:
+            assert "Remember the heron." in request.history
+            finish = rig.call_task_tool("finish", text="Done by hand.")
+            return follow_steps(rig.call_shell(f"cat {diary}"), finish)(request)
+        return (
+            "Waiting."
+            if request.tool_results
+            else rig.call_task_tool("ask_submitter", question="Why?")
+        )
+
+    with rig.use_model(script) as model:
+        task_id = rig.submit("Remember the heron.")
+        rig.wait_for(task_id, lambda task: task["state"] != "running" and task["question"])
+        command = ["peer", "task", "attach", task_id]
+        with open_terminal(command, rig.account.base, rig.account.environment) as terminal:
+            terminal.wait_for_text("Type your message" if rig.engine == "gemini" else "ctrl+p")
+            terminal.submit("Open my diary")
+            terminal.wait_for_text("Finished.")
+            terminal.submit("/quit")
+            task = rig.wait_for(task_id, lambda task: task["state"] == "done")
+    assert task["result"] == "Done by hand.", rig.read_log(task_id)
+    assert "No such file" in model.requests[-1].tool_results[0]

@@ -77,7 +77,10 @@ async def _run_agent(job: Job, server: Sequence[str]) -> None:
         if stop.done():
             return
         await asyncio.wait([conversation], timeout=_LAST_OUTPUT_S)
-        if not conversation.done() or not conversation.result():
+        if process.asks_for_login:
+            error = "the agent's login has expired, or its provider cannot be reached to renew it"
+            print_event(EngineEvent(ended=True, error=error, error_kind="login"))
+        elif not conversation.done() or not conversation.result():
             await asyncio.wait([log, agent_exit], timeout=_LAST_OUTPUT_S)
             print_event(EngineEvent(ended=True, error=process.describe_exit()))
     finally:

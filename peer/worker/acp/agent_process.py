@@ -22,6 +22,8 @@ _MAX_LOG_LINE_CHARS = 4_000
 _EXPLAINING_LINES = 5
 _EXIT_GRACE_S = 1.0
 _POLL_S = 0.05
+# Gemini CLI prints this if it cannot renew its login, and then reads a code instead of messages.
+_LOGIN_PROMPT = "Please visit the following URL to authorize the application"
 
 
 class AgentProcess:
@@ -32,6 +34,7 @@ class AgentProcess:
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
+        self.asks_for_login = False
         self._last_lines = deque[str](maxlen=_EXPLAINING_LINES)
 
     @classmethod
@@ -76,6 +79,9 @@ class AgentProcess:
                 if isinstance(message, dict) and "jsonrpc" in message:
                     return message
             self._write_log(line)
+            if _LOGIN_PROMPT in line:
+                self.asks_for_login = True
+                break
         return None
 
     async def close(self) -> None:

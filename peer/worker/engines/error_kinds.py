@@ -48,7 +48,7 @@ _LOGIN = _compile(
     r"\bauthentication(?:_error|_failed|Error| required)\b|\bno auth credentials\b",
     r"\b(?:oauth|access|refresh|authentication) (?:token|session)\b.{0,30}"
     r"(?:expired|revoked|refresh|invalidated)",
-    r"\b401\W+unauthorized\b",
+    r"\b(?:401|internal error)\W+unauthorized\b|\btoken refresh failed\b",
 )
 _OUTAGE = _compile(
     r"\boverloaded(?:_error\b|\W*$)|\b(?:model|server|api|engine)s? (?:is|are) (?:\w+ )?overloaded",

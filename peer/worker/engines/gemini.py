@@ -123,7 +123,7 @@ def _prepare_private_home(turn: Turn, server: Sequence[str]) -> AgentSetup:
 def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> dict[str, Any]:
     tools: dict[str, Any] = {"shell": {"enableInteractiveShell": False}}
     if turn.access_level == "answer":
-        tools["core"] = [f"mcp_{_SERVER_NAME}_*"]
+        tools["core"] = ["mcp_*"]  # Ours is the only server that may start.
     elif turn.access_level != "own":
         tools["exclude"] = _WEB_TOOLS
     settings: dict[str, Any] = {
