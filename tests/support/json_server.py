@@ -10,21 +10,36 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 Json = dict[str, Any]
-Responder = Callable[[Json], tuple[int, Json]]
+# The status and the body, which is sent as it is if it is a string. Headers may follow.
+Response = tuple[int, Any] | tuple[int, Any, dict[str, str]]
+Responder = Callable[[Json], Response]
 
 
 @contextmanager
-def serve_json(respond: Responder) -> Iterator[tuple[str, list[Json]]]:
-    """Serve `respond` on a free port, and yield the URL and the list of received requests."""
+def serve_json(
+    respond: Responder, pages: dict[str, Json] | None = None
+) -> Iterator[tuple[str, list[Json]]]:
+    """Serve `respond` on a free port, and yield the URL and the list of received requests.
+
+    `pages` has the bodies for GET requests by path. Those requests are not listed.
+    """
     requests: list[Json] = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             requests.append(body | {"path": self.path, "headers": dict(self.headers)})
-            status, response = respond(body)
-            data = json.dumps(response).encode()
+            self.send_body(*respond(body | {"path": self.path}))
+
+        def do_GET(self) -> None:
+            page = (pages or {}).get(self.path)
+            self.send_body(404 if page is None else 200, page)
+
+        def send_body(self, status: int, body: Any, headers: dict[str, str] | None = None) -> None:
+            data = (body if isinstance(body, str) else json.dumps(body)).encode()
             self.send_response(status)
+            for name, value in (headers or {}).items():
+                self.send_header(name, value)
             self.send_header("Content-Length", str(len(data)))
             self.end_headers()
             self.wfile.write(data)

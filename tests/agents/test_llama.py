@@ -1,0 +1,91 @@
+"""The engine for model APIs against a real llama.cpp server, in the real sandbox.
+
+LLAMA_SERVER names the program `llama-server`, and LLAMA_MODEL a GGUF file. LLAMA_ARGUMENTS may hold
+further options for the server. Without the first two, these tests are skipped.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+
+from peer.core.http import HttpConnectionError, send_request
+from peer.core.providers import list_providers
+from peer.core.settings import build_settings
+from peer.platform.shell import split_command
+from peer.worker.api_agent.client import ModelClient, ModelError
+from peer.worker.api_agent.history import Message
+from tests.agents.account import AgentAccount
+
+SERVER = os.environ.get("LLAMA_SERVER", "")
+MODEL = os.environ.get("LLAMA_MODEL", "")
+pytestmark = pytest.mark.skipif(not (SERVER and MODEL), reason="set LLAMA_SERVER and LLAMA_MODEL")
+
+
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    command = [SERVER, "--model", MODEL, "--port", str(port), "--threads", "1", "--parallel", "1"]
+    command += ["--ctx-size", "8192", "--temp", "0", "--n-predict", "300"]
+    with subprocess.Popen(command + split_command(os.environ.get("LLAMA_ARGUMENTS", ""))) as server:
+        try:
+            while not is_ready(f"http://127.0.0.1:{port}"):
+                assert server.poll() is None
+                time.sleep(0.5)
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            server.kill()
+
+
+def is_ready(url: str) -> bool:
+    with suppress(HttpConnectionError):
+        return send_request(f"{url}/health", None, {}, 60, use_proxy=False).status == 200
+    return False
+
+
+def create_client(url: str) -> ModelClient:
+    provider = list_providers(build_settings({"providers.llama.url": url}))["llama"]
+    return ModelClient(provider, "", "", print)
+
+
+def test_local_model_writes_a_file_with_a_tool_at_no_cost(account: AgentAccount, url: str) -> None:
+    account.env["PEER_NAME"] = "core"
+    account("config", "set", "providers.llama.url", url)
+    text = 'Call the tool write_file with the path "hello.txt" and the content "hello".'
+    task_id = account("do", "--json", "--private", "--engine", "llama", text).json["id"]
+    # A small model may never call `finish`, so only the first attempt is awaited.
+    while True:
+        task = account("task", "show", task_id, "--json").json
+        if task["state"] in ("done", "failed") or task["tries"] or "unavailable" in str(task):
+            break
+        time.sleep(5)
+    folder = account.get_peer_dir("core") / "tasks" / task_id
+    print(task["state"], *(path.read_text() for path in folder.glob("session-*.jsonl")))
+    assert (folder / "work" / "hello.txt").read_text().strip() == "hello"
+    assert task["tokens"] > 0
+    assert not task["cost"]
+
+
+def test_server_enforces_the_schema_of_an_answer(url: str) -> None:
+    schema = {
+        "type": "object",
+        "properties": {"mood": {"enum": ["glad", "glum"]}},
+        "required": ["mood"],
+        "additionalProperties": False,
+    }
+    reply = create_client(url).request_reply([Message("user", "Write a poem.")], [], schema)
+    assert json.loads(reply.message.text) in ({"mood": "glad"}, {"mood": "glum"})
+
+
+def test_oversized_prompt_fails_with_the_context_size(url: str) -> None:
+    with pytest.raises(ModelError, match="8192") as raised:
+        create_client(url).request_reply([Message("user", "a b " * 9_000)], [], {})
+    assert not raised.value.kind
