@@ -11,7 +11,6 @@ import pytest
 
 from tests.agents.account import AgentAccount
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
-from tests.agents.support import HANG_TIMEOUT_S
 from tests.contract.engine_rig import EngineRig, Json
 from tests.support.polling import wait_until
 
@@ -59,7 +58,7 @@ def test_note_reaches_a_busy_agent_which_keeps_its_task_and_its_results(rig: Eng
 
     with rig.use_model(script) as model:
         task_id = rig.submit("Keep busy.")
-        wait_until(lambda: any(request.tool_results for request in model.requests), HANG_TIMEOUT_S)
+        wait_until(lambda: any(request.tool_results for request in model.requests))
         rig.account("task", "tell", task_id, "Enough.")
         task = rig.wait_for(task_id, has_ended)
     assert task["state"] == "done", rig.read_log(task_id)

@@ -190,6 +190,7 @@ def test_noise_and_malformed_messages_do_not_disturb_the_task(harness: AcpHarnes
     assert (task.result or "").startswith("Done ")
     assert "a banner" in harness.read_log()
     assert "a warning" in harness.read_log()
+    assert "Traceback" not in harness.read_log()
 
 
 def test_driver_opens_no_file_and_runs_no_command_for_the_agent(
@@ -413,6 +414,7 @@ FOREIGN = {"is_trusted": False, "access_level": "folder"}
 SANDBOXED = {"socket_directory": "/control"}
 ANSWER = {"is_trusted": False, "access_level": "answer", "has_shell": False}
 FINISH = {"kind": "other", "title": "peer_finish", "rawInput": {}}
+CODEX_MCP = {"kind": "execute", "_meta": {"is_mcp_tool_call": True}}
 UNKNOWN = {"kind": "other", "title": "browser_click", "rawInput": {}}
 
 
@@ -423,6 +425,9 @@ UNKNOWN = {"kind": "other", "title": "browser_click", "rawInput": {}}
         (ANSWER, {"_meta": {"gemini-cli": {"mcp": {"server_name": "peer"}}}}, "allow"),
         (ANSWER, FINISH | {"_meta": {"gemini-cli": {"mcp": {"server_name": "mail"}}}}, "reject"),
         (ANSWER, build_command("peer_finish"), "reject"),
+        (ANSWER, CODEX_MCP | {"rawInput": {"server": "peer"}}, "allow"),
+        (ANSWER, {"kind": "execute", "rawInput": {"server": "peer"}}, "reject"),
+        ({}, CODEX_MCP | {"rawInput": {"server": "mail"}}, "ask"),
         (ANSWER, FINISH | {"locations": [{"path": "/etc"}]}, "reject"),
         (ANSWER | SANDBOXED, build_file_call("read", "notes"), "reject"),
         (FOREIGN | {"has_shell": False}, build_command("ls"), "reject"),
@@ -464,3 +469,7 @@ def test_question_shows_control_characters_and_depends_on_the_part_that_it_omits
     assert first != second
     assert len(first) <= MAX_QUESTION_CHARS
     assert "\r" not in first
+
+
+def test_question_describes_the_announced_call_if_the_request_has_no_details() -> None:
+    assert "make deploy" in build_question(ToolCall("1", build_command("make deploy")), {})

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import sys
+from asyncio.subprocess import Process, SubprocessStreamProtocol
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,7 +33,8 @@ class AgentProcess:
     The SDK's own transport buffers a line of any length, and answers stray output with errors.
     """
 
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, transport: asyncio.SubprocessTransport, process: Process) -> None:
+        self._transport = transport
         self._process = process
         self.asks_for_login = False
         self._last_lines = deque[str](maxlen=_EXPLAINING_LINES)
@@ -49,20 +51,19 @@ class AgentProcess:
             for name, value in os.environ.items()
             if name.startswith(AGENT_VARIABLE_PREFIX) or name == TASK_VARIABLE
         }
-        process = await asyncio.create_subprocess_exec(
+        loop = asyncio.get_running_loop()
+        # `create_subprocess_exec` hides the transport, which alone can close the pipes.
+        transport, protocol = await loop.subprocess_exec(
+            lambda: SubprocessStreamProtocol(MAX_MESSAGE_BYTES, loop),
             require_program(job.command[0]),
             *job.command[1:],
             cwd=job.directory,
             env=restrict_search_path(environment),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            limit=MAX_MESSAGE_BYTES,
             close_fds=False,  # The agent inherits the worker's slot lock.
             # The signal that stops the driver must leave it the time to cancel the agent's turn.
             **get_detached_options(),
         )
-        return cls(process)
+        return cls(transport, Process(transport, protocol, loop))
 
     async def send(self, message: Json) -> None:
         """Write one message to the agent."""
@@ -119,7 +120,10 @@ class AgentProcess:
         for signal_number in (TERMINATE, KILL):
             with suppress(TimeoutError):
                 await asyncio.wait_for(self.wait_for_exit(), _EXIT_GRACE_S)
-            signal_process_tree(self._process, signal_number)
+            signal_process_tree(self._transport.get_extra_info("subprocess"), signal_number)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.wait_for_exit(), _EXIT_GRACE_S)
+        self._transport.close()
 
 
 async def _read_line(stream: asyncio.StreamReader) -> str | None:

@@ -92,6 +92,7 @@ class AgentClient:
             if not self._notes:
                 self._add_input(await self._inputs.get())
                 continue
+            print_event(EngineEvent(session=self._session))  # The worker sees that a turn starts.
             event = await self._run_turn(self._take_notes(*additions))
             print_event(event)
             if event.error:
@@ -154,9 +155,13 @@ class AgentClient:
                 await asyncio.wait([prompt], timeout=_POLL_S)
             if prompt.done():
                 response = prompt.result()
-        except RequestError:
+        except RequestError as error:
+            failure = failures.describe_request_error(error.code, str(error), error.data)
+            # opencode gives up without the status. That it has retried shows an outage or a limit.
+            if not failure.error_kind and len(self._provider_errors) > 1:
+                failure = failures.describe_retried_error(self._provider_errors[-1])
             if self._cancelled_at_s is None:  # Some agents report a cancellation as an error.
-                raise
+                self._outcome = failure
         finally:
             self._reporter.end_prompt(response)
         return response

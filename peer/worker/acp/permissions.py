@@ -80,7 +80,7 @@ def is_forbidden(job: Job, kind: str) -> bool:
 def _resolve_kind(call: ToolCall, request: Json) -> str:
     """Return a request's kind. opencode gives none when a known tool leaves its directory."""
     kind = get_kind(request)
-    return call.kind if kind == "other" else kind
+    return call.kind if kind == "other" or call.is_mcp_tool else kind
 
 
 def _is_granted(job: Job, kind: str, request: Json) -> bool:
@@ -139,8 +139,10 @@ def build_question(call: ToolCall, request: Json) -> str:
         arguments = {name: value for name, value in arguments.items() if name != "description"}
     if arguments and arguments != {"command": parts[0]}:
         parts.append(json.dumps(arguments, ensure_ascii=False, sort_keys=True))
+    if not arguments and (kind == "other" or not parts[0]):  # Codex sends only the call's ID.
+        parts.insert(0, call.input_text)
     if kind == "other":
-        parts[:0] = [call.name, *([] if arguments else [call.input_text])]
+        parts.insert(0, call.name)
     details = "\n".join(dict.fromkeys(part for part in parts if part not in ("", "other")))
     digest = _hash_text(details)[:32]
     # Escapes keep control characters from hiding a part of the request from its reader.

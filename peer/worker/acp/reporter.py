@@ -95,7 +95,7 @@ class Reporter:
             self.start_call(call)
         elif status in ("completed", "failed"):
             kind: EntryKind = "error" if status == "failed" else "result"
-            self._end_call(call, kind, describe_output(update))
+            self._end_call(call, kind, describe_output(update) or call.streamed_output)
         return call
 
     def start_call(self, call: ToolCall) -> None:

@@ -12,8 +12,8 @@ from peer.worker.acp.job import SERVER_NAME
 MAX_DETAIL_CHARS = 20_000
 _KINDS = ("read", "search", "think", "edit", "delete", "move", "execute", "fetch", "switch_mode")
 _TOOL_NAME = re.compile(r"[A-Za-z][\w./-]{0,63}")
-# The names that Claude Code, opencode and Codex give to the tools of an MCP server.
-_TASK_TOOL = re.compile(rf"(?:mcp__{SERVER_NAME}__|{SERVER_NAME}_|mcp\.{SERVER_NAME}\.)[a-z_]+")
+# The names that Claude Code and opencode give to the tools of an MCP server.
+_TASK_TOOL = re.compile(rf"(?:mcp__{SERVER_NAME}__|{SERVER_NAME}_)[a-z_]+")
 
 
 class ToolCall:
@@ -23,10 +23,12 @@ class ToolCall:
         id: The agent's ID of the call.
         kind: The protocol's class of the tool, or `other`.
         name: The tool's name if the agent reveals it, and otherwise its kind.
+        is_mcp_tool: Whether the agent has named the MCP server that it calls.
         is_task_tool: Whether it calls the task's MCP server.
         is_reported: Whether the transcript has the call.
         is_finished: Whether the transcript has its result.
         input_text: The latest description of its input.
+        streamed_output: The end of the output that Codex sends while a command runs.
     """
 
     def __init__(self, call_id: str, announcement: Json) -> None:
@@ -36,26 +38,39 @@ class ToolCall:
         # Gemini CLI's title is the command, whereas opencode starts with the tool's name.
         is_name = "rawInput" in announcement and _TOOL_NAME.fullmatch(title)
         self.name = get_text(announcement, "name")[:64] or (title if is_name else self.kind)
+        self.is_mcp_tool = False
         # The model chooses later titles, and those of commands and files, so they prove nothing.
         self.is_task_tool = bool(
             is_name
             and _TASK_TOOL.fullmatch(title)
-            and (self.kind == "other" or get_field(announcement, "_meta", "is_mcp_tool_call"))
+            and self.kind == "other"
             and not list_paths(announcement)
         )
+        if get_field(announcement, "_meta", "is_mcp_tool_call"):  # Codex labels it as a command.
+            self._identify_mcp_tool(
+                get_text(announcement, "rawInput", "server"),
+                get_text(announcement, "rawInput", "tool"),
+            )
         self.is_reported = self.is_finished = False
-        self.input_text = ""
+        self.input_text = self.streamed_output = ""
         self.apply_update(announcement)
 
     def apply_update(self, update: Json) -> None:
         """Take in an update or a permission request for this call."""
         if server := get_text(update, "_meta", "gemini-cli", "mcp", "server_name"):
-            self.is_task_tool = server == SERVER_NAME
             tool = get_text(update, "_meta", "gemini-cli", "mcp", "tool_name")
-            self.name = f"{server}_{tool}"[:64]
+            self._identify_mcp_tool(server, tool)
         has_result = get_text(update, "status") in ("completed", "failed")
         if update.get("rawInput") or not (self.input_text or has_result):
             self.input_text = describe_input(update)[:MAX_DETAIL_CHARS]
+        if output := get_text(update, "_meta", "terminal_output_delta", "data"):
+            self.streamed_output = (self.streamed_output + output)[-MAX_DETAIL_CHARS:]
+
+    def _identify_mcp_tool(self, server: str, tool: str) -> None:
+        self.is_mcp_tool = True
+        self.is_task_tool = server == SERVER_NAME
+        self.kind = "other"
+        self.name = f"{server}_{tool}"[:64]
 
 
 def get_kind(update: Json) -> str:

@@ -32,7 +32,7 @@ class Turn:
         server_environment: The variables that tell that server which task it serves.
         environment: The variables that the agent's commands may see.
         login: Further variables for the agent's program, which its commands should not see.
-        tools: The tools that the owner allows Claude Code to use (the setting `work.tools`).
+        tools: The tools that the owner allows the agent to use (the setting `work.tools`).
         access_level: `answer` if the agent gets neither a shell nor files.
         inputs: A directory that the agent may read.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
