@@ -69,7 +69,7 @@ async def _run_agent(job: Job, server: Sequence[str]) -> None:
     process = await AgentProcess.start(job)
     client = AgentClient(job, process, inputs)
     log = asyncio.create_task(process.follow_log(client.inspect_log_line))
-    conversation = asyncio.create_task(_converse(client, server))
+    conversation = asyncio.create_task(_run_conversation(client, server))
     agent_exit = asyncio.create_task(process.wait_for_exit())
     stop = asyncio.create_task(stop_request.wait())
     try:
@@ -90,7 +90,7 @@ async def _run_agent(job: Job, server: Sequence[str]) -> None:
         await client.connection.close()
 
 
-async def _converse(client: AgentClient, server: Sequence[str]) -> bool:
+async def _run_conversation(client: AgentClient, server: Sequence[str]) -> bool:
     """Run the session and report its end. Return False if the connection broke instead."""
     try:
         if await asyncio.wait_for(client.open(server), START_TIMEOUT_S):
