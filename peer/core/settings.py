@@ -296,7 +296,7 @@ class WorkSettings:
     )
     tools: str = define_setting(
         "Bash Edit Write WebFetch WebSearch",
-        "tools that Claude Code and model APIs may use without asking, besides reading",
+        "tools that Claude Code, ACP agents and model APIs may use without asking, besides reading",
     )
     shell: str = define_setting(
         "no", "yes enables shell tasks: `peer do --method shell COMMAND`", one_of("yes", "no")
