@@ -33,6 +33,23 @@ Decorated = Any  # Click's decorators return the object that they decorate.
 _FILE_KEY = "peer.cli.file"
 
 
+class TextCommand(click.Command):
+    """A command whose text may start with a dash, as a list does, without `--` before it."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Treat an argument as text if it has a space where an option has its name."""
+        value_options = {
+            name
+            for param in self.params
+            if isinstance(param, click.Option) and not param.is_flag
+            for name in param.opts
+        }
+        for index, word in enumerate([] if "--" in args else args):
+            if re.match(r"-[^=]*\s", word) and (index == 0 or args[index - 1] not in value_options):
+                return super().parse_args(ctx, [*args[:index], *args[index + 1 :], "--", word])
+        return super().parse_args(ctx, args)
+
+
 def text_options(command: Decorated) -> Decorated:
     """Add a TEXT argument and a `--file` alternative, passed to the command as `text`."""
     return click.argument("text", required=False, callback=_resolve_text)(

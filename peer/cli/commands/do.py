@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from peer.api.peer import Peer
-from peer.cli.arguments import text_options
+from peer.cli.arguments import TextCommand, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.overlap import confirm_overlaps
@@ -39,6 +39,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
 
 
 @click.command(
+    cls=TextCommand,
     epilog=output.format_examples(
         'peer do "audit all plans for stale version numbers"',
         "peer do --plan plan.toml",
@@ -47,7 +48,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
         'peer do --repo ./shop --check "make test" "fix the failing tests"',
         'peer do --after k3vab2c7,q7rmz2ab --method aggregate "one report of both"',
         'peer do --every "0 7 * * mon" --repo . "update the dependencies"',
-    )
+    ),
 )
 @text_options
 @click.option(

@@ -23,12 +23,13 @@ def _compile(*alternatives: str) -> re.Pattern[str]:
 
 _PERIOD = r"(?:usage|rate|spend(?:ing)?|session|hour(?:ly)?|daily|weekly|monthly|credit|plan)"
 _USAGE_LIMIT = _compile(
-    r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted|used up) (?:your|the|an?)\b[^.\n]{0,60}"
+    r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted|used up) (?:your|the|an?)\b"
+    r"(?:(?!context|maximum|turn|length|size|\. ).){0,60}"
     r"\b(?:limits?|quota|capacity|allowance|credits)\b",
     rf"\b(?:{_PERIOD}|opus|sonnet|key)[ _-]?limit (?:\w+ ){{0,2}}(?:reached|exceeded|hit)\b",
     rf"\b(?:reached|exceeded?)\b[^.\n]{{0,50}}\b{_PERIOD} limits?\b",
     r"\blimit reached\W+(?:resets|try again)",
-    r"(?:^|: )(?:usage|rate)[ _-]limit(?:ed)?\W*$",
+    r"(?:^|: )(?:usage|rate)[ _-]limit(?:ed\b|\W*(?:$|resets|retry|try|please))|\b429\W+rate.limit",
     r"\b(?:been|being|are|temporarily) rate[ -]limited\b",
     r"\b(?:rate_limit|usage_limit|billing_hard_limit)_(?:error|exceeded|reached)\b",
     r"(?:RateLimit|UsageLimit|Quota|Throttling)(?:Error|Exception)\b",
@@ -74,7 +75,8 @@ _UNRELATED = re.compile(
 _ERROR_LINE = _compile(r"error\b|\bfailed\b|\bfatal\b")
 _STACK_FRAME = re.compile(r"\s+(?:at |\d+: |File \")|\W*$")
 _STATUS = _compile(
-    r"\b(?:api error|unexpected status|last status|error code|returned (?:http|status))"
+    r"(?:\b(?:api error|unexpected status|last status|error code|returned (?:http|status))"
+    r"|\brequest rejected|(?:^|: )(?:error|http(?: error| status)?|status(?: code)?))"
     r"\W{1,3}([45]\d\d)\b"
 )
 

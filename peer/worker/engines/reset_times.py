@@ -33,8 +33,8 @@ _ZONE_NAMES = {"PT": "America/Los_Angeles", "ET": "America/New_York"}
 
 # The words that introduce a reset time, including field names such as `resets_in_seconds`.
 _CUE = _compile(
-    r"(?:reset|retry|again|until|wait|available|renew|refresh|resume|regain access)[a-z_-]{0,20}"
-    r"|\|(?=\d{10})"
+    r"(?:reset|retry(?! ?(?:limit|error))|again|until|wait|available|renew|refresh|resume"
+    r"|regain access)[a-z_-]{0,20}|\|(?=\d{10})"
 )
 _FIELD_VALUE = _compile(
     r"""^(?:\\?["']?\s?[:=]\s?\\?["']?| at | after |)(\d[\d.]*)(?!\s?[\w:/-])"""
@@ -63,7 +63,9 @@ _TIME = _compile(
     r"(?::(?P<second>\d\d)(?:\.\d+)?)?(?:\s?(?P<half>[ap])\.?m\b)?"
     r"|\b(?P<word>midnight|noon)\b"
 )
-_OFFSET = re.compile(r"^Z\b|(?:^ ?|\b(?:UTC|GMT))([+-])(\d\d?):?(\d\d)?\b|\b(?:UTC|GMT)\b")
+_OFFSET = re.compile(
+    r"^Z\b|(?:^ ?|(?<!/)\b(?:UTC|GMT))([+-])(\d\d?):?(\d\d)?\b|(?<!/)\b(?:UTC|GMT)\b"
+)
 _ZONE = re.compile(r"\b[A-Z][A-Za-z]+(?:/[A-Za-z_+\d-]+){1,2}|\b[A-Z]{2,4}\b")
 
 
