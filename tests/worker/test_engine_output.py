@@ -122,7 +122,7 @@ def test_do_accepts_a_text_with_a_leading_dash(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     options = ("do", "--as", "core", "--method", "noop", "--wait")
     assert cli(*options, "- one\n- two", "--key", "- k").stdout == "- one\n- two\n"
-    assert cli.run([*options, "--wiat"]).code == 2
+    assert cli.run([*options, "--wiat"]).exit_code == 2
 
 
 def test_prompt_that_exceeds_an_argument_arrives_on_stdin_and_in_a_file(
