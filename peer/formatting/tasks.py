@@ -195,7 +195,9 @@ def format_task_details(task: Task) -> Iterator[str]:
     settings = [
         task.method,
         *(
-            name if value is True else f"{name.removesuffix('_command')} {value}"
+            name
+            if value is True
+            else f"{name.removeprefix('requested_').removesuffix('_command')} {value}"
             for name, value in options.items()
         ),
     ]
@@ -301,8 +303,8 @@ _DISPLAYED_OPTIONS = (
     "terminal",
     "on",
     "squad",
-    "engine",
-    "model",
+    "requested_engine",
+    "requested_model",
     "level",
     "repo",
     "check_command",

@@ -46,3 +46,10 @@ def get_columns(descriptor: int = 1) -> int:
     except (OSError, ValueError):
         return DEFAULT_COLUMNS
     return columns or DEFAULT_COLUMNS
+
+
+def is_pipe_empty(descriptor: int) -> bool:
+    """Return whether the reading end of a pipe has no data. Windows cannot tell, and gets False."""
+    import select  # noqa: PLC0415 - the hook imports this module, and must start quickly
+
+    return os.name != "nt" and not select.select([descriptor], [], [], 0)[0]

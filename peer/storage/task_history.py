@@ -12,8 +12,8 @@ from peer.storage.tasks import MAX_USAGE, Session, Task, TaskAttempt, TaskNote
 from soma_protocol.tasks import Lifecycle, Outcome
 
 _SELECT_SESSIONS = (
-    "SELECT n, task, attempt, engine, model, handle, began, ended, tokens, micros, why, state"
-    " FROM session"
+    "SELECT n, task, attempt, engine, model, handle, began, ended, tokens, micros, why, state,"
+    " coalesce(requested_model, model) FROM session"
 )
 
 
@@ -149,7 +149,8 @@ class TaskHistory:
 
     def set_session_model(self, session_id: int, model: str) -> None:
         """Record the model that a session's engine, or its remote worker, has reported."""
-        self._db.write("UPDATE session SET model = ? WHERE n = ?", model, session_id)
+        sql = "UPDATE session SET requested_model = coalesce(requested_model, model), model = ?"
+        self._db.write(f"{sql} WHERE n = ?", model, session_id)
 
     def set_session_state(self, session_id: int, state: Lifecycle | Literal["held"]) -> None:
         """Record an agent session's latest lifecycle state."""

@@ -182,6 +182,7 @@ class Session(NamedTuple):
         micro_usd: The cost, in millionths of a US dollar.
         reason: The reason for a failure, or "".
         state: The agent's latest lifecycle state, `LEASE_EXPIRED` or `HELD`.
+        requested_model: The name under which the model was selected, such as an alias, or "".
     """
 
     row_id: int
@@ -196,3 +197,4 @@ class Session(NamedTuple):
     micro_usd: int
     reason: str
     state: Lifecycle | Literal["lease-expired", "held"]
+    requested_model: str

@@ -32,8 +32,13 @@ from soma_protocol.tasks import Lifecycle, State
 
 HIDDEN_STATES = ("done", "cancelled")  # `peer tasks` omits these, unless they are to be merged.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
-# The fields `question` and `check` are the agent's question and the result of the check.
-_RENAMED_OPTIONS = {"question": "question_id", "check": "check_command"}
+# A task's fields with these names describe what happened, not what was requested.
+_RENAMED_OPTIONS = {
+    "question": "question_id",
+    "check": "check_command",
+    "engine": "requested_engine",
+    "model": "requested_model",
+}
 
 
 def summarize_task(peer: Context, task: Task, details: Row | None = None) -> models.Task:

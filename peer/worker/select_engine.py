@@ -76,9 +76,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
         if mode == "no-shell" and (is_custom or (name in ACP_PROFILES and not is_answer)):
             return describe_missing_sandbox(peer, f"the engine {name}")
         if is_answer and name in peer.settings.acp:
-            return (
-                f"{name} cannot run without a shell; use another engine to answer or plan"
-            )
+            return f"{name} cannot run without a shell; use another engine to answer or plan"
         return find_login_refusal(peer, name, model, is_own_task=is_own)
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
@@ -89,15 +87,15 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     )
     if (
         previous is not None
-        and not find_obstacle(previous.engine, previous.model)
+        and not find_obstacle(previous.engine, previous.requested_model)
         and (
-            (is_resumable and is_engine_available(peer, previous.engine, previous.model))
+            (is_resumable and is_engine_available(peer, previous.engine, previous.requested_model))
             # The user wants to see this session, even if it has failed or reached a usage limit.
             or (is_attached(peer, task) and is_engine_installed(peer, previous.engine))
         )
     ):
         return EngineChoice(
-            previous.engine, get_engine(peer, previous.engine), previous.model, previous
+            previous.engine, get_engine(peer, previous.engine), previous.requested_model, previous
         )
     candidates = list_candidates(peer, task.options, task.failed_attempts)
     obstacles = {
@@ -116,7 +114,9 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
         )
     for name, model in permitted:
         if is_engine_available(peer, name, model):
-            return EngineChoice(name, get_engine(peer, name), model)
+            # A plain command is never told the model, so its session must not name one.
+            is_command = name in peer.settings.engines
+            return EngineChoice(name, get_engine(peer, name), "" if is_command else model)
     cooldowns = [
         cooldown
         for name, model in permitted

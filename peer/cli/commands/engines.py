@@ -12,7 +12,7 @@ from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.tasks.tmux import describe_tmux
-from peer.tasks.user_environment import record_user_environment
+from peer.tasks.user_environment import load_account, record_user_environment
 from peer.worker.engine_overview import clear_cooldowns, describe_engines, select_engines_by_level
 
 Json = dict[str, Any]
@@ -31,6 +31,8 @@ def command(invocation: Invocation, retry: bool) -> None:
     if retry:
         clear_cooldowns(peer)
     value: Json = {"engines": describe_engines(peer), "levels": select_engines_by_level(peer)}
+    account = load_account(peer, "")
+    value["account"] = {"variables": account.variables, "secrets": sorted(account.secrets)}
     value["terminal"] = describe_tmux()
     output.print_result(invocation, value, lambda: _format_engines(value))
 
@@ -59,6 +61,10 @@ def _format_engines(summary: Json) -> Iterator[str]:
         yield f"terminal  tmux {output.sanitize_line(tmux['version'])}, for `peer do --terminal`"
     else:
         yield f"terminal  tmux is not installed: {tmux['install']}"
+    if variables := summary["account"]["variables"]:
+        yield ""
+        yield "scheduled work and other peers' tasks run with"
+        yield from (f"  {name}={output.sanitize_line(value)}" for name, value in variables.items())
     yield ""
     ready = [
         engine["name"]

@@ -17,8 +17,10 @@ from peer.integrations.agents.config_documents import ConfigFileError, Json
 from peer.integrations.agents.plugin_systems import PluginStatus, PluginSystem
 from peer.platform.processes import KILL, get_detached_options, signal_process_tree
 from peer.platform.programs import find_program, restrict_search_path
+from peer.platform.terminal import is_pipe_empty
 
 QUERY_TIMEOUT_SECONDS = 60
+_PROMPT_WAIT_SECONDS = 5
 
 
 class PluginError(ConfigFileError):
@@ -39,10 +41,7 @@ def query_plugin(
         PluginError: The program is not on PATH, or does not list its plugins.
     """
     directory = agent.directory.resolve(system.list_directory) if system.list_directory else ""
-    with _start_program(
-        agent, system.list_arguments, variables or {}, stderr=subprocess.PIPE, directory=directory
-    ) as process:
-        listing = b"\n".join(process.communicate()).decode(errors="replace")
+    listing = _read_output(agent, system.list_arguments, variables or {}, directory)
     # Gemini CLI prints the list on stderr, where warnings may surround it.
     for start in re.finditer(r"(?m)^[\[{]", listing):
         with suppress(ValueError, LookupError, TypeError):
@@ -95,6 +94,34 @@ def query_codex_hooks(agent: AgentProgram) -> list[Json]:
     raise PluginError("Codex does not list its hooks")
 
 
+def _read_output(
+    agent: AgentProgram, arguments: Sequence[str], variables: Mapping[str, str], directory: str
+) -> str:
+    """Run one of a program's subcommands and return its output, or "" if it waits for a prompt.
+
+    An old version or a wrapper script may not know the subcommand, and may read a prompt instead.
+    The end of its input would then start a session, which can be billed. The input therefore stays
+    open, with one space in it: a program that reads the space and keeps waiting is stopped.
+    """
+    read_end, write_end = os.pipe()
+    with (
+        open(read_end, "rb") as reader,
+        open(write_end, "wb", buffering=0) as writer,
+        _start_program(
+            agent, arguments, variables, stdin=read_end, stderr=subprocess.PIPE, directory=directory
+        ) as process,
+    ):
+        writer.write(b" ")
+        is_reading = False
+        while True:
+            with suppress(subprocess.TimeoutExpired):
+                streams = process.communicate(timeout=_PROMPT_WAIT_SECONDS if is_reading else 1)
+                return b"\n".join(streams).decode(errors="replace")
+            if is_reading:
+                return ""
+            is_reading = is_pipe_empty(reader.fileno())
+
+
 @contextmanager
 def _start_program(
     agent: AgentProgram,
@@ -102,6 +129,7 @@ def _start_program(
     variables: Mapping[str, str],
     *,
     stderr: int,
+    stdin: int = subprocess.PIPE,
     directory: str = "",
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Start an agent program with pipes, and kill it on exit or after the time limit."""
@@ -111,7 +139,7 @@ def _start_program(
     try:
         process = subprocess.Popen(
             [program, *arguments],
-            stdin=subprocess.PIPE,
+            stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=stderr,
             # A project's settings must not affect the answer.

@@ -11,3 +11,5 @@ UPDATE session SET labels = coalesce(
     ''
 );
 CREATE INDEX session_last ON session (coalesce(ended, began));
+-- Set once the engine has reported its model, which then replaces `model`.
+ALTER TABLE session ADD COLUMN requested_model TEXT;

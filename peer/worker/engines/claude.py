@@ -290,6 +290,7 @@ def _parse_system_event(event: Json) -> EngineEvent:
     session = event.get("session_id")
     return EngineEvent(
         session=session if isinstance(session, str) else "",
+        model=read_text(event.get("model")) if event.get("subtype") == "init" else "",
         compacted=event.get("subtype") == "compact_boundary",
     )
 

@@ -1,0 +1,257 @@
+"""The choice of a task's engine and model, on this machine and on other peers."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from peer.core import settings
+from peer.core.context import Context
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import dispatch, submit, takeover
+from peer.tasks.engine_choice import record_connection
+from peer.views.tasks import summarize_task
+from peer.worker.loop import run_slot
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.select_engine import select_engine
+from soma_protocol import wire
+from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.task_messages import SharedOptions
+from tests.support import homes
+from tests.support.mcp_client import connect_mcp, run_async
+from tests.support.network import Network
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.stub_programs import install_programs, list_calls, wait_for_task
+from tests.support.task_network import dispatch_task, get_outcome, make_squad_network
+
+
+@pytest.fixture
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the directory of the only agent programs on PATH."""
+    monkeypatch.setenv("PATH", install_programs(tmp_path / "bin", "claude", "codex"))
+    return tmp_path / "bin"
+
+
+@pytest.fixture
+def core(tmp_path: Path, programs: Path) -> PeerCli:
+    """Return the command line of core, which shares a squad with scout."""
+    cli = make_network(tmp_path)
+    cli("squad", "add", "dev", "core", "scout")
+    cli.tick_all(2)
+    cli.env["PEER_NAME"] = "core"
+    return cli
+
+
+def make_team(**scout_settings: str) -> Network:
+    """Return a squad of three peers with the engine `mine`. Scout has the given settings."""
+    network = make_squad_network("core", "scout", "librarian")
+    values = {name.replace("_", "."): value for name, value in scout_settings.items()}
+    network.peers["scout"].settings = settings.build_settings(values)
+    network.run_rounds(2)
+    return network
+
+
+def run_selection(peer: Context) -> list[str]:
+    """Finish each ready task in a session of its selected engine, and return those engines."""
+    selected = []
+
+    def select(peer: Context, task: Task) -> AttemptOutcome:
+        choice = select_engine(peer, task, "on")
+        if isinstance(choice, AttemptOutcome):
+            return choice
+        with peer.home.transaction():
+            peer.home.tasks.start_session(task, choice.name, choice.model, None, 1)
+        selected.append(f"{choice.name} {choice.model}".rstrip())
+        return AttemptOutcome(result="done")
+
+    run_slot(peer, 0, select)
+    return selected
+
+
+def test_remote_task_with_engine_and_model_runs_them_and_names_them(
+    core: PeerCli, programs: Path
+) -> None:
+    engines = {row["name"]: row["engines"] for row in core("peers", "--json").json}
+    assert engines["scout"] == ["claude", "codex"]
+
+    arguments = ("--on", "scout", "--engine", "codex", "--model", "gpt-x", "--json", "count")
+    task = wait_for_task(core, core("do", *arguments).json["id"], sync=True)
+
+    assert (task["state"], task["engine"], task["model"]) == ("done", "codex", "gpt-x")
+    assert [(row["worker"], row["engine"]) for row in task["attempts"]] == [("scout", "codex")]
+    [call] = list_calls(programs / "codex")
+    assert "gpt-x" in call["argv"]
+    assert list_calls(programs / "claude") == []
+    assert "codex on scout" in core("tasks", "--all").stdout
+    assert "codex gpt-x on scout" in core("task", "show", task["id"]).stdout
+    assert "codex gpt-x on scout" in core("report").stdout
+
+
+def test_model_without_engine_is_not_passed_on_after_a_failover(
+    core: PeerCli, programs: Path
+) -> None:
+    """CHOICE-3."""
+    first = core("do", "--model", "opus", "--wait", "--json", "count").json
+    assert (first["engine"], first["model"]) == ("claude", "claude-stub-1")
+
+    (programs / "claude.limit").touch()
+    task = wait_for_task(core, core("do", "--model", "opus", "--json", "add").json["id"])
+
+    assert (task["state"], task["engine"]) == ("done", "codex")
+    assert all("opus" in call["argv"] for call in list_calls(programs / "claude"))
+    assert "--model" not in list_calls(programs / "codex")[0]["argv"]
+    assert task["model"] is None
+
+
+def test_on_with_the_name_of_an_engine_suggests_the_engine_option(core: PeerCli) -> None:
+    assert "--engine gemini" in core("do", "--on", "gemini", "count", code=3).stderr
+    assert "--engine" not in core("do", "--on", "nemo", "count", code=3).stderr
+
+
+def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: PeerCli) -> None:
+    core("config", "set", "work.hard", "claude:opus codex")
+    core("connect", "codex", "--as", "core", "--every", "never")
+    levels = core("engines", "--json").json["levels"]
+    assert (levels["normal"], levels["hard"]) == ("codex", "claude opus")
+
+    core("connect", "codex", "--remove")
+    assert core("engines", "--json").json["levels"]["normal"] == "claude sonnet"
+
+
+def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -> None:
+    """CHOICE-2."""
+    core("config", "set", "engines.private", "true")
+
+    async def add_tasks() -> None:
+        async with connect_mcp(core, "core") as call:
+            await call("add_task", text="count", engine="private", fails=True)
+            await call("add_task", text="count", model="--yolo", fails=True)
+            await call("add_task", text="count", engine="codex", repo="none")
+
+    run_async(add_tasks)
+    [task] = core("tasks", "--all", "--json").json
+    assert wait_for_task(core, task["id"])["engine"] == "codex"
+
+
+@pytest.mark.usefixtures("programs")
+@pytest.mark.parametrize(
+    ("program", "engine", "expected"),
+    [("codex", "", ["codex"]), ("gemini", "", []), ("gemini", "claude", ["claude sonnet"])],
+)
+def test_task_for_a_connected_peer_gets_no_other_program_unless_it_names_one(
+    program: str, engine: str, expected: list[str]
+) -> None:
+    """CHOICE-4."""
+    network = make_team()
+    record_connection(network.peers["scout"], program, is_connected=True)
+    task = dispatch_task(network, "count", on="scout", engine=engine)
+    assert run_selection(network.peers["scout"]) == expected
+    network.run_rounds(2)
+    assert get_outcome(network, task)[0] == ("done" if expected else "failed")
+
+
+_LOCAL_PROVIDER = {"providers_lab_url": "http://127.0.0.1:9", "providers_lab_model": "small"}
+
+
+@pytest.mark.usefixtures("programs")
+@pytest.mark.parametrize(
+    ("values", "engine", "model", "expected"),
+    [
+        ({}, "claude", "claude-next", ["claude claude-next"]),
+        ({}, "", "gpt-x", ["codex gpt-x"]),
+        ({}, "codex", "paid/model", []),
+        ({"work_hard": "claude:sonnet"}, "claude", "opus", []),
+        ({"work_normal": "claude:haiku"}, "claude", "", ["claude haiku"]),
+        ({"work_normal": "lab", **_LOCAL_PROVIDER}, "lab", "small", ["lab small"]),
+        ({"work_normal": "lab", **_LOCAL_PROVIDER}, "lab", "large", []),
+    ],
+)
+def test_worker_runs_a_named_model_only_if_its_owners_lists_permit_it(
+    values: dict[str, str], engine: str, model: str, expected: list[str]
+) -> None:
+    """CHOICE-2."""
+    network = make_team(**values)
+    task = dispatch_task(network, "count", on="scout", engine=engine, model=model)
+    assert run_selection(network.peers["scout"]) == expected
+    network.run_rounds(2)
+    assert get_outcome(network, task)[0] == ("done" if expected else "failed")
+
+
+@pytest.mark.parametrize("engine", ["api", "private"])
+def test_worker_refuses_an_unlisted_engine_from_a_coordinator_that_ignores_its_offer(
+    programs: Path, monkeypatch: pytest.MonkeyPatch, engine: str
+) -> None:
+    """CHOICE-2."""
+    network = make_team(api_paid="yes", engines_private="true")
+    monkeypatch.setattr("peer.tasks.engine_offers.list_peer_engines", lambda *_, **__: [engine])
+    task = dispatch_task(network, "count", on="scout", engine=engine)
+    assert run_selection(network.peers["scout"]) == []
+    network.run_rounds(2)
+    assert get_outcome(network, task)[0] == "failed"
+
+
+@pytest.mark.parametrize("model", ["--yolo", "/etc/passwd", "a/../b", "a b", "a\n", "x" * 129])
+def test_model_name_that_is_an_option_or_a_path_is_invalid_on_the_wire(model: str) -> None:
+    with pytest.raises(RuleError):
+        wire.validate(SharedOptions, json.dumps({"model": model}).encode(), "ITEM-1")
+
+
+@pytest.mark.usefixtures("programs")
+def test_squad_task_waits_with_a_reason_until_a_member_offers_its_engine() -> None:
+    """CHOICE-1."""
+    network = make_team()
+    task = dispatch_task(network, "count", squad="dev", engine="gemini")
+    state, reason = get_outcome(network, task)
+    assert state == "open"
+    assert "gemini" in reason
+
+    network.peers["scout"].settings = settings.build_settings({"engines.gemini": "true"})
+    network.run_rounds(3)
+    assert run_selection(network.peers["scout"]) == ["gemini"]
+
+
+@pytest.mark.usefixtures("programs")
+def test_peer_with_the_earlier_protocol_neither_runs_nor_coordinates_a_named_engine() -> None:
+    """CHOICE-1."""
+    network = make_team()
+    core = network.peers["core"]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("peer.tasks.assignee.WORK_VERSION", 2)
+        network.run_rounds(2)
+        with pytest.raises(UsageError):
+            submit.add_task(core, "count", options=TaskOptions(on="scout", engine="codex"))
+        task = submit.add_task(core, "count", options=TaskOptions(squad="dev", model="opus"))
+        assert dispatch.select_assignee(core, task) == "core"
+        with pytest.raises(UsageError):
+            takeover.move_tasks(core, "core", "scout")
+
+
+@pytest.mark.usefixtures("programs")
+def test_moved_task_keeps_its_engine_and_reports_it_through_the_coordinator() -> None:
+    network = make_team(engines_rare="true", work_hard="rare")
+    core = network.peers["core"]
+    task = submit.add_task(core, "count", options=TaskOptions(squad="dev", engine="rare"))
+    takeover.move_tasks(core, "core", "librarian")
+    network.run_rounds(3)
+    assert run_selection(network.peers["scout"]) == ["rare"]
+    network.run_rounds(3)
+    summary = summarize_task(core, homes.get_task(core, task.id))
+    assert (summary.coordinator, summary.worker, summary.engine) == ("librarian", "scout", "rare")
+
+
+def test_member_halted_since_the_last_tick_is_not_assigned_a_task(core: PeerCli) -> None:
+    """CHOICE-5."""
+    core("halt", "scout", env={"PEER_NAME": "kay"})
+    task = wait_for_task(core, core("do", "--squad", "dev", "--json", "count").json["id"])
+    assert [attempt["worker"] for attempt in task["attempts"]] == ["core"]
+
+
+def test_machine_with_only_opencode_needs_no_configuration(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", install_programs(tmp_path / "bin", "opencode"))
+    levels = make_network(tmp_path)("engines", "--as", "core", "--json").json["levels"]
+    assert set(levels.values()) == {"opencode"}
