@@ -20,6 +20,7 @@ from peer.tasks.user_environment import list_own_secrets, load_account
 MISSING_LOGIN_REASON = "the worker lacks a login that only a shell has"  # The start of a reason.
 _START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.
 _POLL_INTERVAL_MS = 500
+_MAX_EXAMINED_TASKS = 20  # The newest ones. Every submission looks, so a long queue must not count.
 
 
 def is_login_needed(peer: Context) -> bool:
@@ -50,7 +51,9 @@ def wait_with_login(peer: Context) -> bool:
 
 def _list_dependent_tasks(peer: Context) -> list[Task]:
     """Return the local tasks that are about to start and whose secrets this process has."""
-    tasks = peer.home.tasks.list_by_state(("open", "waiting", "running"))
+    store = peer.home.tasks
+    tasks = store.list_by_state(("open", "running"), limit=_MAX_EXAMINED_TASKS)
+    tasks += map(store.get_by_row_id, store.list_postponed(MISSING_LOGIN_REASON))
     pending = [task for task in tasks if task.assignee is None and _is_about_to_start(peer, task)]
     secrets = list_own_secrets(peer).items() if pending else {}.items()
     return [
@@ -64,9 +67,7 @@ def _list_dependent_tasks(peer: Context) -> list[Task]:
 def _is_about_to_start(peer: Context, task: Task) -> bool:
     if not uses_agent(peer, task.method) or task.result is not None:
         return False
-    if task.state == "waiting":
-        return MISSING_LOGIN_REASON in task.reason
-    if task.state == "open":
+    if task.state != "running":
         return True
     sessions = peer.home.tasks.list_sessions(task)
     has_started = any(session.attempt == task.attempt for session in sessions)

@@ -59,7 +59,7 @@ def wait_for_task(cli: PeerCli, task_id: str, *, sync: bool = False) -> Any:
 
     def is_finished() -> bool:
         if sync:
-            cli("tick", "--all")
+            cli("tick", "--all", env={"PEER_NAME": ""})
         return cli("task", "show", task_id, "--json").json["state"] in ("done", "failed")
 
     wait_until(is_finished)
