@@ -115,7 +115,7 @@ def _check_task(peer: Context, task: Task) -> None:
     engine = sessions[-1].engine if is_current else task.options.engine.partition(":")[0]
     if engine and not terminal_state.has_interface(peer, engine):
         raise UsageError(
-            f"{terminal_state.describe_missing_interface(engine)}; see the task with "
+            f"the engine {engine[:40]} has no interactive interface; see the task with "
             f"`peer task show {short_id}`"
         )
 

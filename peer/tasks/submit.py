@@ -23,13 +23,14 @@ from peer.storage.tasks import Task
 from peer.tasks import budgets, integration, permissions, repositories, submissions
 from peer.tasks.announcements import may_announce_new_task
 from peer.tasks.dispatch import select_coordinator, validate_remote_task
+from peer.tasks.engine_choice import list_candidates
 from peer.tasks.engine_offers import split_engine_option
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.integration import has_unmerged_commits
 from peer.tasks.methods import find_skill, list_methods, uses_agent
 from peer.tasks.paths import FILES, get_task_dir
 from peer.tasks.queue import check_dependencies, next_occurrence_ms
-from peer.tasks.terminal_state import describe_missing_interface, has_interface
+from peer.tasks.terminal_state import TERMINAL_ENGINES
 from peer.tasks.tmux import require_tmux
 from peer.tasks.updates import flush_outbox
 from soma_protocol import canonical, tasks
@@ -348,7 +349,7 @@ def _validate_task(
             f"method {method} does not use an agent; remove --repo, --engine and --model"
         )
     if options.terminal:
-        _validate_terminal(peer, method, options)
+        validate_terminal(peer, method, options)
     if options.check and method in BUILTIN_METHODS:
         raise UsageError(
             f"the result of the built-in method {method} cannot be checked; remove --check"
@@ -356,16 +357,24 @@ def _validate_task(
     return text, method
 
 
-def _validate_terminal(peer: Context, method: str, options: TaskOptions) -> None:
+def validate_terminal(peer: Context, method: str, options: TaskOptions) -> None:
+    """Check that a new task can run in a tmux session.
+
+    Raises:
+        UsageError: The task has no local agent with an interface.
+        HumanNeededError: tmux is not installed.
+    """
     if options.is_remote:
         raise UsageError(
             "a terminal opens only on this machine; remove --terminal, --on or --squad"
         )
     if method == THINK or not uses_agent(peer, method):
         raise UsageError(f"method {method} has no agent to watch; remove --terminal")
-    for entry in options.engine.split():
-        if not has_interface(peer, engine := entry.partition(":")[0]):
-            raise UsageError(f"{describe_missing_interface(engine)}; remove --terminal or --engine")
+    if not list_candidates(peer, options):
+        raise UsageError(
+            "none of this task's engines has an interactive interface; remove --terminal, or "
+            f"choose one of {', '.join(TERMINAL_ENGINES)} with --engine"
+        )
     require_tmux()
 
 

@@ -33,11 +33,6 @@ def has_interface(peer: Context, engine: str) -> bool:
     return engine in TERMINAL_ENGINES and not is_configured
 
 
-def describe_missing_interface(engine: str) -> str:
-    """Return the start of the error for an engine that cannot run in a terminal."""
-    return f"the engine {engine[:40]} has no interactive interface"
-
-
 def take_pending_prompt(task_folder: str) -> str:
     """Return and delete the prompt of a terminal run, or return "" if it has been fetched.
 

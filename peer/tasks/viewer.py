@@ -61,7 +61,7 @@ def show_interface(connection: socket.socket) -> None:
     is_alternate_screen = False
     with connection, suppress(OSError), use_raw_mode(0):
         try:
-            for output in _exchange(connection):
+            for output in _exchange_bytes(connection):
                 entered = output.rfind(_ENTER_ALTERNATE_SCREEN)
                 left = output.rfind(_LEAVE_ALTERNATE_SCREEN)
                 if entered != left:
@@ -72,7 +72,7 @@ def show_interface(connection: socket.socket) -> None:
             _write_screen(leave + _RESET_MODES + b"\r\n")
 
 
-def _exchange(connection: socket.socket) -> Iterator[bytes]:
+def _exchange_bytes(connection: socket.socket) -> Iterator[bytes]:
     """Send the keys and the size of the terminal to the worker, and yield its output."""
 
     def send(**message: object) -> None:

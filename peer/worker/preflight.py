@@ -21,6 +21,7 @@ from peer.tasks.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.plan_file import Plan
 from peer.tasks.squads import find_squad_coordinator
+from peer.tasks.submit import validate_terminal
 from peer.worker import billing, select_engine
 from peer.worker.select_engine import predict_engine
 from soma_protocol.records import replace
@@ -101,6 +102,8 @@ def predict_assignee(
         return None  # Submitting the task reports the error.
     if key is not None and peer.home.tasks.get_by_key(key) is not None:
         return None
+    if options.terminal:
+        validate_terminal(peer, method, options)
     if options.is_remote:
         worker = options.on or f"a free member of {options.squad}"
         return f"{options.engine.partition(':')[0]} on {worker}" if options.engine else worker

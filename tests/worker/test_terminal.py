@@ -64,9 +64,12 @@ def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: P
         enter(terminal, "tty")
         terminal.wait_for_text("controlling terminal: False")
         terminal.resize(90, 30)
-        terminal.wait_until(
-            lambda: enter(terminal, "size") or "90 columns" in terminal.read_screen(), "the size"
-        )
+
+        def has_new_size() -> bool:
+            enter(terminal, "size")
+            return "90 columns" in terminal.read_screen()
+
+        terminal.wait_until(has_new_size, "the new size")
         enter(terminal, "quit")
         assert wait_for_exit(terminal) == 0
     shown = task.wait_for_state("done")

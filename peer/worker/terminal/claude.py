@@ -17,7 +17,8 @@ from peer.sandbox.launch import Launch
 from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.engines.claude import ClaudeEngine
-from peer.worker.terminal.interface import Json, SessionFile, get_number, get_object
+from peer.worker.engines.event_fields import Json, read_number
+from peer.worker.terminal.interface import SessionFile, get_object
 from soma_protocol.records import replace
 
 _STATUS_FILE = "claude-status.json"  # In the task's directory.
@@ -95,7 +96,7 @@ class ClaudeInterface:
             if (session := str(status.get("session_id") or self._session)) != self._session:
                 self._session = session  # The user has run /clear.
                 self._file = None
-            self._record_cost(get_number(get_object(status, "cost"), "total_cost_usd"))
+            self._record_cost(read_number(get_object(status, "cost").get("total_cost_usd")))
 
     def _record_cost(self, dollars: float) -> None:
         known = self._costs_by_session.get(self._session, 0)
@@ -105,7 +106,7 @@ class ClaudeInterface:
         kind = record.get("type")
         message = get_object(record, "message")
         if kind == "cost-state":
-            self._record_cost(get_number(record, "totalCostUSD"))
+            self._record_cost(read_number(record.get("totalCostUSD")))
         if kind == "system" and record.get("subtype") == "turn_duration":
             return EngineEvent(ended=True)
         if kind not in ("user", "assistant") or record.get("isMeta"):
@@ -115,14 +116,18 @@ class ClaudeInterface:
                 return None
             return EngineEvent(text=f"< {prompt}", transcript=(TranscriptEntry("note", prompt),))
         usage = get_object(message, "usage")
-        tokens = sum(get_number(usage, name) for name in _TOKEN_FIELDS)
+        tokens = sum(read_number(usage.get(name)) for name in _TOKEN_FIELDS)
         # Each block of a message repeats its usage.
         self._tokens_by_message[str(message.get("id"))] = int(tokens)
-        event = self._engine.parse_line(json.dumps({"type": kind, "message": message}))
+        event = self._engine.parse_line(json.dumps(record))
         if record.get("isApiErrorMessage"):
-            return EngineEvent(text=event.text, ended=True, error=event.text)
+            # `--print` would follow the message with this event, from which the cause is derived.
+            result = {"type": "result", "is_error": True, "result": event.text}
+            result["api_error_status"] = record.get("apiErrorStatus")
+            return replace(self._engine.parse_line(json.dumps(result)), text=event.text)
         has_ended = message.get("stop_reason") == "end_turn" and bool(event.text)
-        return replace(event, ended=has_ended, answer=event.text if has_ended else "")
+        answer = event.text if has_ended else ""
+        return replace(event, ended=has_ended, answer=answer, model=str(message.get("model") or ""))
 
 
 def _find_session_file(session: str) -> SessionFile | None:

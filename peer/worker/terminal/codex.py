@@ -26,8 +26,11 @@ from peer.tasks.transcript import (
 )
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.engines.codex import CodexEngine, read_user_config
-from peer.worker.terminal.interface import Json, SessionFile, get_number, get_object
+from peer.worker.engines.codex_rollout import Rollout, count_tokens
+from peer.worker.engines.event_fields import Json
+from peer.worker.terminal.interface import SessionFile, get_object
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 _HOME = "codex-home"  # In the task's directory.
 _SHARED_NAMES = ("sessions", "auth.json")  # Links into the user's home.
@@ -45,6 +48,7 @@ class CodexInterface:
         self._user_home = Path(os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex"))
         self._directory = ""
         self._file: SessionFile | None = None
+        self._rollout: Rollout | None = None  # For the class of an error and the usage windows.
         self._known_paths = set[Path]()
         self._tokens_by_path: dict[Path, int] = {}
 
@@ -77,9 +81,9 @@ class CodexInterface:
         directory = turn.folder if turn.sandbox is None else turn.sandbox.control
         try:
             yield Launch(command, directory, environment)
-        finally:  # A copy of the task's directory must not include the login.
-            for name in _SHARED_NAMES:
-                (self._home / name).unlink(missing_ok=True)
+        finally:
+            # The link to the sessions stays, because Codex has recorded paths that lead through it.
+            (self._home / "auth.json").unlink(missing_ok=True)
 
     def _prepare_home(self) -> None:
         store = read_user_config().get("cli_auth_credentials_store")
@@ -109,11 +113,15 @@ class CodexInterface:
         for record in file.read_records():
             payload = get_object(record, "payload")
             if record.get("type") == "session_meta":
-                yield EngineEvent(session=str(payload.get("id") or ""))
+                session = str(payload.get("id") or "")
+                self._rollout = Rollout(str(self._user_home), session, resumed=False)
+                yield EngineEvent(session=session)
             elif usage := get_object(payload, "info", "total_token_usage"):
-                self._tokens_by_path[file.path] = _count_tokens(usage)
+                self._tokens_by_path[file.path] = count_tokens(usage)
                 yield EngineEvent(tokens=sum(self._tokens_by_path.values()))
             elif (event := _parse_payload(payload)) is not None:
+                if event.ended and self._rollout is not None:
+                    event = replace(self._rollout.complete_event(event), tokens=0)
                 yield event
 
     def _find_session_file(self, session: str) -> SessionFile | None:
@@ -124,11 +132,6 @@ class CodexInterface:
         """Return the rollout files of the last day on which a session began."""
         days = sorted(self._user_home.glob(_DAY_DIRECTORIES))[-1:]
         return {path for day in days for path in day.glob("rollout-*.jsonl")}
-
-
-def _count_tokens(usage: Json) -> int:
-    total = get_number(usage, "input_tokens") + get_number(usage, "output_tokens")
-    return int(total - get_number(usage, "cached_input_tokens"))
 
 
 def _parse_payload(payload: Json) -> EngineEvent | None:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from peer.sandbox.launch import Launch
 from peer.worker.engines.base import EngineEvent, Turn
-
-Json = dict[str, Any]
+from peer.worker.engines.event_fields import Json, parse_object, read_object
 
 
 class Interface(Protocol):
@@ -54,23 +52,11 @@ class SessionFile:
             file.seek(self._offset)
             while (line := file.readline()).endswith(b"\n"):
                 self._offset += len(line)
-                try:
-                    record = json.loads(line)
-                except (RecursionError, ValueError):
-                    continue
-                if isinstance(record, dict):
-                    yield record
+                yield parse_object(line.decode(errors="replace"))
 
 
 def get_object(record: Json, *names: str) -> Json:
     """Return a nested object of a record, or an empty one if the record has another shape."""
     for name in names:
-        value = record.get(name)
-        record = value if isinstance(value, dict) else {}
+        record = read_object(record.get(name))
     return record
-
-
-def get_number(record: Json, name: str) -> float:
-    """Return a numeric field of a record, or 0."""
-    value = record.get(name)
-    return value if isinstance(value, int | float) else 0

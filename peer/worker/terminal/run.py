@@ -28,6 +28,7 @@ from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt
 from peer.worker.engines.acp_profiles import ACP_PROFILES
 from peer.worker.engines.base import EngineEvent, Turn
+from peer.worker.engines.event_fields import clean_event, clean_text
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.terminal.acp import AcpInterface
@@ -275,7 +276,7 @@ class _InterfaceRun:
                 return self._build_idle_outcome()
 
     def _read_events(self) -> None:
-        for event in self._interface.read_events():
+        for event in map(clean_event, self._interface.read_events()):
             self._record_event(event)
             if any(entry.kind == "note" for entry in event.transcript):
                 self._record_prompt()
@@ -398,7 +399,7 @@ class _InterfaceRun:
     def _log_screen(self) -> None:
         """Save the last screen of a program that reports no events."""
         if self._tmux is not None and not (self._interface.reports_events and self.has_prompt):
-            self._attempt.write_log(self._tmux.read_screen())
+            self._attempt.write_log(clean_text(self._tmux.read_screen()))
 
     def _has_submitted(self) -> bool:
         task = self._reload_task()
