@@ -36,6 +36,8 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 _POLL_INTERVAL_S = 0.2
 _WORKER_CHECK_INTERVAL_MS = 10_000
+_SAVE_WAIT_MS = 15_000
+_EXIT_WAIT_MS = 1_000
 _LOCK_ATTEMPTS = 10
 _LOCK_RETRY_MS = 20
 
@@ -79,6 +81,17 @@ def attach_task(peer: Context, task: Task, *, finish: bool, log: Callable[[str],
             raise SomaError("tmux cannot use this terminal", "check the variable TERM")
         if error_file.exists():
             raise SomaError(error_file.read_text(encoding="utf-8"))
+    _wait_for_next_state(peer, task)
+
+
+def _wait_for_next_state(peer: Context, task: Task) -> None:
+    """Give the worker time to end the attempt, so that the user is told the resulting state."""
+    started_ms = peer.clock.monotonic_ms()
+    while (task := peer.home.tasks.get_by_row_id(task.row_id)).state == "running":
+        is_ending = task.result is not None or task.question is not None
+        if peer.clock.monotonic_ms() - started_ms > (_SAVE_WAIT_MS if is_ending else _EXIT_WAIT_MS):
+            return
+        sleep_ms(_LOCK_RETRY_MS)
 
 
 def _check_terminal(task: Task) -> None:

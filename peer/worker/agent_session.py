@@ -137,7 +137,7 @@ class _AgentSession:
             self._session = f"{choice.name}-{failures}"
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
-        self._reported_session = ""
+        self._reported_session = self._reserve_reason = ""
         self._terminal = Terminal(attempt, choice.name)
         self._permission_answers: dict[str, bool] = {}
         # The usage of these sessions has already been recorded.

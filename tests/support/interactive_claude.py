@@ -26,14 +26,17 @@ def get_option(name: str) -> str:
     return sys.argv[sys.argv.index(name) + 1] if name in sys.argv else ""
 
 
+LIMIT = "usage limit reached; try again in 5 hours"
 SESSION = get_option("--resume") or get_option("--session-id")
 
 
-def save_record(kind: str, **message: Any) -> None:
+def save_record(kind: str, *, is_error: bool = False, **message: Any) -> None:
     path = Path.home() / ".claude/projects/project" / f"{SESSION}.jsonl"
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a") as file:
-        file.write(json.dumps({"type": kind, "message": message}) + "\n")
+        file.write(
+            json.dumps({"type": kind, "isApiErrorMessage": is_error, "message": message}) + "\n"
+        )
 
 
 def call_tool(name: str, **arguments: str) -> str:
@@ -69,13 +72,16 @@ def run_in_background() -> None:
     elif "FAIL" in prompt:
         result["result"] = "FAILED: no paint"
     elif "LIMIT" in prompt:
-        result |= {"is_error": "yes", "result": "usage limit reached; try again in 5 hours"}
+        result |= {"is_error": "yes", "result": LIMIT}
     print(json.dumps(result), flush=True)
 
 
 def answer(line: str) -> None:
     save_record("user", content=line)
     text = "heard"
+    if "LIMIT" in line:
+        save_record("assistant", is_error=True, content=[{"type": "text", "text": LIMIT}])
+        return
     if "read_notes" in line:
         text = call_tool("read_notes")
     elif line == "finish":

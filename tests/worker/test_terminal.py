@@ -184,6 +184,24 @@ def test_killed_terminal_task_is_stopped_and_leaves_no_session(cli: PeerCli, kil
     task.wait_until(lambda: not task.tmux.is_running())
 
 
+def test_terminal_task_resumes_in_a_new_session_after_its_worker_is_killed(cli: PeerCli) -> None:
+    task = start_terminal_task(cli)
+    for process in psutil.process_iter(["cmdline"]):
+        if {"work", str(cli.home)} <= set(process.info["cmdline"] or ()):
+            process.kill()
+    task.wait_until(lambda: not task.tmux.is_running())
+    with task.attach() as terminal:
+        terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session']}")
+        enter(terminal, "finish")
+        enter(terminal, "quit")
+        assert task.wait_for_state("done")["result"] == "by hand"
+
+
+def test_usage_limit_in_an_unwatched_terminal_is_not_a_failure(cli: PeerCli) -> None:
+    task = RunningTask(cli, *CLAUDE, "--terminal", "LIMIT")
+    assert task.wait_for_state("waiting")["tries"] == 0
+
+
 def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -165,7 +165,7 @@ def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
     if task.state == "running" and task.result is not None:
         summary = "has a result, which is being submitted"
     elif task.state == "running" and task.lifecycle != "dead":
-        summary = f"is back with its worker; see `peer task watch {task.id[: output.ID_CHARS]}`"
+        summary = f"continues; see `peer task watch {task.id[: output.ID_CHARS]}`"
     _print_task_change(invocation, task, summary)
 
 
