@@ -36,6 +36,8 @@ from peer.worker import rate_limits
 from peer.worker.acp.permissions import collect_answers
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
+from peer.worker.engines import CommandEngine
+from peer.worker.engines.acp import AcpEngine
 from peer.worker.engines.api import ApiEngine
 from peer.worker.engines.base import EngineEvent, InterruptibleEngine, Turn
 from peer.worker.engines.error_kinds import classify_message, is_lost_session, is_model_limit
@@ -276,9 +278,9 @@ class _AgentSession:
         exit_code = process.stop()
         if interruption is not None and interruption is not _TURN_OVER:
             return interruption
-        event = progress.final_event or progress.explain_exit(
-            clean_event(engine.handle_exit(exit_code))
-        )
+        if (event := progress.final_event) is None:
+            event = progress.explain_exit(clean_event(engine.handle_exit(exit_code)))
+            self._record_event(event)
         is_lost = event.lost_session or is_lost_session(event.error)
         self._final_event = replace(event, lost_session=is_lost)
         if event.question:
@@ -553,6 +555,8 @@ class _AgentSession:
         if until_ms is None:
             return False
         choice = self._choice
+        if not self._attempt.is_trusted and isinstance(choice.engine, AcpEngine | CommandEngine):
+            until_ms = min(until_ms, self._now_ms() + rate_limits.MAX_UNTRUSTED_COOLDOWN_MS)
         name = format_cooldown_name(choice.name, choice.model if is_model_limit(event) else None)
         error = one_line(event.error, 300)
         kind = event.error_kind or classify_message(event.error)

@@ -25,6 +25,8 @@ from soma_protocol import DAY_MS, HOUR_MS
 _DEFAULT_COOLDOWN_MS = {"usage_limit": HOUR_MS // 2, "outage": 5 * 60_000, "login": 10 * 60_000}
 MIN_COOLDOWN_MS = 10_000
 MAX_COOLDOWN_MS = 32 * DAY_MS  # The longest limits are monthly.
+# Another peer's task can make a program that runs inside the sandbox print any error.
+MAX_UNTRUSTED_COOLDOWN_MS = 6 * HOUR_MS
 _STALE_RESET_COOLDOWN_MS = 60_000
 
 

@@ -11,11 +11,19 @@ from typing import Any
 
 import pytest
 
+from peer.core.context import Context
+from peer.core.settings_editor import update_settings
+from peer.tasks import queue
 from peer.tasks.engine_status import get_cooldown
 from peer.worker import engine_overview, turn_progress
+from peer.worker.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
 from soma_protocol import HOUR_MS
 from tests.support import homes
+from tests.support.git_repositories import shop
 from tests.support.stub_engines import StubWorker, open_stub_worker, print_events
+from tests.support.transfers import RemoteSquad, squad
+
+__all__ = ["shop", "squad"]
 
 Json = dict[str, Any]
 SESSION = {"type": "system", "subtype": "init", "session_id": "s1"}
@@ -51,9 +59,9 @@ def describe_engine(worker: StubWorker, name: str) -> Json:
     return next(row for row in engine_overview.describe_engines(worker.peer) if row["name"] == name)
 
 
-def release_reserve(worker: StubWorker, monkeypatch: pytest.MonkeyPatch) -> None:
+def retry_engines(peer: Context, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine_overview, "start_worker", lambda peer: None)
-    engine_overview.clear_cooldowns(worker.peer)
+    engine_overview.clear_cooldowns(peer)
 
 
 def test_task_waits_for_the_reported_reset_and_resumes_its_session(worker: StubWorker) -> None:
@@ -176,7 +184,7 @@ def test_running_task_pauses_after_its_tool_call_until_the_user_releases_the_res
     assert (task.state, task.failed_attempts) == ("waiting", 0)
     assert homes.sum_usage(worker.peer, task)[1] == 500_000
     worker.install("claude", first_step + print_events(ANSWER))
-    release_reserve(worker, monkeypatch)
+    retry_engines(worker.peer, monkeypatch)
     assert worker.continue_task(task).result == "done"
     assert get_cooldown(worker.peer, "claude") is None, "the release lasts for the window"
     worker.network.clock.advance(3 * HOUR_MS)
@@ -192,3 +200,31 @@ def test_session_that_was_never_saved_starts_anew_without_a_failure(worker: Stub
     worker.install("claude", f'case "$*" in *--resume*) {missing};; esac\n{print_events(ANSWER)}')
     task = worker.continue_task(task, HOUR_MS)
     assert (task.result, task.failed_attempts) == ("done", 0)
+
+
+def test_remote_task_survives_repeated_limits_and_keeps_its_work(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(queue, "MAX_INTERRUPTIONS", 1)
+    limit = "echo Usage limit reached, try again in 30 days >&2; exit 1"
+    task = squad.submit(f"test -e draft || {{ touch draft; {limit}; }}")
+    for _ in range(3):
+        squad.step(squad.coordinator, squad.worker)
+    waiting = homes.get_task(squad.coordinator, task.id)
+    assert (waiting.is_finished, waiting.failed_attempts) == (False, 0)
+    cooldown = get_cooldown(squad.worker, "hand")
+    assert cooldown
+    assert cooldown[0] <= squad.worker.clock.wall_ms() + MAX_UNTRUSTED_COOLDOWN_MS
+    retry_engines(squad.worker, monkeypatch)
+    retry_engines(squad.coordinator, monkeypatch)
+    squad.run_night(task)
+
+
+def test_remote_task_fails_over_on_its_worker(squad: RemoteSquad) -> None:
+    limited = "sh -c 'echo Too Many Requests; exit 1' sh"
+    changes = {"engines.limited": limited, "work.normal": "limited hand"}
+    update_settings(squad.worker.folder or "", changes)
+    task = squad.submit("touch draft")
+    squad.run_night(task)
+    assert get_cooldown(squad.worker, "limited")
+    assert homes.get_task(squad.coordinator, task.id).attempt == 1

@@ -189,7 +189,7 @@ class CodexEngine:
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of Codex in the middle of a turn."""
         error = self._error or f"the agent exited with code {exit_code} without a result"
-        return EngineEvent(error=error)
+        return self._add_usage(EngineEvent(error=error))
 
 
 def _confinement_settings(turn: Turn) -> Json:
