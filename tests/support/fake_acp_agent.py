@@ -143,8 +143,7 @@ class _Server:
     def _ask_permission(self, step: Json) -> None:
         self._call_count += 1
         identity = {"toolCallId": f"call-{self._call_count}"}
-        announcement = step.get("announce", step["ask"])
-        self._send_update({"sessionUpdate": "tool_call", **identity, **announcement})
+        self._send_update({"sessionUpdate": "tool_call", **identity, **step["ask"]})
         request = {"sessionId": self._session, "toolCall": identity | step["ask"]}
         request["options"] = step.get("options", _OPTIONS)
         self._send(id=0, method="session/request_permission", params=request)

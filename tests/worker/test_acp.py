@@ -19,10 +19,10 @@ from peer.tasks.engine_status import get_cooldown
 from peer.tasks.paths import LOG, get_task_dir
 from peer.tasks.transcript import read_transcript
 from peer.worker.acp.agent_process import MAX_MESSAGE_BYTES
-from peer.worker.acp.job import Job, encode_job
 from peer.worker.acp.permissions import build_question, decide_request
 from peer.worker.acp.tool_calls import ToolCall
 from peer.worker.attempt import Attempt
+from peer.worker.engines.acp_job import Job, encode_job
 from peer.worker.engines.base import EngineEvent
 from peer.worker.engines.driver import decode_event
 from peer.worker.loop import run_slot
@@ -234,6 +234,7 @@ def test_turn_that_does_not_end_with_an_answer_is_a_failed_attempt_with_its_caus
         [{"error": {"code": 429, "message": "Try again in 2 hours"}}],
         [{"think": '[Retry 1/9] {"code":429} Retry in 2 hours. Retrying in 5s...'}, {"wait": None}],
         [{"wait": {"log": OPENCODE_ERROR}}],
+        [{"log": OPENCODE_ERROR}, build_finished_call("read"), {"wait": None}],
     ],
 )
 def test_usage_limit_pauses_the_engine_until_its_reset_even_if_the_agent_keeps_retrying(

@@ -4,5 +4,5 @@
 reads prompts and notes from stdin, and prints one `EngineEvent` per line. Everything that the agent
 sends is untrusted. The driver offers it neither files nor a terminal, and opens no path for it.
 
-The worker imports only `job`, `permissions` and their dependencies, which do not load the SDK.
+The worker imports only `permissions` and its dependencies, which do not load the SDK.
 """

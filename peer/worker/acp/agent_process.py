@@ -16,7 +16,7 @@ from peer.platform.processes import KILL, TERMINATE, get_detached_options, signa
 from peer.platform.programs import require_program, restrict_search_path
 from peer.tasks.environment import TASK_VARIABLE
 from peer.worker.acp.fields import Json
-from peer.worker.acp.job import AGENT_VARIABLE_PREFIX, Job
+from peer.worker.engines.acp_job import AGENT_VARIABLE_PREFIX, Job
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024  # An edit's message has the file before and after it.
 _MAX_LOG_LINE_CHARS = 4_000

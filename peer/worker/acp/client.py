@@ -19,10 +19,10 @@ from peer.core.clock import SystemClock
 from peer.worker.acp import failures, permissions
 from peer.worker.acp.agent_process import AgentProcess
 from peer.worker.acp.fields import Json, get_field, get_text, list_objects
-from peer.worker.acp.job import Job
 from peer.worker.acp.reporter import Reporter, print_event
 from peer.worker.acp.session_setup import initialize_agent, open_session, select_model
 from peer.worker.acp.tool_calls import ToolCall
+from peer.worker.engines.acp_job import Job
 from peer.worker.engines.base import EngineEvent
 
 MAX_PROVIDER_ERRORS = 3  # In a row, without any progress.
@@ -31,6 +31,7 @@ MAX_REJECTION_PROMPTS = 3
 _CANCEL_GRACE_S = 10
 _STOP_GRACE_S = 1.5
 _POLL_S = 0.1
+_LOG_LEAD_S = 2  # A line on stderr can overtake the updates that preceded it.
 _CANCELLED: Json = {"outcome": {"outcome": "cancelled"}}
 _STEERED = (
     "Your turn was paused to pass on the message above; a call that was cancelled has not run."
@@ -69,7 +70,7 @@ class AgentClient:
         self._cancelled_at_s: float | None = None
         self._was_rejected = False
         self._provider_errors: list[str] = []
-        self._provider_error_at_s = 0.0
+        self._provider_error_at_s = self._stale_until_s = 0.0
 
     async def open(self, server: Sequence[str]) -> bool:
         """Start the session, given the command of its tools. Return False if it has been lost."""
@@ -174,7 +175,8 @@ class AgentClient:
             return self._outcome is not None
         silence_s = now_s - self._provider_error_at_s
         # An error that is not retried ends the prompt at once, with a better description.
-        if self._provider_errors and self._outcome is None and silence_s > 1:
+        is_retrying = self._provider_errors and silence_s > 1
+        if is_retrying and self._outcome is None and not self._reporter.list_open_calls():
             failure = failures.describe_retried_error(self._provider_errors[-1])
             wait_s = (failure.reset_at_ms - SystemClock().wall_ms()) / 1000
             is_hopeless = len(self._provider_errors) >= MAX_PROVIDER_ERRORS
@@ -199,6 +201,11 @@ class AgentClient:
         """Watch the agent's stderr for failed model requests."""
         if error := failures.find_retried_error_in_log(line):
             self._count_provider_error(error)
+            self._stale_until_s = asyncio.get_running_loop().time() + _LOG_LEAD_S
+
+    def _note_progress(self) -> None:
+        if asyncio.get_running_loop().time() >= self._stale_until_s:
+            self._provider_errors.clear()
 
     def _count_provider_error(self, error: str) -> None:
         if len(self._provider_errors) < MAX_PROVIDER_ERRORS:
@@ -222,17 +229,17 @@ class AgentClient:
     async def _handle_update(self, update: Json) -> None:
         match update.get("sessionUpdate"):
             case "agent_message_chunk":
-                self._provider_errors.clear()
+                self._note_progress()
                 self._reporter.add_chunk(update)
             case "agent_thought_chunk":
                 thought = get_text(update, "content", "text")
                 if error := failures.find_retried_error_in_thought(thought):
                     self._count_provider_error(error)
                 elif not get_field(update, "_meta", "retry"):
-                    self._provider_errors.clear()
+                    self._note_progress()
                 self._reporter.count_chunk()
             case "tool_call" | "tool_call_update":
-                self._provider_errors.clear()
+                self._note_progress()
                 call = self._reporter.report_call(update)
                 if update.get("status") == "completed":
                     await self._handle_completed_call(call)

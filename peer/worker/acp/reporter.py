@@ -6,8 +6,8 @@ import sys
 
 from peer.tasks.transcript import EntryKind, TranscriptEntry, summarize_call
 from peer.worker.acp.fields import Json, get_field, get_number, get_text, list_objects
-from peer.worker.acp.job import Job
 from peer.worker.acp.tool_calls import ToolCall, describe_output
+from peer.worker.engines.acp_job import Job
 from peer.worker.engines.base import EngineEvent
 from peer.worker.engines.driver import encode_event
 

@@ -11,7 +11,7 @@ from acp.connection import Connection
 from peer.core.version import VERSION
 from peer.worker.acp.failures import describe_request_error
 from peer.worker.acp.fields import Json, get_field, get_text, list_objects
-from peer.worker.acp.job import SERVER_NAME, Job
+from peer.worker.engines.acp_job import SERVER_NAME, Job
 from soma_protocol.errors import UsageError
 
 # The ID is stored, and is later passed to the agent's own interface as an argument.

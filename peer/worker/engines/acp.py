@@ -8,7 +8,7 @@ from pathlib import Path
 
 from peer.core.version import python_command
 from peer.sandbox.launch import Launch
-from peer.worker.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
+from peer.worker.engines.acp_job import AGENT_VARIABLE_PREFIX, Job, encode_job
 from peer.worker.engines.acp_profiles import AcpProfile
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.engines.driver import decode_event
