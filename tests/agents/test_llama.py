@@ -56,22 +56,26 @@ def create_client(url: str) -> ModelClient:
     return ModelClient(provider, "", "", print)
 
 
-def test_local_model_writes_a_file_with_a_tool_at_no_cost(account: AgentAccount, url: str) -> None:
+def test_local_model_runs_a_command_and_gets_its_result_at_no_cost(
+    account: AgentAccount, url: str
+) -> None:
     account.env["PEER_NAME"] = "core"
     account("config", "set", "providers.llama.url", url)
-    text = 'Call the tool write_file with the path "hello.txt" and the content "hello".'
+    text = 'Use the tool shell with the command "touch hello.txt".'
     task_id = account("do", "--json", "--private", "--engine", "llama", text).json["id"]
-    # A small model may never call `finish`, so only the first attempt is awaited.
+    folder = account.get_peer_dir("core") / "tasks" / task_id
+    # A small model may never call `finish`, so only its reply to the first result is awaited.
     while True:
         task = account("task", "show", task_id, "--json").json
-        if task["state"] in ("done", "failed") or task["tries"] or "unavailable" in str(task):
+        log = "".join(path.read_text() for path in folder.glob("session-*.jsonl"))
+        if log.count('"role": "assistant"') > 1 or task["state"] not in ("open", "running"):
             break
         time.sleep(5)
-    folder = account.get_peer_dir("core") / "tasks" / task_id
-    print(task["state"], *(path.read_text() for path in folder.glob("session-*.jsonl")))
-    assert (folder / "work" / "hello.txt").read_text().strip() == "hello"
+    assert (folder / "work" / "hello.txt").exists(), (task, log)
+    assert log.count('"role": "assistant"') > 1
     assert task["tokens"] > 0
     assert not task["cost"]
+    print(log)
 
 
 def test_server_enforces_the_schema_of_an_answer(url: str) -> None:

@@ -53,6 +53,9 @@ A command-line option overrides the environment, which overrides the file, which
 default. `peer config show` lists the source of each value. An unknown name or an invalid value is
 never ignored: it stops a tick with exit code 2.
 
+The settings `providers.NAME.*`, whose names you choose, are described in
+[Use a model API or a local model](../guides/engines.md#use-a-model-api-or-a-local-model).
+
 | setting | default | description | environment variable |
 |---|---|---|---|
 """

@@ -120,10 +120,10 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
             return
 
 
-async def _main() -> None:
+async def _run_driver() -> None:
     async with AsyncExitStack() as stack:
         await _run_job(json.loads(sys.argv[1]), stack)
 
 
 if __name__ == "__main__":
-    asyncio.run(_main())
+    asyncio.run(_run_driver())

@@ -125,7 +125,7 @@ class ApiAgent:
             if reply.refusal:
                 raise ModelError(f"the model refused to answer ({reply.refusal})")
             if reply.is_truncated:
-                setup.client.make_room(messages)
+                setup.client.make_room(messages, reply)
             elif message.text or message.calls or self._has_submitted:
                 return message
             reminder = [Message("user", _TRUNCATED if reply.is_truncated else _EMPTY)]

@@ -156,12 +156,12 @@ class ModelClient:
             if reply.message.calls or not self._detect_ignored_tools(request, response):
                 return reply
 
-    def make_room(self, messages: Sequence[Message]) -> None:
+    def make_room(self, messages: Sequence[Message], truncated: ModelReply) -> None:
         """React to a truncated reply: first ask for a higher output limit, then trim the input."""
         if self._provider.shape == "openai" and not self._has_raised_limit:
             self._has_raised_limit = True
             self.dialect.limit_field = "max_tokens"
-        else:
+        elif truncated.output_tokens < self.dialect.output_tokens:  # The context has ended.
             self._reduce_context(messages)
 
     def _build_request(
@@ -263,6 +263,8 @@ class ModelClient:
         return replace(
             reply,
             message=replace(reply.message, text=text, calls=calls),
+            # A resumed session requests this name, and a gateway may not accept the one it reports.
+            model=self._model or reply.model,
             input_tokens=reply.input_tokens or len(json.dumps(request)) // _CHARS_PER_TOKEN,
             output_tokens=reply.output_tokens
             or measure_replies([reply.message]) // _CHARS_PER_TOKEN,
@@ -276,10 +278,14 @@ class ModelClient:
         text = rejection.text
         if rejection.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.TOO_MANY_REQUESTS):
             return False
-        if _OUTPUT_LIMIT.search(text) and self._adapt_output_limit(text):
-            return True
+        is_about_limit = bool(_OUTPUT_LIMIT.search(text))
         if _is_context_full(rejection):
-            return self._reduce_context(messages)
+            # The output limit counts towards the context, and shrinks only if the input cannot.
+            return self._reduce_context(messages) or (
+                is_about_limit and self._adapt_output_limit(text)
+            )
+        if is_about_limit and self._adapt_output_limit(text):
+            return True
         if "tools" in request and _NO_TOOLS.search(text):
             self._describe_tools_in_prompt()
         elif {"response_format", "output_config"} & set(request) and (

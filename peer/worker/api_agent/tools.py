@@ -158,7 +158,8 @@ class ToolProcess:
 
     def close(self) -> None:
         """End the process, if it is running."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None:
             process.terminate()
             with suppress(subprocess.TimeoutExpired):
