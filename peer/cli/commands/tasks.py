@@ -8,6 +8,7 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.cli.task_watch import TaskWatch, watch_tasks
 from peer.core.labels import parse_label
 from peer.core.text import one_line
 from peer.formatting import output
@@ -15,13 +16,17 @@ from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import describe_task_state, format_state_name, format_task_table
 from peer.views.models import Task
 from peer.views.tasks import HIDDEN_STATES, list_tasks_to_merge
+from soma_protocol.errors import UsageError
 
 _MAX_QUESTION_CHARS = 300
 
 
 @click.command(
     epilog=output.format_examples(
-        "peer tasks", "peer tasks --all --label docs", "peer tasks --count --as core --json"
+        "peer tasks",
+        "peer tasks --watch",
+        "peer tasks --all --label docs",
+        "peer tasks --count --as core --json",
     )
 )
 @click.option("--all", "include_all", is_flag=True, help="Include finished and stopped tasks")
@@ -34,13 +39,22 @@ _MAX_QUESTION_CHARS = 300
     metavar="N",
     help="Maximum number of tasks  [default: 20]",
 )
+@click.option("--watch", is_flag=True, help="Show a live table until Ctrl-C")
 @common_options
-def command(invocation: Invocation, include_all: bool, label: str, count: bool, limit: int) -> None:
+def command(
+    invocation: Invocation, *, include_all: bool, label: str, count: bool, limit: int, watch: bool
+) -> None:
     """List unfinished, failed and unmerged tasks, newest first.
 
     A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
+    In a pipe, --watch prints a line for each change; with --json, each line is a JSON document.
     """
+    if watch and count:
+        raise UsageError("--watch and --count cannot be combined; use only one")
     peer = invocation.open_peer()
+    if watch:
+        watch_tasks(invocation, TaskWatch(peer, everything=include_all, label=label, limit=limit))
+        return
     peer.sync_tasks()
     if peer.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(peer.warning)}")

@@ -1,0 +1,175 @@
+"""Follow the list of tasks for `peer tasks --watch`.
+
+A terminal gets a table that is redrawn in place. Any other output gets one line for each change.
+The tasks are read again only if the database has changed, and the shared folder is polled only if
+another peer has one of the user's tasks.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+
+import click
+
+from peer.api.peer import Peer
+from peer.cli.invocation import Invocation
+from peer.core.clock import sleep_ms
+from peer.core.text import one_line
+from peer.formatting import output
+from peer.formatting.live_tasks import LiveTask, format_live_table
+from peer.formatting.tasks import describe_task_state
+from peer.platform.screen import open_screen
+from peer.platform.terminal import is_output_closed, is_terminal
+from peer.tasks.paths import LOG, get_task_dir
+from peer.views.models import Task
+from peer.views.tasks import summarize_task
+from soma_protocol.errors import NotFoundError, SomaError
+
+_FRAME_MS = 250
+_LOG_INTERVAL_MS = 1_000
+_SYNC_INTERVAL_MS = 2_000
+_RELOAD_INTERVAL_MS = 10_000  # A worker's death changes nothing in the database.
+_MERGE_INTERVAL_MS = 60_000  # Noticing a merge by hand runs git.
+# Each millisecond of a step delays its next run by this much, to spare a slow drive.
+_WAIT_PER_STEP_MS = 10
+_LOG_TAIL_BYTES = 4_096
+_MAX_ACTIVITY_CHARS = 300
+
+
+class TaskWatch:
+    """The tasks that match some filters. A task that ends while it is watched stays in the list."""
+
+    def __init__(self, peer: Peer, *, everything: bool, label: str, limit: int) -> None:
+        self.peer = peer
+        self._list_tasks = lambda: peer.tasks(everything=everything, label=label, limit=limit)
+        self._limit = limit
+        self._tasks: list[Task] = []
+        self._peer_names: dict[str, str] = {}
+        self._live_tasks: list[LiveTask] = []
+        self._stamp: object = None
+        self._due_ms: dict[str, int] = {}
+
+    def poll(self) -> list[LiveTask]:
+        """Return the current tasks, after doing whichever reading is due."""
+        self._run_if_due(self.peer.sync_tasks, _SYNC_INTERVAL_MS)
+        self._run_if_due(self._refresh_merges, _MERGE_INTERVAL_MS)
+        self._run_if_due(self._force_reload, _RELOAD_INTERVAL_MS)
+        self._run_if_due(self._read_tasks, _LOG_INTERVAL_MS)
+        return self._live_tasks
+
+    def _run_if_due(self, step: Callable[[], None], interval_ms: int) -> None:
+        clock = self.peer.context.clock
+        started_ms = clock.monotonic_ms()
+        if started_ms >= self._due_ms.get(step.__name__, started_ms):
+            step()
+            wait_ms = min(_WAIT_PER_STEP_MS * (clock.monotonic_ms() - started_ms), 10_000)
+            self._due_ms[step.__name__] = started_ms + max(interval_ms, wait_ms)
+
+    def _refresh_merges(self) -> None:
+        with suppress(SomaError):  # The tasks are shown even if a repository is gone.
+            self.peer.refresh_merges()
+
+    def _force_reload(self) -> None:
+        self._stamp = None
+
+    def _read_tasks(self) -> None:
+        stamp = self.peer.home.db.get_change_stamp("task", "session", "neighbour")
+        if stamp != self._stamp:
+            self._stamp = stamp
+            tasks = {task.id: task for task in self._list_tasks()}
+            for task in self._tasks:
+                if task.id not in tasks:
+                    with suppress(NotFoundError):
+                        stored = self.peer.home.tasks.get(task.id)
+                        tasks[task.id] = summarize_task(self.peer.context, stored)
+            self._tasks = [*tasks.values()][: self._limit]
+            self._peer_names = {task.id: self._name_peer(task) for task in self._tasks}
+        self._live_tasks = [
+            LiveTask(
+                task,
+                self._peer_names[task.id],
+                one_line(self._find_activity(task), _MAX_ACTIVITY_CHARS),
+            )
+            for task in self._tasks
+        ]
+
+    def _name_peer(self, task: Task) -> str:
+        """Return the peer that runs or ran a task, or the peer or squad for which it is queued."""
+        if task.worker and task.state not in ("submitted", "waiting", "open"):
+            return task.worker
+        options = self.peer.home.tasks.get(task.id).options
+        if options.on:
+            return self.peer.context.short_name(options.on)
+        return f"squad {options.squad}" if options.squad else self.peer.name
+
+    def _find_activity(self, task: Task) -> str:
+        if task.state == "running" and not task.pending_action and not task.is_taken_by_user:
+            # Another peer sends its log only when the attempt ends.
+            is_local = task.worker == self.peer.name
+            if is_local and task.lifecycle not in ("stuck", "dead"):
+                return _read_last_line(os.path.join(get_task_dir(self.peer.context, task.id), LOG))
+        if task.question is not None:
+            return f"asks: {task.question}"
+        if task.state == "done" and not task.is_unmerged:
+            return task.result or ""
+        return describe_task_state(task)
+
+
+def _read_last_line(path: str) -> str:
+    """Return the last line of a log that is not blank, or "" if there is none."""
+    try:
+        with open(path, "rb") as file:
+            file.seek(max(os.fstat(file.fileno()).st_size - _LOG_TAIL_BYTES, 0))
+            lines = file.read(_LOG_TAIL_BYTES).decode(errors="replace").strip().splitlines()
+    except OSError:
+        return ""
+    return lines[-1] if lines else ""
+
+
+def watch_tasks(invocation: Invocation, watch: TaskWatch) -> None:
+    """Show the tasks until Ctrl-C is pressed or the output has no reader."""
+    has_screen = is_terminal(sys.stdout) and os.environ.get("TERM") != "dumb"
+    with suppress(KeyboardInterrupt):
+        if has_screen and not invocation.json:
+            _draw_table(watch)
+        else:
+            _print_changes(watch, as_json=invocation.json)
+
+
+def _draw_table(watch: TaskWatch) -> None:
+    has_colour = click.get_current_context().color is not False
+    clock = watch.peer.context.clock
+    drawn = None
+    lines: list[str] = []
+    with open_screen() as screen:
+        while not is_output_closed():
+            tasks = watch.poll()
+            inputs = (tasks, screen.get_size(), clock.wall_ms() // 1000 * 1000)
+            if inputs != drawn:
+                drawn = inputs
+                lines = format_live_table(*inputs, watch.peer.warning or "")
+                lines = lines if has_colour else [click.unstyle(line) for line in lines]
+            screen.draw(lines)
+            sleep_ms(_FRAME_MS)
+
+
+def _print_changes(watch: TaskWatch, *, as_json: bool) -> None:
+    printed: dict[str, str] = {}
+    warning = None
+    while not is_output_closed():
+        tasks = watch.poll()
+        if watch.peer.warning not in (None, warning):
+            output.print_note(f"peer: {output.sanitize_line(watch.peer.warning or '')}")
+        warning = watch.peer.warning
+        lines = {
+            live.task.id: output.encode_json(live.to_json()) if as_json else live.format_line()
+            for live in reversed(tasks)
+        }
+        for task_id, line in lines.items():
+            if printed.get(task_id) != line:
+                click.echo(line)
+        printed = lines
+        sleep_ms(_LOG_INTERVAL_MS)
