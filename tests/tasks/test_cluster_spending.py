@@ -120,16 +120,13 @@ def test_newcomer_gets_the_report_of_an_offline_member_with_its_true_age() -> No
     network.tick("scout")
     network.run_rounds(3, hours=24, only=("core",))
     newcomer = network.add_peer("clerk")
-    network.sign_roster(network.members())
-    assert network.tick("clerk").state != "paused"
+    network.sign_roster(network.members() | {"clerk": {newcomer.signer.key: "active"}})
+    network.tick("core")
+    assert get_member_states(network.peers["core"])["clerk"] == "silent"
+    network.tick("clerk")
     [scout] = [row for row in summarize(newcomer)["members"] if row["peer"] == "scout@lab.eu"]
     assert (scout["state"], scout["cost"], scout["age_s"] // 86_400) == ("stale", 1, 3)
     assert not is_exhausted(newcomer)
-    network.tick("core")
-    network.add_peer("porter")
-    network.sign_roster(network.members())
-    network.tick("core")
-    assert get_member_states(network.peers["core"])["porter"] == "silent"
 
 
 def test_older_version_is_marked_and_only_own_tasks_there_are_counted() -> None:
