@@ -131,9 +131,9 @@ crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
 
-agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm and tmux)
-	@for program in npm tmux git bwrap socat rg; do command -v $$program >/dev/null || { echo >&2 \
-	  "$$program is missing (Debian: apt-get install npm tmux git bubblewrap socat ripgrep)"; \
+agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm, tmux and nginx)
+	@for program in npm tmux git bwrap socat rg nginx; do PATH="$$PATH:/usr/sbin" command -v $$program >/dev/null || { echo >&2 \
+	  "$$program is missing (Debian: apt-get install npm tmux git bubblewrap socat ripgrep nginx)"; \
 	  exit 1; }; done
 	npm install --silent --no-audit --no-fund --prefix build/agents \
 	  @anthropic-ai/claude-code@latest @openai/codex@latest @google/gemini-cli@latest \
@@ -141,7 +141,7 @@ agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm and 
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.agents
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
-	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a.py -k official
+	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a_proxy.py
 
 check: format-check lint types layers sample-is-current networks test-all  ## Run every check that a change must pass
 

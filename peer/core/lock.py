@@ -22,6 +22,7 @@ TICK_LOCK = "lock"
 DAEMON_LOCK = "run.lock"  # Held by the daemon's supervisor.
 SIGNING_LOCK = "sign.lock"
 WEB_LOCK = "web.lock"  # Held by the dashboard's server.
+A2A_LOCK = "a2a.lock"  # Held by the server for A2A clients.
 _RETRY_INTERVAL_MS = 50
 _MAX_ATTEMPTS = 6_000  # Five minutes in total, because the holder may be waiting for a passphrase.
 _POLL_LOCK = "glance.lock"

@@ -447,6 +447,7 @@ def send_items(
     encrypt: bool = False,
     depth: int = 0,
     in_transaction: Callable[[], None] | None = None,
+    record_ids: Callable[[Sequence[str]], None] | None = None,
 ) -> Sent:
     """Send each body to each recipient, or queue it if the shared folder is unavailable.
 
@@ -464,6 +465,7 @@ def send_items(
         encrypt: Whether to encrypt each item for its recipient.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         in_transaction: A callback to run in the transaction that stores the items.
+        record_ids: Another such callback, which gets the ids of the items.
 
     Raises:
         NotFoundError: A recipient, or a session of the local peer, is unknown.
@@ -500,7 +502,9 @@ def send_items(
                 sender=describe_sender(peer) if is_message and depth == 0 else SenderFields(),
             )
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
-        return _send_composed(peer, composed, options, in_transaction, reachable=reachable)
+        return _send_composed(
+            peer, composed, options, in_transaction, record_ids, reachable=reachable
+        )
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
 
@@ -605,6 +609,7 @@ def _send_composed(
     composed_by_recipient: dict[Recipient, list[ComposedItem]],
     options: ItemOptions,
     in_transaction: Callable[[], None] | None,
+    record_ids: Callable[[Sequence[str]], None] | None,
     *,
     reachable: bool,
 ) -> Sent:
@@ -619,6 +624,8 @@ def _send_composed(
     def store_local_rows() -> None:
         if in_transaction is not None:
             in_transaction()
+        if record_ids is not None:
+            record_ids([entry.item.id for entry in all_entries])
         _store_internal_items(peer, internal_entries)
         for entry in all_entries:
             record_sent(peer, entry.item.id, entry.kinds[-1], options.sender)

@@ -21,6 +21,7 @@ SESSION_TTL_MS = 30 * DAY_MS
 A2A_TOKEN_TTL_MS = 30 * DAY_MS
 _HOST_KEY = "web_host"
 _ADDRESS_KEY = "web_address"
+_A2A_URL_KEY = "a2a_url"
 _LOGIN_PREFIX = "web_link:"
 # Earlier versions also gave A2A clients sessions, under "web_session:". Those must stay invalid.
 _SESSION_PREFIX = "dashboard_session:"
@@ -50,6 +51,14 @@ def sync_dashboard_address(home: Home, address: str | None = None) -> str | None
         with home.transaction():
             home.state.put(_ADDRESS_KEY, address)
     return home.state.get_text(_ADDRESS_KEY)
+
+
+def sync_a2a_url(home: Home, url: str | None) -> str | None:
+    """Return the base URL of the server for A2A clients, after storing `url` if it is given."""
+    if url is not None:
+        with home.transaction():
+            home.state.put(_A2A_URL_KEY, url)
+    return home.state.get_text(_A2A_URL_KEY)
 
 
 def issue_login_token(home: Home, clock: Clock, entropy: Entropy) -> str:
@@ -94,6 +103,14 @@ def issue_a2a_token(home: Home, clock: Clock, entropy: Entropy) -> str:
 def is_valid_a2a_token(home: Home, token: str, clock: Clock) -> bool:
     """Return whether `token` is the current, unexpired token of the Agent2Agent (A2A) endpoint."""
     return clock.wall_ms() < home.state.get_int(_secret_key(_A2A_TOKEN_PREFIX, token))
+
+
+def has_a2a_token(home: Home, clock: Clock) -> bool:
+    """Return whether the Agent2Agent (A2A) endpoint has an unexpired token."""
+    return any(
+        clock.wall_ms() < home.state.get_int(_A2A_TOKEN_PREFIX + digest)
+        for digest in home.state.list_suffixes(_A2A_TOKEN_PREFIX)
+    )
 
 
 def _issue_secret(home: Home, prefix: str, now_ms: int, ttl_ms: int, entropy: Entropy) -> str:

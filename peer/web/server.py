@@ -1,8 +1,8 @@
 """The HTTP server of `peer web`: authentication, routing, startup and shutdown.
 
 It listens only on the loopback interface. The host, origin and credential are checked before any
-data is read, and every response forbids third-party scripts and framing. Paths under `/a2a/` accept
-only the A2A bearer token; all other paths accept only a session cookie.
+data is read, and every response forbids third-party scripts and framing. The only credential is a
+session cookie; A2A clients have their own server, `a2a_server`.
 
 A GET only sets read markers and does the bookkeeping of `peer task show`. Each request opens its
 own `Peer` in the thread that serves it. Forms are idempotent: each has an id and is executed only
@@ -39,7 +39,6 @@ from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.text import JsonModel
 from peer.daemon.upgrade import is_installation_replaced
-from peer.integrations import a2a
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
 from peer.web import actions, auth, events, json_api, pages, review
@@ -57,7 +56,6 @@ _REPLACED = PlainTextResponse(
     503,
 )
 _COOKIE = "peer"
-_A2A_PREFIX = "/a2a/"
 _CONTENT_SECURITY_POLICY = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self';"
     " form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
@@ -122,14 +120,6 @@ class Dashboard:
                 self._sessions.add(session)
             return is_valid
 
-    def accepts_a2a_token(self, token: str) -> bool:
-        """Return whether `token` grants access to the Agent2Agent (A2A) endpoint.
-
-        The result is not cached, so revocation is immediate.
-        """
-        with closing(open_home_in(self.folder)) as home:
-            return auth.is_valid_a2a_token(home, token, self.clock)
-
     def get_form_result(self, form_id: str) -> FormResult | None:
         """Return the result of a form that was already executed, or None."""
         return self._form_results.get(form_id)
@@ -175,24 +165,8 @@ class AuthMiddleware:
         if request.headers.getlist("host") != [self._dashboard.address]:
             reason = f"Wrong host name; the dashboard is at {self._dashboard.origin}"
             return PlainTextResponse(reason, 403)
-        # The router matches on the scope's path, so the credential must be chosen by it too.
-        if request.scope["path"].startswith(_A2A_PREFIX):
-            return await self._check_a2a_request(request)
         rejection = await self._get_rejection_reason(request)
         return None if rejection is None else PlainTextResponse(rejection, 403)
-
-    async def _check_a2a_request(self, request: Request) -> Response | None:
-        if request.headers.getlist("origin") not in ([], [self._dashboard.origin]):
-            return PlainTextResponse("Requests from other websites are not allowed", 403)
-        scheme, _, token = request.headers.get("authorization", "").partition(" ")
-        is_bearer = scheme.lower() == "bearer"
-        if is_bearer and await run_in_threadpool(self._dashboard.accepts_a2a_token, token):
-            return None
-        reason = (
-            "The agent-to-agent (A2A) token is missing, revoked or expired; create one with `peer "
-            "web --a2a`"
-        )
-        return PlainTextResponse(reason, 401, {"www-authenticate": "Bearer"})
 
     async def _get_rejection_reason(self, request: Request) -> str | None:
         origins = request.headers.getlist("origin")
@@ -228,12 +202,6 @@ def create_app(dashboard: Dashboard) -> ASGIApp:
     other_routes = [
         Route("/enter", partial(_handle_login, dashboard), methods=["GET"]),
         Route("/live", partial(_handle_events, dashboard), methods=["GET"]),
-        Route(
-            "/a2a/{name}/.well-known/agent-card.json",
-            partial(_handle_agent_card, dashboard),
-            methods=["GET"],
-        ),
-        Route("/a2a/{name}", partial(_handle_a2a_call, dashboard), methods=["POST"]),
     ]
     return AuthMiddleware(
         Starlette(routes=[*other_routes, *static_routes, *api_routes, *page_routes, *form_routes]),
@@ -304,36 +272,18 @@ def _serialize_model(record: JsonModel) -> object:
     return record.to_json()
 
 
-async def _handle_agent_card(dashboard: Dashboard, request: Request) -> Response:
-    def handler(peer: Peer, query: json_api.Query, name: str) -> object:
-        return a2a.build_agent_card(peer, name, f"{dashboard.origin}/a2a/{name}")
-
-    return await _handle_json(dashboard, handler, request)
-
-
-async def _handle_a2a_call(dashboard: Dashboard, request: Request) -> Response:
-    data = await _read_body(request)
-    if data is None:
-        return _BODY_TOO_LARGE
-
-    def handler(peer: Peer, query: json_api.Query, name: str) -> object:
-        return a2a.handle_rpc_call(peer, name, data)
-
-    return await _handle_json(dashboard, handler, request)
-
-
-async def _read_body(request: Request) -> bytes | None:
-    """Return a request's body, or None if it exceeds `MAX_BODY_BYTES`."""
+async def read_body(request: Request, max_bytes: int) -> bytes | None:
+    """Return a request's body, or None if it exceeds `max_bytes`."""
     data = b""
     async for chunk in request.stream():
         data += chunk
-        if len(data) > MAX_BODY_BYTES:
+        if len(data) > max_bytes:
             return None
     return data
 
 
 async def _handle_form(dashboard: Dashboard, handler: FormHandler, request: Request) -> Response:
-    data = await _read_body(request)
+    data = await read_body(request, MAX_BODY_BYTES)
     if data is None:
         return _BODY_TOO_LARGE
     form = dict(parse_qsl(data.decode(errors="replace"), keep_blank_values=True))
@@ -385,16 +335,27 @@ def open_listening_socket(port: int) -> socket:
     return listener
 
 
-def serve_dashboard(dashboard: Dashboard, listener: socket) -> None:
-    """Serve the dashboard on a listening socket until a signal stops it."""
+def create_server(app: ASGIApp) -> uvicorn.Server:
+    """Create a quiet HTTP server for an application. It ignores the headers of proxies."""
     config = uvicorn.Config(
-        create_app(dashboard),
+        app,
         log_level="error",
         access_log=False,
         server_header=False,
+        proxy_headers=False,
         lifespan="off",
         timeout_graceful_shutdown=2,
     )
-    dashboard.server = uvicorn.Server(config)
+    return uvicorn.Server(config)
+
+
+def run_server(server: uvicorn.Server, listener: socket) -> None:
+    """Serve on a listening socket until a signal stops the server."""
     with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop.
-        dashboard.server.run([listener])
+        server.run([listener])
+
+
+def serve_dashboard(dashboard: Dashboard, listener: socket) -> None:
+    """Serve the dashboard on a listening socket until a signal stops it."""
+    dashboard.server = create_server(create_app(dashboard))
+    run_server(dashboard.server, listener)

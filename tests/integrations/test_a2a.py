@@ -1,113 +1,97 @@
-"""Tests of the `/a2a/NAME` endpoint, through which A2A clients message peers."""
+"""Tests of the A2A server, in this process. No scheduler runs, so the server has to tick."""
 
 from __future__ import annotations
 
-import asyncio
+import base64
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
+from starlette.testclient import TestClient
 
 from peer.api.peer import Peer
 from peer.core import lock
-from peer.web import actions, auth, pages
+from peer.core.context import Context
+from peer.integrations.a2a import ledger, rpc
+from peer.locator import Locator
+from peer.storage.tasks import Task
+from peer.tasks import confinement, permissions
+from peer.tasks.context_files import collect_context_files
+from peer.tasks.paths import RESULT_DIR, get_task_dir
+from peer.web import a2a_server, actions, auth, pages
 from peer.web.json_api import JSON_ROUTES
-from tests.support.peer_cli import PeerCli, make_network
-from tests.support.web_client import ORIGIN, WebClient
+from peer.worker.outcome import AttemptOutcome
+from soma_protocol.errors import HomeError
+from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
+from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
+from tests.support.web_client import WebClient
 
-ENDPOINT = f"{ORIGIN}/a2a/core"
-CARD = f"{ENDPOINT}/.well-known/agent-card.json"
+__all__ = ["cli"]  # A fixture.
+
+ADDRESS = "127.0.0.1:8421"
+WELL_KNOWN = "/.well-known/agent-card.json"
+CARD = f"/a2a/core{WELL_KNOWN}"
+TASKS = "core/tasks"
+PUBLIC_URL = "https://example.org/team"
+HELLO = {"parts": [{"text": "hello"}]}
+
+
+class Client:
+    """An A2A client with a new token, and the server that it calls."""
+
+    def __init__(
+        self, cli: PeerCli, name: str = "scout", public_url: str = "", exposed: Sequence[str] = ()
+    ) -> None:
+        self.located = Locator(home=str(cli.home), name=name, environment={}).identity()
+        self.gateway = a2a_server.Gateway(*self.located, ADDRESS, public_url, exposed)
+        self.stranger = TestClient(self.gateway, base_url=f"http://{ADDRESS}")
+        self.http = TestClient(self.gateway, base_url=f"http://{ADDRESS}")
+        with self.open_peer() as peer:
+            self.token = auth.issue_a2a_token(peer.home, peer.context.clock, peer.context.entropy)
+        self.http.headers["authorization"] = f"Bearer {self.token}"
+
+    def open_peer(self) -> Peer:
+        return Peer(*self.located)
+
+    def post(self, method: str, to: str = "core", **params: Any) -> Any:
+        request = {"jsonrpc": "2.0", "id": 7, "method": method, "params": params}
+        return self.http.post(f"/a2a/{to}", json=request)
+
+    def call(self, method: str, to: str = "core", **params: Any) -> Any:
+        """Return the result of a call, or the code of its error."""
+        response = self.post(method, to, **params).json()
+        assert response["id"] == 7
+        return response["result"] if "result" in response else response["error"]["code"]
+
+    def send(self, text: str, to: str = "core", *, waits: bool = False, **fields: Any) -> Any:
+        """Return the task for a message whose id is its text, or the code of the error."""
+        message = {"messageId": text, "role": "ROLE_USER", "parts": [{"text": text}]} | fields
+        options = {} if waits else {"configuration": {"returnImmediately": True}}
+        result = self.call("SendMessage", to, message=message, **options)
+        return result if isinstance(result, int) else result["task"]
 
 
 @pytest.fixture
-def cli(tmp_path: Path) -> PeerCli:
-    return make_network(tmp_path)
+def client(cli: PeerCli) -> Client:
+    return Client(cli)
 
 
 @pytest.fixture
-def scout(cli: PeerCli) -> WebClient:
-    return WebClient(cli, "scout").use_a2a_token()
+def background(cli: PeerCli) -> Iterator[ThreadPoolExecutor]:
+    with ThreadPoolExecutor() as pool:
+        yield pool
+        Client(cli)  # A new token ends the calls that still wait.
 
 
-def reply_as_core(cli: PeerCli, text: str) -> str:
-    """Reply to the only message in core's inbox, and return that message's text."""
-    with Peer.open(home=str(cli.home), name="core") as core:
-        [message] = core.inbox()
-        core.reply(message.id, text)
-        core.tick()
-        return message.text
+def get_state(task: Any) -> str:
+    return str(task["status"]["state"]).removeprefix("TASK_STATE_")
 
 
-def call_rpc(client: WebClient, method: str, to: str = "core", **params: Any) -> Any:
-    request = {"jsonrpc": "2.0", "id": 7, "method": method, "params": params}
-    response = client.client.post(f"/a2a/{to}", json=request)
-    assert response.json()["id"] == 7
-    return response.json()
-
-
-def test_a2a_message_reaches_inbox_and_task_completes_with_reply(
-    cli: PeerCli, scout: WebClient
-) -> None:
-    message = {"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "is it done?"}]}
-    task = call_rpc(scout, "SendMessage", message=message)["result"]["task"]
-    assert task["status"]["state"] == "TASK_STATE_SUBMITTED"
-    with scout.site.open_peer() as peer:
-        peer.tick()
-    assert reply_as_core(cli, "yes") == "is it done?"
-    task = call_rpc(scout, "GetTask", id=task["id"])["result"]
-    assert task["status"]["state"] == "TASK_STATE_COMPLETED"
-    assert [artifact["parts"] for artifact in task["artifacts"]] == [[{"text": "yes"}]]
-    again = call_rpc(scout, "SendMessage", message=message | {"contextId": task["contextId"]})
-    assert again["result"]["task"]["contextId"] == task["contextId"]
-    assert call_rpc(scout, "GetTask", "librarian", id=task["id"])["error"]["code"] == -32001
-
-
-def test_repeated_a2a_message_id_sends_no_duplicate(cli: PeerCli, scout: WebClient) -> None:
-    def send(client: WebClient, message_id: str) -> Any:
-        message = {"messageId": message_id, "parts": [{"text": "pay the bill"}]}
-        return call_rpc(client, "SendMessage", message=message)["result"]["task"]["id"]
-
-    first = send(scout, "1")
-    restarted = WebClient(cli, "scout").use_a2a_token()
-    assert first == send(restarted, "1") != send(restarted, "2")
-    with Peer.open(home=str(cli.home), name="core") as core:
-        assert len(core.inbox()) == 2
-
-
-def test_a2a_agent_description_lists_the_topics_that_the_peer_published_on(
-    cli: PeerCli, scout: WebClient
-) -> None:
-    with Peer.open(home=str(cli.home), name="core") as core:
-        core.share("copper conducts", topics=["metal"])
-        core.tick()
-    with scout.site.open_peer() as peer:
-        peer.tick()
-    card = scout.client.get(f"{ENDPOINT}/.well-known/agent-card.json").json()
-    assert card["skills"][0]["tags"] == ["metal"]
-    assert card["supportedInterfaces"][0]["url"] == ENDPOINT
-    scout.get("/a2a/nobody/.well-known/agent-card.json", 404)
-
-
-@pytest.mark.parametrize(
-    ("method", "params", "code"),
-    [
-        ("message/send", {}, -32601),
-        ("GetTask", {"id": "f" * 64}, -32001),
-        ("SendMessage", {}, -32602),
-        ("SendMessage", {"message": {"parts": 3}}, -32602),
-        ("SendMessage", {"message": {"parts": [{"text": "look"}, {"raw": "AAAA"}]}}, -32602),
-    ],
-)
-def test_invalid_a2a_call_returns_json_rpc_error_code(
-    scout: WebClient, method: str, params: dict[str, Any], code: int
-) -> None:
-    assert call_rpc(scout, method, **params)["error"]["code"] == code
-
-
-def test_a2a_token_is_rejected_by_every_dashboard_route(scout: WebClient) -> None:
-    """WEB-1."""
-    token = scout.client.headers["authorization"].removeprefix("Bearer ")
-    scout.client.cookies.set("peer", token)
+def list_dashboard_paths() -> tuple[list[str], list[str]]:
+    """Return the paths of the dashboard's pages, and those of its forms."""
     values = {
         "id": "abcd",
         "name": "core",
@@ -116,120 +100,301 @@ def test_a2a_token_is_rejected_by_every_dashboard_route(scout: WebClient) -> Non
         "decision": "approve",
     }
     paths = [path for path, _ in pages.PAGE_ROUTES] + [f"/api/{path}" for path, _ in JSON_ROUTES]
-    for path in [*paths, "/live", "/style.css", f"/enter?t={token}"]:
-        scout.get(path.format(**values), 403)
-    for path, _ in actions.FORM_ROUTES:
-        scout.post(path.format(**values), 403, form="1", text="noop")
-    scout.get("/a2a/%2e%2e/api/inbox", 404)
+    return (
+        [path.format(**values) for path in (*paths, "/live", "/style.css")],
+        [path.format(**values) for path, _ in actions.FORM_ROUTES],
+    )
 
 
-def test_dashboard_credentials_are_rejected_by_the_a2a_endpoint(cli: PeerCli) -> None:
-    """WEB-1."""
-    browser = WebClient(cli, "scout").log_in()
-    for secret in ("", browser.client.cookies["peer"], browser.issue_login_token()):
-        browser.client.headers["authorization"] = f"Bearer {secret}"
-        browser.get(CARD, 401)
-        browser.post("/a2a/core", 401)
-
-
-def test_a2a_token_is_rejected_once_replaced_or_expired(cli: PeerCli, scout: WebClient) -> None:
-    scout.get(CARD)
-    successor = WebClient(cli, "scout").use_a2a_token()
-    scout.get(CARD, 401)
-    successor.get(CARD)
-    expired_ms = successor.site.clock.wall_ms() + auth.A2A_TOKEN_TTL_MS
-    successor.site.clock.wall_ms = lambda: expired_ms  # type: ignore[method-assign]
-    successor.get(CARD, 401)
-
-
-@pytest.mark.parametrize("headers", [{"host": "evil.example"}, {"origin": "https://evil.example"}])
-def test_a2a_request_from_another_site_is_rejected(
-    scout: WebClient, headers: dict[str, str]
+def test_send_message_waits_for_the_reply_by_default(
+    cli: PeerCli, client: Client, background: ThreadPoolExecutor
 ) -> None:
-    assert scout.client.post("/a2a/core", json={}, headers=headers).status_code == 403
+    waiting = background.submit(client.send, "is it done?", waits=True)
+    wait_until(lambda: client.call("ListTasks")["tasks"])  # Other calls are served meanwhile.
+    assert reply_as_core(cli, "yes") == "is it done?"
+    task = waiting.result()
+    assert get_state(task) == "COMPLETED"
+    assert [artifact["parts"] for artifact in task["artifacts"]] == [[{"text": "yes"}]]
+    assert len(client.call("GetTask", id=task["id"], historyLength=1)["history"]) == 1
+    assert client.call("GetTask", "librarian", id=task["id"]) == -32001
+    assert client.call("CancelTask", id=task["id"]) == -32002
+    assert client.send("thanks", taskId=task["id"]) == -32004
+    follow_up = client.send("thanks", contextId=task["contextId"])
+    assert (follow_up["contextId"], get_state(follow_up)) == (task["contextId"], "SUBMITTED")
 
 
-def test_a2a_client_cannot_read_other_messages_of_its_peer(scout: WebClient) -> None:
-    with scout.site.open_peer() as peer:
-        [message_id] = peer.send("core", "typed by the owner").ids
-    assert call_rpc(scout, "GetTask", id=message_id)["error"]["code"] == -32001
+def test_task_asks_a_question_and_returns_its_result_and_files(
+    cli: PeerCli, client: Client, background: ThreadPoolExecutor
+) -> None:
+    form_squad(cli)
+    waiting = background.submit(client.send, "Paint it.", waits=True, metadata={"skill": "task"})
+    run_agent(cli, lambda peer, task: AttemptOutcome(question="Which colour?"))
+    task = waiting.result()
+    assert get_state(task) == "INPUT_REQUIRED"
+    assert task["status"]["message"]["parts"] == [{"text": "Which colour?"}]
+    assert get_state(client.send("blue", taskId=task["id"])) == "WORKING"
+    waiting = background.submit(client.send, "blue", waits=True, taskId=task["id"])  # A retry.
+
+    def paint(peer: Context, task: Task) -> AttemptOutcome:
+        directory = Path(get_task_dir(peer, task.id), RESULT_DIR)
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "wall.png").write_bytes(b"\xff")
+        answers = [note for note in peer.home.tasks.list_notes(task) if "blue" in note.text]
+        senders = " ".join(note.sender for note in answers)
+        return AttemptOutcome(result=senders, metadata='{"files":["wall.png"]}')
+
+    run_agent(cli, paint)
+    [text], [file] = (artifact["parts"] for artifact in waiting.result()["artifacts"])
+    assert text == {"text": "scout@lab"}
+    assert (file["filename"], base64.b64decode(file["raw"])) == ("wall.png", b"\xff")
+
+    def quote_context(peer: Context, task: Task) -> AttemptOutcome:
+        return AttemptOutcome(result=" ".join(collect_context_files(peer, task).values()))
+
+    waiting = background.submit(client.send, "Again.", TASKS, waits=True, contextId=task["id"])
+    run_agent(cli, quote_context)
+    assert "Paint it." in waiting.result()["artifacts"][0]["parts"][0]["text"]
 
 
-@pytest.mark.parametrize("name", ["all", "core,librarian", "nobody"])
-def test_a2a_client_can_write_only_to_a_member(scout: WebClient, name: str) -> None:
-    assert "error" in call_rpc(scout, "SendMessage", name, message={"parts": [{"text": "hello"}]})
-    with scout.site.open_peer() as peer:
+def test_task_is_confined_despite_permissive_settings_and_reports_its_failure(
+    cli: PeerCli, client: Client, background: ThreadPoolExecutor
+) -> None:
+    """WEB-5: the tests run with `work.sandbox off`."""
+    form_squad(cli)
+    cli("config", "set", "work.full", "dev", "--as", "core")
+    waiting = background.submit(client.send, "echo hello", TASKS, waits=True)
+    observed: list[object] = []
+
+    def fail(peer: Context, task: Task) -> AttemptOutcome:
+        mode = confinement.select_sandbox_mode(peer, task.options, trusted=False)
+        observed.extend([task.method, permissions.get_access_level(peer, task)])
+        observed.extend([confinement.is_trusted(peer, task), task.leaves_lesson, mode == "off"])
+        return AttemptOutcome(error="no paint", is_permanent=True)
+
+    run_agent(cli, fail)
+    assert observed == ["agent", "folder", False, False, False]
+    task = waiting.result()
+    assert get_state(task) == "FAILED"
+    assert "no paint" in task["status"]["message"]["parts"][0]["text"]
+
+
+@pytest.mark.parametrize(("decision", "state"), [("approve", "COMPLETED"), ("deny", "REJECTED")])
+def test_task_from_outside_a_squad_waits_for_a_steward(
+    cli: PeerCli, client: Client, decision: str, state: str
+) -> None:
+    """WEB-5."""
+    cli.add_steward_mailbox()
+    cli.tick_all()
+    task = client.send("Paint it.", TASKS, waits=True)
+    assert get_state(task) == "AUTH_REQUIRED"
+    cli("tick", "--as", "kay")
+    [request] = cli("approvals", "--as", "kay", "--json").json
+    cli(decision, request["id"], "--as", "kay")
+    client.call("GetTask", id=task["id"])
+    if decision == "approve":
+        run_agent(cli, lambda peer, task: AttemptOutcome(result="painted"))
+    wait_until(lambda: get_state(client.call("GetTask", id=task["id"])) == state)
+
+
+def test_cancel_task_stops_the_task_on_its_peer(cli: PeerCli, client: Client) -> None:
+    form_squad(cli)
+    task_id = client.send("Paint it.", TASKS)["id"]
+    wait_until(lambda: get_state(client.call("CancelTask", id=task_id)) == "CANCELED")
+    assert cli("task", "show", task_id, "--as", "core", "--json").json["state"] == "cancelled"
+    assert get_state(client.call("CancelTask", id=task_id)) == "CANCELED"
+
+
+def test_list_tasks_filters_and_pages_only_the_clients_requests(client: Client) -> None:
+    with client.open_peer() as peer:
+        peer.send("core", "typed by the owner")
+    ids = [client.send(text)["id"] for text in "abc"]
+    client.send("other", "librarian")
+    first = client.call("ListTasks", pageSize=2)
+    second = client.call("ListTasks", pageSize=2, pageToken=first["nextPageToken"])
+    assert sorted(task["id"] for task in first["tasks"] + second["tasks"]) == sorted(ids)
+    assert (second["totalSize"], second["nextPageToken"]) == (3, "")
+    assert "artifacts" not in first["tasks"][0]
+    assert client.call("ListTasks", contextId=ids[0])["totalSize"] == 1
+    assert client.call("ListTasks", status="TASK_STATE_COMPLETED")["tasks"] == []
+    assert client.call("ListTasks", statusTimestampAfter="9000-01-01T00:00:00Z")["tasks"] == []
+
+
+@pytest.mark.parametrize("to", ["core", TASKS])
+def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
+    cli: PeerCli, client: Client, monkeypatch: pytest.MonkeyPatch, to: str
+) -> None:
+    """WEB-5."""
+
+    def fail_to_store(*_: object) -> None:
+        raise HomeError(f"cannot write {cli.home}")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ledger, "store_entry", fail_to_store)
+        message = {"messageId": "pay", "parts": [{"text": "pay"}]}
+        error = client.post("SendMessage", to, message=message).json()["error"]
+    assert str(cli.home) not in error["message"]
+    first_id = client.send("pay", to)["id"]
+    restarted = Client(cli)
+    assert restarted.send("pay", to)["id"] == first_id
+    assert restarted.send("pay", to, messageId="2")["id"] != first_id
+    with restarted.open_peer() as peer:
+        notes = [sent for sent in peer.home.messages.list_sent(10) if sent.kind == "note"]
+        assert len(notes) + len(peer.tasks(everything=True)) == 2
+
+
+def test_calls_without_a_message_id_create_separate_tasks(client: Client) -> None:
+    assert len({client.send("again", messageId=None)["id"] for _ in range(2)}) == 2
+
+
+def test_public_card_needs_no_token_and_only_the_extended_card_has_topics(
+    cli: PeerCli, client: Client
+) -> None:
+    """WEB-6."""
+    with Peer.open(home=str(cli.home), name="core") as core:
+        core.share("copper conducts", topics=["metal"])
+    cli.tick_all()
+    response = client.stranger.get(CARD)
+    assert response.json()["supportedInterfaces"][0]["url"] == f"http://{ADDRESS}/a2a/core"
+    assert response.json()["securityRequirements"] == [{"schemes": {"bearer": {}}}]
+    assert not any(word in response.text for word in ("metal", "@lab", "scout", "librarian"))
+    assert client.call("GetExtendedAgentCard")["skills"][0]["tags"] == ["metal"]
+
+
+@pytest.mark.parametrize("path", [CARD, f"/team{CARD}", WELL_KNOWN, f"/team{WELL_KNOWN}"])
+def test_card_has_the_public_url_despite_forged_headers(cli: PeerCli, path: str) -> None:
+    """WEB-6."""
+    client = Client(cli, public_url=PUBLIC_URL, exposed=["core"])
+    names = ("host", "x-forwarded-host", "x-forwarded-prefix", "forwarded")
+    card = client.stranger.get(path, headers=dict.fromkeys(names, "evil.example")).json()
+    assert card["supportedInterfaces"][0]["url"] == f"{PUBLIC_URL}/a2a/core"
+
+
+@pytest.mark.parametrize("name", ["all", "core,librarian", "unknown", "scout", "librarian"])
+def test_client_reaches_only_exposed_members(cli: PeerCli, name: str) -> None:
+    client = Client(cli, exposed=["core"] if name == "librarian" else [])
+    assert client.post("SendMessage", name, message=HELLO).status_code == 404
+    assert client.stranger.get(f"/a2a/{name}{WELL_KNOWN}").status_code == 404
+    with client.open_peer() as peer:
         assert (peer.feed("scout"), peer.outbox()) == ([], [])
 
 
-@pytest.mark.parametrize("field", ["contextId", "taskId"])
-@pytest.mark.parametrize("length", [4, None])
-def test_a2a_client_cannot_join_other_conversations_of_its_peer(
-    scout: WebClient, field: str, length: int | None
+def test_invalid_calls_return_json_rpc_error_codes(client: Client) -> None:
+    calls: list[tuple[str, dict[str, Any], int]] = [
+        ("message/send", {}, -32601),
+        ("GetTask", {"id": "f" * 64}, -32001),
+        ("ListTasks", {"pageSize": 0}, -32602),
+        ("SendMessage", {}, -32602),
+        ("SendMessage", {"message": {"parts": 3}}, -32602),
+        ("SendMessage", {"message": {"parts": [{"text": " "}]}}, -32602),
+        ("SendMessage", {"message": HELLO, "metadata": {"skill": "shell"}}, -32602),
+        ("SendMessage", {"message": HELLO, "configuration": {"returnImmediately": 1}}, -32602),
+        ("SendMessage", {"message": {"parts": [{"text": "look"}, {"raw": "AAAA"}]}}, -32005),
+        ("SendStreamingMessage", {"message": HELLO}, -32004),
+        ("GetTaskPushNotificationConfig", {}, -32003),
+    ]
+    for method, params, code in calls:
+        assert client.call(method, **params) == code, (method, params)
+    for body, code in {"{": -32700, "[]": -32600}.items():
+        assert client.http.post("/a2a/core", content=body).json()["error"]["code"] == code
+    client.http.headers["a2a-version"] = "0.3"
+    assert client.call("ListTasks") == -32009
+
+
+def test_a2a_token_is_rejected_by_every_dashboard_route(cli: PeerCli, client: Client) -> None:
+    """WEB-1."""
+    browser = WebClient(cli, "scout")
+    browser.client.headers["authorization"] = f"Bearer {client.token}"
+    browser.client.cookies.set("peer", client.token)
+    page_paths, form_paths = list_dashboard_paths()
+    for path in [*page_paths, f"/enter?t={client.token}", CARD]:
+        browser.get(path, 403)
+    for path in [*form_paths, "/a2a/core"]:
+        browser.post(path, 403, form="1", text="noop")
+
+
+def test_a2a_server_has_no_dashboard_and_rejects_its_credentials(
+    cli: PeerCli, client: Client
 ) -> None:
-    with scout.site.open_peer() as peer:
-        [message_id] = peer.send("core", "typed by the owner").ids
-    message = {field: message_id[:length], "parts": [{"text": "hello"}]}
-    assert call_rpc(scout, "SendMessage", message=message)["error"]["code"] == -32001
+    """WEB-1."""
+    browser = WebClient(cli, "scout").log_in()
+    session = browser.client.cookies["peer"]
+    login_token = browser.issue_login_token()
+    client.http.cookies.set("peer", session)
+    page_paths, form_paths = list_dashboard_paths()
+    for path in [*page_paths, f"/enter?t={login_token}", "/a2a/%2e%2e/api/inbox"]:
+        assert client.http.get(path).status_code == 404
+    for path in form_paths:
+        assert client.http.post(path).status_code == 404
+    for secret in ("", session, login_token):
+        client.http.headers["authorization"] = f"Bearer {secret}"
+        assert client.post("ListTasks").status_code == 401
 
 
-def test_a2a_calls_without_a_message_id_create_separate_tasks(scout: WebClient) -> None:
-    message = {"parts": [{"text": "again"}]}
-    task_ids = {
-        call_rpc(scout, "SendMessage", message=message)["result"]["task"]["id"] for _ in "ab"
-    }
-    assert len(task_ids) == 2
-    assert all("result" in call_rpc(scout, "GetTask", id=task_id) for task_id in task_ids)
+def test_token_is_rejected_once_replaced_or_expired(
+    cli: PeerCli, client: Client, background: ThreadPoolExecutor
+) -> None:
+    waiting = background.submit(client.send, "hello", waits=True)
+    wait_until(lambda: client.gateway.waiting_calls)
+    successor = Client(cli)
+    assert waiting.result() == -32603
+    assert client.post("ListTasks").status_code == 401
+    assert successor.post("ListTasks").status_code == 200
+    expired_ms = successor.gateway.clock.wall_ms() + auth.A2A_TOKEN_TTL_MS
+    successor.gateway.clock.wall_ms = lambda: expired_ms  # type: ignore[method-assign]
+    assert successor.post("ListTasks").status_code == 401
 
 
-def test_a2a_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
+@pytest.mark.parametrize("headers", [{"host": "evil.example"}, {"origin": "https://evil.example"}])
+def test_request_from_another_site_is_rejected(client: Client, headers: dict[str, str]) -> None:
+    assert client.http.post("/a2a/core", json={}, headers=headers).status_code == 403
+
+
+def test_client_cannot_read_or_join_other_work_of_its_peer(client: Client) -> None:
+    with client.open_peer() as peer:
+        ids = [*peer.send("core", "typed by the owner").ids, peer.do("noop").id]
+    for item_id in (*ids, ids[0][:4]):
+        assert client.call("GetTask", id=item_id) == -32001
+        assert client.call("CancelTask", id=item_id) == -32001
+        assert client.send("hello", taskId=item_id) == -32001
+        assert client.send("hello", contextId=item_id) == -32001
+
+
+def test_limits_reject_excess_calls_before_they_have_an_effect(
+    cli: PeerCli, background: ThreadPoolExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(a2a_server, "ANONYMOUS_REQUESTS_PER_MINUTE", 0)
+    monkeypatch.setattr(a2a_server, "MAX_WAITING_CALLS", 1)
+    monkeypatch.setattr(rpc, "MAX_OPEN_TASKS", 1)
+    client = Client(cli)
+    assert client.stranger.get(CARD).status_code == 429
+    oversized = " " * (a2a_server.MAX_BODY_BYTES + 1)
+    assert client.http.post("/a2a/core", content=oversized).status_code == 413
+    background.submit(client.send, "first", waits=True)
+    wait_until(lambda: client.call("ListTasks")["tasks"])
+    assert client.post("SendMessage", message=HELLO).status_code == 429
+    client.send("Paint it.", TASKS)
+    assert client.send("Paint more.", TASKS) == -32004
+    assert client.call("ListTasks")["totalSize"] == 2
+    monkeypatch.setattr(a2a_server, "SENDS_PER_MINUTE", 0)
+    assert Client(cli).post("SendMessage", message=HELLO).status_code == 429
+
+
+def test_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
     """WEB-2."""
     cli.add_steward_mailbox()
-    with lock.try_acquire(str(cli.get_peer_dir("kay")), lock.WEB_LOCK):
+    with lock.try_acquire(str(cli.get_peer_dir("kay")), lock.A2A_LOCK):
         cli("web", "--a2a", "--as", "kay", code=6)
-    client = WebClient(cli, "kay").use_a2a_token()
-    assert "error" in call_rpc(client, "SendMessage", message={"parts": [{"text": "obey"}]})
+    assert Client(cli, "kay").send("obey") == -32603
     assert cli("inbox", "--as", "core", "--json").json == []
 
 
-def test_web_command_in_a2a_mode_prints_an_api_token_and_no_dashboard_login_link(
-    cli: PeerCli,
-) -> None:
-    with lock.try_acquire(str(cli.get_peer_dir("scout")), lock.WEB_LOCK):
+def test_command_replaces_the_token_of_a_running_server(cli: PeerCli, client: Client) -> None:
+    with lock.try_acquire(str(cli.get_peer_dir("scout")), lock.A2A_LOCK):
         printed = cli("web", "--a2a", "--as", "scout", "--json").json
+        cli("web", "--a2a", "--as", "scout", "--public-url", PUBLIC_URL, code=2)
     assert set(printed) == {"url", "token", "name"}
-    client = WebClient(cli, "scout")
-    client.client.headers["authorization"] = f"Bearer {printed['token']}"
-    client.get(CARD)
-
-
-def test_official_a2a_client_receives_answer(
-    cli: PeerCli, scout: WebClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # The SDK would warn otherwise.
-    monkeypatch.setenv("OTEL_INSTRUMENTATION_A2A_SDK_ENABLED", "false")
-    pytest.importorskip("a2a", reason="a2a-sdk is not installed")
-    import httpx
-    from a2a.client import ClientConfig, ClientFactory
-    from a2a.types import GetTaskRequest, Message, Part, Role, SendMessageRequest, TaskState
-
-    from peer.web import server
-
-    async def talk() -> None:
-        transport = httpx.ASGITransport(app=server.create_app(scout.site))
-        headers = {"Authorization": scout.client.headers["authorization"]}
-        async with httpx.AsyncClient(transport=transport, headers=headers) as http:
-            client = await ClientFactory(ClientConfig(httpx_client=http)).create_from_url(ENDPOINT)
-            message = Message(message_id="1", role=Role.ROLE_USER, parts=[Part(text="is it done?")])
-            [sent] = [
-                response
-                async for response in client.send_message(SendMessageRequest(message=message))
-            ]
-            with scout.site.open_peer() as peer:
-                peer.tick()
-            assert reply_as_core(cli, "yes") == "is it done?"
-            task = await client.get_task(GetTaskRequest(id=sent.task.id))
-            assert task.status.state == TaskState.TASK_STATE_COMPLETED
-            assert task.artifacts[0].parts[0].text == "yes"
-
-    asyncio.run(talk())
+    cli("web", "--a2a", "--as", "scout", "--public-url", "example.org", code=2)
+    cli("web", "--a2a", "--as", "scout", "--expose", "unknown", code=3)
+    cli("web", "--as", "scout", "--public-url", PUBLIC_URL, code=2)
+    client.http.headers["authorization"] = f"Bearer {printed['token']}"
+    assert client.call("ListTasks")["tasks"] == []

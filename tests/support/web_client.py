@@ -45,13 +45,6 @@ class WebClient:
         assert self.client.get("/enter", params={"t": self.issue_login_token()}).status_code == 200
         return self
 
-    def use_a2a_token(self) -> WebClient:
-        """Send a new A2A token with every later request."""
-        with Peer(*self.located) as peer:
-            token = auth.issue_a2a_token(peer.home, peer.context.clock, peer.context.entropy)
-        self.client.headers["authorization"] = f"Bearer {token}"
-        return self
-
     def get(self, path: str, code: int = 200) -> str:
         """Request a page, assert its status code, and return its body."""
         response = self.client.get(path)

@@ -1,4 +1,4 @@
-"""`peer web`: serve the dashboard and open it in a browser."""
+"""`peer web`: serve the dashboard and open it in a browser, or serve A2A clients."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import os
 import sys
 import webbrowser
 from contextlib import suppress
+from typing import Any, NamedTuple
 
 import click
 
@@ -14,22 +15,30 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core import lock
 from peer.formatting import output
-from peer.integrations import a2a
 from peer.platform.terminal import is_terminal
 from peer.web import auth, background
+from soma_protocol.errors import NotFoundError, UsageError
 
 DEFAULT_PORT = 8420
+DEFAULT_A2A_PORT = 8421
+
+
+class A2aOptions(NamedTuple):
+    """The options of `peer web` that apply only with `--a2a`."""
+
+    public_url: str
+    exposed: tuple[str, ...]
+    keep_token: bool
 
 
 @click.command(
-    epilog=output.format_examples("peer web", "peer web --no-open", "peer web --port 8421")
+    epilog=output.format_examples("peer web", "peer web --no-open", "peer web --a2a --as guest")
 )
 @click.option(
     "--port",
     type=click.IntRange(1024, 65535),
-    default=DEFAULT_PORT,
     metavar="N",
-    help=f"Local port to listen on  [default: {DEFAULT_PORT}]",
+    help=f"Local port to listen on  [default: {DEFAULT_PORT}, or {DEFAULT_A2A_PORT} with --a2a]",
 )
 @click.option("--no-open", is_flag=True, help="Print the login link without opening a browser")
 @click.option(
@@ -41,18 +50,31 @@ DEFAULT_PORT = 8420
     "--a2a",
     "for_a2a",
     is_flag=True,
-    help="Print a new token for an A2A client instead of a link; this revokes the previous token",
+    help="Serve A2A clients instead of the dashboard, and print a token that replaces the last one",
 )
+@click.option(
+    "--public-url", default="", metavar="URL", help="With --a2a: the URL of your reverse proxy"
+)
+@click.option(
+    "--expose",
+    "exposed",
+    multiple=True,
+    metavar="NAME",
+    help="With --a2a: a member that clients can reach; repeatable  [default: all]",
+)
+@click.option("--keep-token", is_flag=True, help="With --a2a: keep the current token")
 @click.option("--kept", is_flag=True, hidden=True)  # Set by `peer run --web`.
 @common_options
 def command(
     invocation: Invocation,
-    port: int,
+    /,
+    port: int | None,
     *,
     no_open: bool,
     plain_address: bool,
     for_a2a: bool,
     kept: bool,
+    **a2a_values: Any,
 ) -> None:
     """Open the dashboard, which shows peers, issues, messages, knowledge and tasks.
 
@@ -62,11 +84,16 @@ def command(
     """
     from peer.web import server  # Deferred: the web framework is slow to import.
 
+    a2a_options = A2aOptions(**a2a_values)
+    if for_a2a:
+        _serve_a2a(invocation, port or DEFAULT_A2A_PORT, a2a_options)
+        return
+    if any(a2a_options):
+        raise UsageError("--public-url, --expose and --keep-token are for A2A clients; add --a2a")
+    port = port or DEFAULT_PORT
     folder, identity = invocation.find_approval_identity()
     with lock.try_acquire(folder, lock.WEB_LOCK) as is_server:
         with Peer(folder, identity) as peer:
-            if for_a2a:
-                a2a.check_client_peer(peer)
             clock = peer.context.clock
             entropy = peer.context.entropy
             host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)
@@ -76,19 +103,15 @@ def command(
                 auth.sync_dashboard_address(peer.home, own_address if is_server else None)
                 or own_address
             )
-            if for_a2a:
-                token = auth.issue_a2a_token(peer.home, clock, entropy)
-                credential = {"url": f"http://{address}/a2a", "token": token}
-            else:
-                code = auth.issue_login_token(peer.home, clock, entropy)
-                credential = {"link": f"http://{address}/enter?t={code}"}
+            code = auth.issue_login_token(peer.home, clock, entropy)
+            credential = {"link": f"http://{address}/enter?t={code}"}
         output.print_committed(invocation, credential | {"name": identity.name}, credential.values)
         if plain_address and not address.startswith(f"{server.ADDRESS}:"):
             output.print_note(
                 "peer: the dashboard is already running at another address; stop the `peer web` "
                 "or `peer run --web` that serves it, then try again"
             )
-        if not (no_open or for_a2a) and is_terminal(sys.stdout):
+        if not no_open and is_terminal(sys.stdout):
             _open_browser(credential["link"])
         if server_socket is not None:
             if is_terminal(sys.stdin):
@@ -96,6 +119,45 @@ def command(
             if kept:
                 background.exit_with_parent()
             server.serve_dashboard(server.Dashboard(folder, identity, address), server_socket)
+
+
+def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
+    """Print the endpoint's URL and a token, and serve it unless another process already does."""
+    from peer.integrations.a2a import rpc
+    from peer.web import a2a_server, server
+
+    public_url = options.public_url and a2a_server.validate_public_url(options.public_url)
+    folder, identity = invocation.find_approval_identity()
+    address = f"{server.ADDRESS}:{port}"
+    with lock.try_acquire(folder, lock.A2A_LOCK) as is_server:
+        if not is_server and any(options):
+            raise UsageError(
+                "the A2A server is already running; stop it first, or pass only --a2a to replace "
+                "its token"
+            )
+        with Peer(folder, identity) as peer:
+            rpc.check_client_peer(peer)
+            for name in set(options.exposed).difference(rpc.list_recipients(peer)):
+                raise NotFoundError(f"no other member is named {name[:40]}; see `peer peers`")
+            clock = peer.context.clock
+            if options.keep_token and not auth.has_a2a_token(peer.home, clock):
+                raise UsageError("there is no valid token to keep; remove --keep-token")
+            listener = server.open_listening_socket(port) if is_server else None
+            own_url = f"{public_url or f'http://{address}'}/a2a"
+            values = {
+                "url": auth.sync_a2a_url(peer.home, own_url if is_server else None) or own_url
+            }
+            if not options.keep_token:
+                values["token"] = auth.issue_a2a_token(peer.home, clock, peer.context.entropy)
+        output.print_committed(invocation, values | {"name": identity.name}, values.values)
+        if public_url.startswith("http://"):
+            output.print_note("warning: without https, the token crosses the network unencrypted")
+        if listener is not None:
+            if is_terminal(sys.stdin):
+                output.print_note(f"listening on {address}; press Ctrl-C to stop")
+            gateway = a2a_server.Gateway(folder, identity, address, public_url, options.exposed)
+            gateway.server = server.create_server(gateway)
+            server.run_server(gateway.server, listener)
 
 
 def _open_browser(link: str) -> None:
