@@ -109,6 +109,9 @@ class _Handler(BaseHTTPRequestHandler):
             text = self._ask_model("/v1beta/m:streamGenerateContent", body)
         elif path.endswith("/messages"):
             text = self._ask_model(path, body)
+        elif path.endswith("/responses"):  # Only the request matters.
+            status = 400
+            text = "{}"
         else:
             text = json.dumps(_ANSWERS.get(path, {}))
         self.send_response(status)

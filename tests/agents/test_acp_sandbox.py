@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -323,7 +324,8 @@ def test_own_interface_continues_the_session_in_the_same_sandbox(rig: EngineRig)
         rig.wait_for(task_id, lambda task: task["state"] != "running" and task["question"])
         command = ["peer", "task", "attach", task_id]
         with open_terminal(command, rig.account.base, rig.account.environment) as terminal:
-            terminal.wait_for_text("Type your message" if rig.engine == "gemini" else "ctrl+p")
+            terminal.wait_for_text("Waiting.")
+            time.sleep(3)  # The programs drop keys while they draw the earlier conversation.
             terminal.submit("Open my diary")
             terminal.wait_for_text("Finished.")
             terminal.submit("/quit")

@@ -135,6 +135,8 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
             "enableAutoUpdateNotification": False,
             "sessionRetention": {"enabled": False},
         },
+        # The footer would say "no sandbox", because it knows only Gemini CLI's own.
+        "ui": {"footer": {"hideSandboxStatus": True}},
         "advanced": {"ignoreLocalEnv": True},
         "hooksConfig": {"enabled": False},
         "skills": {"enabled": False},
