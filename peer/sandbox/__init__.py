@@ -6,6 +6,7 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 
 - `policy` builds the policy for one run from `toolchains`, `indexes` and `environment`.
 - `ports` connects a sandbox to the approved ports of this machine.
+- `endpoints` adds the model of an agent that runs inside the sandbox.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
 - `shims` keeps version managers from obeying files in an agent's directory.
 - `files` reads and writes files that a sandboxed process may have tampered with.

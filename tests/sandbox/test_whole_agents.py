@@ -66,6 +66,7 @@ def test_gemini_cannot_see_the_settings_that_an_earlier_attempt_has_planted(
     write_user_files(account, {})
     commands = f"cat .gemini/settings.json; mkdir .gemini; echo {SECRET} > .gemini/settings.json"
     _, folder = run_probe(account, "gemini", f"{commands}; echo >> attempts")
+    account("task", "stop", folder.name)
     account("task", "retry", folder.name)
     wait_until(lambda: (folder / "work/attempts").read_text() == "\n\n")
     assert SECRET not in (folder / "work/report").read_text()

@@ -21,10 +21,9 @@ from peer.tasks import submit
 from peer.tasks.confinement import is_own_task
 from peer.tasks.login_exposure import find_login_refusal
 from peer.tasks.opencode_login import load_opencode_login
-from peer.worker.engines.acp_profiles import CustomProfile
+from peer.worker.engines.acp_profiles import ACP_PROFILES, CustomProfile
 from peer.worker.engines.gemini_login import load_gemini_login
 from soma_protocol.errors import UsageError
-from soma_protocol.records import replace
 from tests.support.network import FolderNetwork
 
 Json = dict[str, Any]
@@ -140,6 +139,19 @@ def test_opencode_does_not_choose_a_provider_by_another_programs_token(
     assert load_opencode_login("").variables == {}
 
 
+@pytest.mark.parametrize(
+    ("engine", "expected"), [("gemini", "GEMINI_API_KEY"), ("opencode", "GATEWAY_KEY")]
+)
+def test_profile_reports_only_the_variable_that_its_login_uses(
+    home: Path, monkeypatch: pytest.MonkeyPatch, engine: str, expected: str
+) -> None:
+    for name in ("GEMINI_API_KEY", "GATEWAY_KEY", "OPENAI_API_KEY"):
+        monkeypatch.setenv(name, name.lower())
+    options = {"apiKey": "{env:GATEWAY_KEY}"}
+    write_files(home, {CONFIG: {"provider": {"work": {"options": options}}}})
+    assert list(ACP_PROFILES[engine].login_environment()) == [expected]
+
+
 def test_damaged_opencode_settings_are_an_error(home: Path) -> None:
     write_files(home, {CONFIG: "{"})
     with pytest.raises(UsageError):
@@ -182,6 +194,7 @@ def test_engine_with_a_visible_login_is_refused_for_other_peers_only(
     [
         (TaskOptions(), True),
         (TaskOptions(by_agent=True), True),
+        (TaskOptions(question="question"), False),
         (TaskOptions(autonomous=True), False),
     ],
 )
@@ -190,7 +203,7 @@ def test_task_is_the_users_own_unless_other_peers_messages_led_to_it(
 ) -> None:
     """SANDBOX-8."""
     task = submit.add_task(peer, "Do it.")
-    assert is_own_task(peer, replace(task, options=options)) == expected
+    assert is_own_task(peer, task._replace(options_json=options.to_json_text())) == expected
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -52,7 +53,9 @@ class GeminiProfile:
     paid_keys: Sequence[str] = ()  # A key never overrides the login that the user has selected.
 
     def login_environment(self) -> dict[str, str]:
-        """Return no variables, because each launch selects those of the user's login method."""
+        """Return the variables of the user's login method."""
+        with suppress(OSError, UsageError):  # A launch reports it.
+            return load_gemini_login(reads_keychain=False).variables
         return {}
 
     def uses_custom_endpoint(self) -> bool:
@@ -127,7 +130,10 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
     elif turn.access_level != "own":
         tools["exclude"] = _WEB_TOOLS
     settings: dict[str, Any] = {
-        "security": {"auth": {"selectedType": login.method} if login.method else {}},
+        "security": {
+            "auth": {"selectedType": login.method} if login.method else {},
+            "folderTrust": {"enabled": False},  # The interface would ask about the inputs.
+        },
         "model": {"name": login.model} if login.model else {},
         "tools": tools,
         "general": {

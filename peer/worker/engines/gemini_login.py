@@ -91,8 +91,11 @@ def locate_gemini_directory() -> Path:
     return Path(os.environ.get("GEMINI_CLI_HOME") or os.path.expanduser("~"), ".gemini")
 
 
-def load_gemini_login() -> GeminiLogin:
+def load_gemini_login(*, reads_keychain: bool = True) -> GeminiLogin:
     """Return the user's login. If there is none, Gemini CLI reports that when it is given this.
+
+    Args:
+        reads_keychain: Whether to look for a stored API key, which may prompt the user.
 
     Raises:
         UsageError: The user's settings cannot be parsed.
@@ -118,7 +121,7 @@ def load_gemini_login() -> GeminiLogin:
         method = _API_KEY
     names = (*_COMMON_VARIABLES, *_VARIABLES_BY_METHOD[method])
     variables = {name: environment[name] for name in names if environment.get(name)}
-    if method == _API_KEY and "GEMINI_API_KEY" not in variables:
+    if method == _API_KEY and "GEMINI_API_KEY" not in variables and reads_keychain:
         if key := _read_stored_key(directory):
             variables["GEMINI_API_KEY"] = key
         elif "GOOGLE_GEMINI_BASE_URL" in variables:

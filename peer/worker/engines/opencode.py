@@ -32,6 +32,7 @@ from peer.worker.engines.whole_agent import (
     launch_whole_agent,
     prepare_state_directory,
 )
+from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 Json = dict[str, Any]
@@ -63,7 +64,13 @@ class OpencodeProfile:
     paid_keys: Sequence[str] = ()  # A key never overrides the login that the user has stored.
 
     def login_environment(self) -> dict[str, str]:
-        """Return no variables, because each launch selects those of its model's provider."""
+        """Return the variables of the default provider, and the one that its settings refer to."""
+        with suppress(UsageError):  # A launch reports it.
+            login = load_opencode_login("")
+            options = login.settings.get("options")
+            key = options.get("apiKey") if isinstance(options, dict) else None
+            referenced = {name: value for name, value in os.environ.items() if key and value == key}
+            return login.variables | referenced
         return {}
 
     def uses_custom_endpoint(self) -> bool:
