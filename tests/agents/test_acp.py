@@ -116,10 +116,10 @@ def test_unconfined_agent_calls_a_task_tool_with_the_chosen_model(rig: EngineRig
 def test_planning_agent_gets_the_schema_and_no_shell(rig: EngineRig) -> None:
     folder = rig.account("brain", "--json").json["folder"]
     Path(folder, "GOALS.md").write_text("- docs: they say what is true\n")
-    rig.account("config", "set", "work.normal", rig.engine)
-    rig.account("config", "set", "work.light", rig.engine)
+    for setting in ("work.light", "work.normal", "work.expose_login"):
+        rig.account("config", "set", setting, rig.engine)
     decision = dict.fromkeys(SCHEMA["required"], "") | {"because": [], "risk": "low"}
-    decision["action"] = "idle"
+    decision["action"] = "wait"
     with rig.use_model(lambda request: json.dumps(decision)) as model:
         rig.account("think")
     assert '"additionalProperties"' in model.requests[0].user
