@@ -30,7 +30,7 @@ from peer.tasks.environment import TASK_VARIABLE
 MAX_LINE_BYTES = 8 * 1024 * 1024  # A tool result can contain a whole file.
 MAX_QUEUED_CHUNKS = 64  # A process that prints faster than it is read must wait.
 _CHUNK_BYTES = 64 * 1024
-_GRACE_S = 3
+_GRACE_S = 5
 _DRAIN_S = 2  # How long after the exit a leftover descendant may keep the output open.
 _STEP_MS = 100
 _STDOUT = 1

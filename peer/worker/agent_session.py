@@ -278,7 +278,7 @@ class _AgentSession:
         exit_code = process.stop()
         if interruption is not None and interruption is not _TURN_OVER:
             return interruption
-        if (event := progress.final_event) is None:
+        if (event := progress.get_final_event(exit_code)) is None:
             event = progress.explain_exit(clean_event(engine.handle_exit(exit_code)))
             self._record_event(event)
         is_lost = event.lost_session or is_lost_session(event.error)
@@ -296,7 +296,7 @@ class _AgentSession:
         if event.compacted and progress.accepts_notes:
             prompt = build_prompt(self._attempt, None)
             process.write(engine.encode_input(f"{_COMPACTED}\n\n{prompt}"))
-            progress.has_notes = True
+            progress.add_note()
         if event.ended:
             if event.error or not self._deliver_notes(process):
                 progress.end_turn(event)
@@ -441,7 +441,7 @@ class _AgentSession:
         notes = self._take_new_notes() if self._progress.accepts_notes else []
         for text in notes:
             self._attempt.write_log(f"< {text}")
-            self._progress.has_notes = True
+            self._progress.add_note()
         return bool(notes) and process.write(self._choice.engine.encode_input(join_sections(notes)))
 
     def _record_event(self, event: EngineEvent) -> None:

@@ -168,7 +168,9 @@ def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool =
     record_shown_insights(peer, task, list_prompt_insights(prompt))
     # The author of a question or proposal may erase it later, so no copy is kept.
     if not task.options.is_reply:
-        with open(os.path.join(attempt.folder, PROMPT_FILE), "w", encoding="utf-8") as file:
+        with open(
+            os.path.join(attempt.folder, PROMPT_FILE), "w", encoding="utf-8", errors="replace"
+        ) as file:
             file.write(prompt)
     return prompt
 

@@ -232,8 +232,23 @@ def test_only_a_note_lets_a_program_continue_after_its_result(
     worker: StubWorker, has_notes: bool
 ) -> None:
     progress = TurnProgress(worker.peer.clock, accepts_notes=True)
-    progress.has_notes = has_notes
+    if has_notes:
+        progress.add_note()
     progress.end_turn(EngineEvent(ended=True, answer="first"))
     progress.add_event(EngineEvent(session="s1"))
     worker.network.clock.advance(600_000)
     assert progress.is_exit_overdue() != has_notes
+
+
+@pytest.mark.parametrize(("calls", "is_ended"), [((1, -1), False), ((1, -1, 1, -1), True)])
+def test_agent_may_work_on_after_finish_only_for_a_note_that_it_had_not_seen(
+    worker: StubWorker, calls: tuple[int, ...], is_ended: bool
+) -> None:
+    progress = TurnProgress(worker.peer.clock, accepts_notes=True)
+    progress.add_note()
+    for count in calls:
+        progress.add_event(EngineEvent(calls=count))
+    assert not progress.is_lingering_after_submission(idle_ms=0)
+    progress.add_event(EngineEvent(calls=1))
+    worker.network.clock.advance(600_000)
+    assert progress.is_lingering_after_submission(idle_ms=0) == is_ended

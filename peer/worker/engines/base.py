@@ -131,7 +131,7 @@ class EngineEvent:
         answer: The agent's answer.
         question: The question with which an agent that has no tools ended its turn.
         error: The error that ended the turn. Without `ended`, an error that the program is going to
-            retry; if it has an `error_kind` and nothing follows for a minute, it ends the turn.
+            retry; if it has an `error_kind` and nothing follows for long, it ends the turn.
         error_kind: The class of the error, if a status code or a structured event gives it.
         reset_at_ms: The Unix time at which a usage limit ends, or 0 if not reported.
         is_model_limit: Whether the usage limit leaves the engine's other models available.

@@ -287,7 +287,8 @@ def _read_user_settings() -> Json:
 
 
 def _parse_system_event(event: Json) -> EngineEvent:
-    session = event.get("session_id")
+    # Only `init` starts a turn. Other events, such as those of a background task, may follow one.
+    session = event.get("session_id") if event.get("subtype") in (None, "init") else None
     return EngineEvent(
         session=session if isinstance(session, str) else "",
         model=read_text(event.get("model")) if event.get("subtype") == "init" else "",

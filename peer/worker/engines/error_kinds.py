@@ -17,12 +17,12 @@ MAX_CAUSE_LINES = 40  # A stack trace may follow an error.
 MAX_MESSAGE_CHARS = 8_000
 
 
-def _compile(*alternatives: str) -> re.Pattern[str]:
+def _compile_phrases(*alternatives: str) -> re.Pattern[str]:
     return re.compile("|".join(alternatives), re.IGNORECASE | re.MULTILINE)
 
 
 _PERIOD = r"(?:usage|rate|spend(?:ing)?|session|hour(?:ly)?|daily|weekly|monthly|credit|plan)"
-_USAGE_LIMIT = _compile(
+_USAGE_LIMIT = _compile_phrases(
     r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted|used up) (?:your|the|an?)\b"
     r"(?:(?!context|maximum|turn|length|size|\. ).){0,60}"
     r"\b(?:limits?|quota|capacity|allowance|credits)\b",
@@ -40,7 +40,7 @@ _USAGE_LIMIT = _compile(
     r"\bresource(?:_| has been )exhausted\b",
     r"\bcredit balance is too low\b|\btoo many requests\b|\bpayment required\b",
 )
-_LOGIN = _compile(
+_LOGIN = _compile_phrases(
     r"\bnot (?:logged|signed) in\b|\bnot authenticated\b|\bfailed to authenticate\b",
     r"\b(?:please|must) (?:re-?)?(?:log ?in|sign in|authenticate)\b|\b(?:log ?|sign )in again\b",
     r"\brun \W?(?:/|[\w-]+ (?:auth )?)login\b|\bset an auth method\b",
@@ -51,7 +51,7 @@ _LOGIN = _compile(
     r"(?:expired|revoked|refresh|invalidated)",
     r"\b(?:401|internal error)\W+unauthorized\b|\btoken refresh failed\b",
 )
-_OUTAGE = _compile(
+_OUTAGE = _compile_phrases(
     r"\boverloaded(?:_error\b|\W*$)|\b(?:model|server|api|engine)s? (?:is|are) (?:\w+ )?overloaded",
     r"\bexperiencing high (?:demand|load)\b|\bis at capacity\b|\bno capacity available\b",
     r"\bstream disconnected\b|\bunable to connect to (?:the )?api\b|\bcannot connect to api\b",
@@ -60,10 +60,10 @@ _OUTAGE = _compile(
     r"(?:^|: )(?:connection error|request timed out)\W*$",
     r"\b50[234]\W+(?:bad gateway|service unavailable|gateway time-?out)\b",
 )
-_MODEL_LIMIT = _compile(
+_MODEL_LIMIT = _compile_phrases(
     r"\b(?:on|for) this model\b|\bswitch to another model\b|\b(?:opus|sonnet) (?:weekly )?limit\b"
 )
-_LOST_SESSION = _compile(
+_LOST_SESSION = _compile_phrases(
     r"\bno conversation found with session id\b|\bno rollout found\b|\bthread/resume failed\b"
 )
 # Lines from a test run or a development tool, and errors that the program has retried by itself.
@@ -72,9 +72,9 @@ _UNRELATED = re.compile(
     r"|\b(?:curl|fatal|remote|docker|gh|psql|ssh): |\bnpm (?:err|error)\b|\bgithub api\b"
     r"|\bmcp server\b)"
 )
-_ERROR_LINE = _compile(r"error\b|\bfailed\b|\bfatal\b")
+_ERROR_LINE = _compile_phrases(r"error\b|\bfailed\b|\bfatal\b")
 _STACK_FRAME = re.compile(r"\s+(?:at |\d+: |File \")|\W*$")
-_STATUS = _compile(
+_STATUS = _compile_phrases(
     r"(?:\b(?:api error|unexpected status|last status|error code|returned (?:http|status))"
     r"|\brequest rejected|(?:^|: )(?:error|http(?: error| status)?|status(?: code)?))"
     r"\W{1,3}([45]\d\d)\b"

@@ -76,9 +76,12 @@ def clean_event(event: EngineEvent) -> EngineEvent:
             fields[name] = bool(value)
         elif isinstance(default, int):
             fields[name] = round(read_number(value))
-    fields["calls"] = event.calls if isinstance(event.calls, int) else 0
-    if not isinstance(event.session, str) or not _SESSION_ID.fullmatch(event.session):
-        fields["session"] = ""
+    calls: object = event.calls  # A driver's line may have any type in any field.
+    fields["calls"] = calls if isinstance(calls, int) else 0
+    session: object = event.session
+    fields["session"] = (
+        session if isinstance(session, str) and _SESSION_ID.fullmatch(session) else ""
+    )
     if fields["error_kind"] not in get_args(ErrorKind):
         fields["error_kind"] = ""
     fields["transcript"] = tuple(

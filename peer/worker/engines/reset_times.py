@@ -171,7 +171,8 @@ def _list_named_days(phrase: str, today: date) -> Iterator[date]:
         month = _MONTHS.index(name) + 1 if name in _MONTHS else int(name)
         day = int(match["day"])
         if month > 12:  # The locale puts the day first.
-            month, day = day, month
+            day = month
+            month = int(match["day"])
         if match["year"]:
             yield date(int(match["year"]), month, day)
             return
