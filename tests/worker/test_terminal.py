@@ -93,7 +93,8 @@ def test_stop_or_halt_ends_the_interface(cli: PeerCli, action: str) -> None:
         terminal.wait_for_text("interface of")
         task.run("cancel") if action == "cancel" else cli("halt")
         assert wait_for_exit(terminal) == 0
-    task.wait_for_state("cancelled" if action == "cancel" else "waiting")
+    states = ["cancelled"] if action == "cancel" else ["waiting", "open"]
+    task.wait_until(lambda: task.run("show")["state"] in states)
     with task.attach() as terminal:
         assert wait_for_exit(terminal) == (2 if action == "cancel" else 6)
 

@@ -69,7 +69,8 @@ class GeminiProfile:
     def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch | None:
         """Return the command of Gemini CLI's own interface."""
         arguments = [f"--resume={turn.session}" if turn.resumed else f"--session-id={turn.session}"]
-        if turn.sandbox is not None:
+        # If the owner has narrowed `work.tools`, the interface asks the user instead.
+        if turn.sandbox is not None and {"Bash", "Edit", "Write"} <= set(turn.tools):
             arguments.append("--approval-mode=yolo")
         if turn.prompt:
             arguments.append(f"--prompt-interactive={turn.prompt}")
@@ -106,6 +107,9 @@ def _prepare_private_home(turn: Turn, server: Sequence[str]) -> AgentSetup:
     settings = json.dumps(_build_settings(turn, login, server)).encode()
     for name, content in {**login.files, "settings.json": settings}.items():
         (directory / name).write_bytes(content)
+    # Otherwise the interface asks about the inputs. Only the working directory can have settings.
+    trust = {os.path.realpath(turn.inputs): "TRUST_FOLDER"}
+    (directory / "trustedFolders.json").write_text(json.dumps(trust), encoding="utf-8")
     state = prepare_state_directory(turn)
     sessions = locate_gemini_directory() / "tmp" if turn.uses_owner_settings else state
     os.makedirs(sessions, exist_ok=True)

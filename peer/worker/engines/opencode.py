@@ -93,9 +93,11 @@ class OpencodeProfile:
             arguments.append(f"--prompt={turn.prompt}")
         environment = dict(turn.server_environment) if turn.sandbox is None else {}
         entry = {"type": "local", "command": list(server), "environment": environment}
-        return self._launch(
-            turn, arguments, {"mcp": {_SERVER_NAME: entry}, "permission": _build_rules(turn)}
-        )
+        # If the owner has narrowed `work.tools`, the interface asks the user instead.
+        tools = {"bash": "Bash", "edit": "Edit", "webfetch": "WebFetch"} if turn.has_shell else {}
+        rules = {rule: "ask" for rule, tool in tools.items() if tool not in turn.tools}
+        rules |= _build_rules(turn)
+        return self._launch(turn, arguments, {"mcp": {_SERVER_NAME: entry}, "permission": rules})
 
     def explain_error(self, error: str) -> str:
         """Return an error of the agent, followed by its likely fix if there is one."""
