@@ -32,7 +32,6 @@ from peer.sandbox.environment import (
     TOOLCHAIN_VARIABLES,
     select_variables,
 )
-from peer.sandbox.indexes import record_index_variables
 from peer.storage.task_options import TaskOptions
 from peer.tasks.environment import is_called_by_agent
 from soma_protocol.records import replace
@@ -120,10 +119,12 @@ def record_user_environment(peer: Context) -> None:
     previous = _load_record(peer)
     if not _is_user_shell(previous):
         return
+    from peer.sandbox.indexes import record_index_variables  # Deferred: ticks load this module.
+
     record_index_variables(peer)
     general, account = _split_environment(peer)
     names = [*general, *account.variables, *account.secrets]
-    current = [_fingerprint(name, os.environ[name]) for name in sorted(names)]
+    current = [_hash_value(name, os.environ[name]) for name in sorted(names)]
     seen = [*(value for value in previous.seen if value not in current), *current]
     record = _Record(
         general, _encode_account(account), tuple(seen[-_MAX_SEEN_VALUES:]), _is_at_terminal()
@@ -170,7 +171,7 @@ def remove_agent_values(peer: Context, environment: Mapping[str, str]) -> dict[s
     kept = {
         name: value
         for name, value in environment.items()
-        if name not in names or _fingerprint(name, value) in record.seen
+        if name not in names or _hash_value(name, value) in record.seen
     }
     return kept | record.general
 
@@ -187,13 +188,13 @@ def use_user_environment(peer: Context, task_account: str | None) -> Iterator[No
     record = _load_record(peer)
     general, own = _split_environment(peer)
     changes: dict[str, str | None] = {
-        name: None for name, value in general.items() if _fingerprint(name, value) in record.seen
+        name: None for name, value in general.items() if _hash_value(name, value) in record.seen
     }
     changes |= {**record.general, "PATH": get_search_path(peer)}
     if task_account is not None:
         account = load_account(peer, task_account)
         for name in (*own.variables, *own.secrets):
-            is_from_shell = _fingerprint(name, os.environ[name]) in record.seen
+            is_from_shell = _hash_value(name, os.environ[name]) in record.seen
             if name not in own.secrets:
                 is_wrong = is_from_shell or bool(task_account)
             elif task_account and name in account.secrets:
@@ -241,14 +242,14 @@ def _split_environment(peer: Context) -> tuple[dict[str, str], Account]:
         if not value:
             continue
         if _has_credentials(name, value) and (is_account or name in _GENERAL_NAMES):
-            account.secrets[name] = _fingerprint(name, value)
+            account.secrets[name] = _hash_value(name, value)
         elif name in _GENERAL_NAMES:
             general[name] = value
         elif is_account:
             is_path = name in ACCOUNT_PATH_VARIABLES
             account.variables[name] = os.path.abspath(value) if is_path else value
         elif name in declared or _SECRET_NAME.fullmatch(name):
-            account.secrets[name] = _fingerprint(name, value)
+            account.secrets[name] = _hash_value(name, value)
     return general, account
 
 
@@ -258,7 +259,7 @@ def _has_credentials(name: str, value: str) -> bool:
     return bool(is_url and {"@", "?"} & set(value)) or value.lstrip().startswith(("{", "-----"))
 
 
-def _fingerprint(name: str, value: str) -> str:
+def _hash_value(name: str, value: str) -> str:
     return hashlib.sha256(os.fsencode(f"{name}={value}")).hexdigest()[:_FINGERPRINT_DIGITS]
 
 

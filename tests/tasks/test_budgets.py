@@ -436,7 +436,13 @@ def test_huge_numbers_from_a_coordinator_or_submitter_overflow_nothing() -> None
     event = TaskEvent(task=task.id, term=1, action="sync", allowance=terms)
     queue_forged_item(core, "librarian", event)
     entries = tuple(
-        UsageRecord(worker=f"w{index}@lab", attempt=index, reserved_micros=largest, **amounts)
+        UsageRecord(
+            worker=f"w{index}@lab",
+            attempt=index,
+            reserved_micros=largest,
+            tokens=largest,
+            micros=largest,
+        )
         for index in range(50)
     )
     record = records.build_record(librarian, homes.get_task(librarian, task.id))

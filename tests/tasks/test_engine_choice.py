@@ -62,8 +62,7 @@ def run_selection(peer: Context) -> list[str]:
         choice = select_engine(peer, task, "on")
         if isinstance(choice, AttemptOutcome):
             return choice
-        with peer.home.transaction():
-            peer.home.tasks.start_session(task, choice.name, choice.model, None, 1)
+        homes.start_session(peer, task, choice.name, 1, choice.model)
         selected.append(f"{choice.name} {choice.model}".rstrip())
         return AttemptOutcome(result="done")
 

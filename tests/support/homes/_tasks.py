@@ -135,10 +135,10 @@ def mark_notes_delivered(owner: HomeOwner, notes: Iterable[TaskNote]) -> None:
         _get_home(owner).tasks.mark_notes_delivered(notes)
 
 
-def start_session(owner: HomeOwner, task: Task, engine: str, now_ms: int) -> int:
+def start_session(owner: HomeOwner, task: Task, engine: str, now_ms: int, model: str = "") -> int:
     """Start an agent session for a task, and return its row id."""
     with _get_home(owner).db.atomic():
-        return _get_home(owner).tasks.start_session(task, engine, "", None, now_ms)
+        return _get_home(owner).tasks.start_session(task, engine, model, None, now_ms)
 
 
 def set_session_usage(owner: HomeOwner, session_id: int, tokens: int, micro_usd: int) -> None:

@@ -1,0 +1,31 @@
+"""Claude Code reports the model that it runs, and gets the shell's endpoint from a scheduler."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from peer.storage.task_options import TaskOptions
+from tests.agents.account import AgentAccount
+from tests.agents.support import HANG_TIMEOUT_S, open_core_peer, run_task
+
+
+def test_task_names_the_model_that_claude_code_resolved_from_an_alias(
+    account: AgentAccount,
+) -> None:
+    with open_core_peer(account, lambda request: "Done.") as peer:
+        task = run_task(peer, "Count the files.", model="haiku")
+    assert (task.state, task.engine) == ("done", "claude")
+    assert (task.model or "").startswith("claude-haiku")
+
+
+def test_scheduled_claude_code_reaches_the_endpoint_of_the_submitting_shell(
+    account: AgentAccount,
+) -> None:
+    with open_core_peer(account, lambda request: "Done.") as peer:
+        gate = run_task(peer, "echo gate", review=True)
+        task = peer.do("Count the files.", options=TaskOptions(engine="claude"), after=[gate.id])
+        environment = {name: account.environment[name] for name in ("HOME", "ANTHROPIC_API_KEY")}
+        command = [sys.executable, "-m", "peer", "task", "accept", gate.id, "--as", "core"]
+        subprocess.run([*command, "--home", str(account.home)], env=environment, check=True)
+        assert peer.wait_for(task, HANG_TIMEOUT_S).result == "Done."
