@@ -24,6 +24,7 @@ from peer.web import a2a_server, actions, auth, pages
 from peer.web.json_api import JSON_ROUTES
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol.errors import HomeError
+from tests.support import homes
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
@@ -139,7 +140,7 @@ def test_task_asks_a_question_and_returns_its_result_and_files(
         directory = Path(get_task_dir(peer, task.id), RESULT_DIR)
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "wall.png").write_bytes(b"\xff")
-        answers = [note for note in peer.home.tasks.list_notes(task) if "blue" in note.text]
+        answers = [note for note in homes.list_task_notes(peer, task) if "blue" in note.text]
         senders = " ".join(note.sender for note in answers)
         return AttemptOutcome(result=senders, metadata='{"files":["wall.png"]}')
 
@@ -238,7 +239,7 @@ def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
     assert restarted.send("pay", to)["id"] == first_id
     assert restarted.send("pay", to, messageId="2")["id"] != first_id
     with restarted.open_peer() as peer:
-        notes = [sent for sent in peer.home.messages.list_sent(10) if sent.kind == "note"]
+        notes = [sent for sent in homes.list_sent(peer.context, 10) if sent.kind == "note"]
         assert len(notes) + len(peer.tasks(everything=True)) == 2
 
 

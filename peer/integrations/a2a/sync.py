@@ -13,9 +13,10 @@ from threading import Lock, Thread
 from peer.api.peer import Peer
 from peer.core import lock
 from peer.core.clock import SystemClock, sleep_ms
+from peer.core.safe_call import call_safely
 from peer.mail.mailbox import poll_for_changes
 from peer.storage.paths import Identity, get_home_root, list_identities
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HomeError, SomaError
 
 THREAD_NAME = "a2a-sync"
 _PAUSE_MS = 500
@@ -50,9 +51,12 @@ class Synchronizer:
 
     def _run_rounds(self) -> None:
         while members := self._begin_round():
+            # No failure may end the thread while it counts as running.
             try:
-                self._run_round(members)
-            except Exception as error:  # noqa: BLE001 - Later rounds must still run.
+                error = call_safely(self._run_round, members)
+            except HomeError as home_error:
+                error = home_error
+            if error is not None:
                 self._on_error(f"{type(error).__name__}: {error}")
             self.finished_rounds += 1
             sleep_ms(_PAUSE_MS)
