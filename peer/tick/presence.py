@@ -8,6 +8,7 @@ session edits files. Every access to the shared folder has a deadline.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
@@ -22,7 +23,7 @@ from peer.sessions.announcements import REFRESH_INTERVAL_MS, is_announcement_due
 from peer.sessions.registry import list_live_sessions
 from peer.storage import statistics
 from peer.tick.phases import receive_only, receive_while_locked
-from soma_protocol.errors import HumanNeededError, ShareError
+from soma_protocol.errors import HomeError, HumanNeededError, ShareError
 
 SHARE_TIMEOUT_MS = 2_000
 MIN_EXCHANGE_INTERVAL_MS = 2_000
@@ -119,6 +120,13 @@ def fetch_presence(peer: Context) -> bool:
     Waiting messages are received too, because a heartbeat may announce them.
     """
     return _run_with_tick_lock(peer, receive_while_locked)
+
+
+def fetch_spending(peer: Context) -> None:
+    """Read the other members' latest spending if the cluster has a budget that depends on it."""
+    if get_authorization(peer).policy.list_cluster_budgets():
+        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
+            fetch_presence(peer)
 
 
 def _run_with_tick_lock(peer: Context, action: Callable[[Context], bool]) -> bool:

@@ -49,7 +49,7 @@ from peer.tasks.methods import uses_agent
 from peer.tasks.process import kill_leftover_processes
 from peer.tasks.shell_logins import wait_with_login
 from peer.tick.overlap import publish_announcements
-from peer.tick.presence import fetch_presence, publish_presence
+from peer.tick.presence import fetch_spending, publish_presence
 from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
@@ -187,7 +187,8 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner, task_id: str = "") ->
                 task = integration.fix_base(peer, task)
         if task is None:
             return count
-        _fetch_spending(peer, task)
+        if uses_agent(peer, task.method):
+            fetch_spending(peer)
         if task.options.question and not auto_answer.admit_answer_task(peer, task):
             continue
         if not permissions.authorize_start(peer, task):
@@ -206,12 +207,6 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner, task_id: str = "") ->
             lessons.publish_lessons_now(peer)
         _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
         count += 1
-
-
-def _fetch_spending(peer: Context, task: Task) -> None:
-    """Read the other members' latest spending if it decides whether a task's agent may start."""
-    if get_authorization(peer).policy.list_cluster_budgets() and uses_agent(peer, task.method):
-        fetch_presence(peer)
 
 
 def _notify_user(peer: Context, *, force: bool = False) -> None:

@@ -179,8 +179,7 @@ def test_missing_cost_is_distinguished_from_a_cost_of_zero() -> None:
     spend(network.peers["scout"], 0)
     librarian = network.peers["librarian"]
     session_id = record_session(librarian, start_task(librarian), 0)
-    with librarian.home.transaction():
-        librarian.home.tasks.mark_session_free(session_id)
+    homes.mark_session_free(librarian, session_id)
     exchange(network)
     rows = {row["peer"]: row for row in summarize(network.peers["core"])["by"]}
     assert [rows[name]["unpriced_runs"] for name in ("scout@lab.eu", "librarian@lab.eu")] == [1, 0]
@@ -295,10 +294,10 @@ def test_each_steward_is_told_once_and_gets_no_escalations() -> None:
     exchange(network)
     spend(network.peers["scout"], DOLLAR)
     exchange(network)
-    notices = {name: peer.home.notices.list_open() for name, peer in network.peers.items()}
+    notices = {name: homes.list_open_notices(peer) for name, peer in network.peers.items()}
     network.run_rounds(3)
     for name, level in (("kay", "human"), ("lee", "human"), ("core", "warn")):
-        [notice] = network.peers[name].home.notices.list_open()
+        [notice] = homes.list_open_notices(network.peers[name])
         assert ([notice], notice.level, "scout" in notice.text) == (notices[name], level, True)
         assert not network.messages(name)
 

@@ -14,7 +14,9 @@ from peer.core.notification_scan import has_targets
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
+from peer.governance.refresh import read_local_documents
 from peer.storage.task_options import TaskOptions
+from peer.tick.presence import fetch_spending
 from peer.views.report import build_report
 from soma_protocol.records import replace
 
@@ -43,6 +45,8 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
         if peer.warning is not None:
             output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
         peer.refresh_merges()
+        read_local_documents(peer.context)
+        fetch_spending(peer.context)
         report = build_report(peer.context, hours, with_changes=True)
         steward_notices = collect_steward_notices(invocation, [need.key for need in report.needs])
         report = replace(report, needs=(*steward_notices, *report.needs))

@@ -147,6 +147,12 @@ def set_session_usage(owner: HomeOwner, session_id: int, tokens: int, micro_usd:
         _get_home(owner).tasks.update_session(session_id, None, tokens, micro_usd)
 
 
+def mark_session_free(owner: HomeOwner, session_id: int) -> None:
+    """Record that a session's engine has reported a cost of zero."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.mark_session_free(session_id)
+
+
 def submit_result(owner: HomeOwner, task: Task, result: str, metadata_json: str) -> None:
     """Submit a result for the task's current attempt."""
     with _get_home(owner).db.atomic():
