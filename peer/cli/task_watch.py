@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import click
 
@@ -44,7 +45,7 @@ class TaskWatch:
 
     def __init__(self, peer: Peer, *, everything: bool, label: str, limit: int) -> None:
         self.peer = peer
-        self._list_tasks = lambda: peer.tasks(everything=everything, label=label, limit=limit)
+        self._list_tasks = partial(peer.tasks, everything=everything, label=label, limit=limit)
         self._limit = limit
         self._tasks: list[Task] = []
         self._peer_names: dict[str, str] = {}

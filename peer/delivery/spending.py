@@ -17,6 +17,7 @@ from peer.delivery.announced_tasks import is_announcing
 from peer.storage.neighbours import Neighbour
 from peer.storage.spending import Usage
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
+from soma_protocol.cache import memoized
 from soma_protocol.peer_documents import Heartbeat, Spending, SpendingGroup
 from soma_protocol.relay import cluster_of
 
@@ -177,15 +178,27 @@ def list_remote_usage(peer: Context, name: str, since_ms: int) -> list[Usage]:
     data = peer.home.state.get_bytes(_REPORT_PREFIX + name)
     if data is None:
         return []
-    report = wire.trusted(Spending, canonical.decode(data))
+    entries = expand_report(_parse_report(data), since_ms, get_clock_shift_ms(peer, name))
     until_ms = peer.clock.wall_ms() + DAY_MS
-    entries = expand_report(report, get_clock_shift_ms(peer, name))
-    return [usage for usage in entries if since_ms <= usage.at_ms <= until_ms]
+    return [usage for usage in entries if usage.at_ms <= until_ms]
 
 
-def expand_report(report: Spending, shift_ms: int = 0) -> Iterable[Usage]:
-    """Yield the entries of a report with their names, and with `shift_ms` added to their times."""
+@memoized
+def _parse_report(data: bytes) -> Spending:
+    return wire.trusted(Spending, canonical.decode(data))
+
+
+def expand_report(report: Spending, since_ms: int, shift_ms: int = 0) -> Iterable[Usage]:
+    """Yield the entries of a report with their names.
+
+    Args:
+        report: A validated report.
+        since_ms: The local time of the earliest entry to yield.
+        shift_ms: The amount to add to the report's times to get local times.
+    """
     for at_ms, number, tokens, micro_usd, runs, unpriced_runs in report.entries:
+        if at_ms + shift_ms < since_ms:
+            continue
         usage = Usage(at_ms + shift_ms, tokens, micro_usd, runs, min(unpriced_runs, runs))
         if 0 < number <= len(report.groups):
             group = report.groups[number - 1]

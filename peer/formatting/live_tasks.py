@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from peer.core.text import Row
 from peer.formatting.output import ID_CHARS, dim, sanitize_line
 from peer.formatting.tasks import format_state_name
 from peer.formatting.terminal import display_width, pad_to_width
 from peer.tasks.budgets import format_dollars
-from peer.views.models import Task
+
+if TYPE_CHECKING:
+    from peer.views.models import Task
 
 _HEADER = ("ID", "STATE", "ENGINE", "PEER", "TIME", "COST")
 _OPTIONAL_COLUMNS = (2, 3, 5, 4)  # A narrow terminal loses them in this order.
@@ -72,25 +74,29 @@ def format_live_table(
     """
     # Some terminals erase a character in the last column together with the rest of the line.
     columns = size[0] - 1
-    notes = [_clip(sanitize_line(warning), columns)] if warning else []
+    notes = [_clip_text(sanitize_line(warning), columns)] if warning else []
     free_rows = max(size[1] - 2 - len(notes), 1)
     shown = sorted(tasks, key=_rank_task)[:free_rows]
     has_activity_rows = len(shown) + sum(bool(live.activity) for live in shown) <= free_rows
     header, *prefixes = _align_cells(
         [_HEADER, *(_list_cells(live, now_ms) for live in shown)], columns
     )
-    lines = [dim(_clip(f"{header}TASK", columns))]
+    lines = [dim(_clip_text(f"{header}TASK", columns))]
     for live, prefix in zip(shown, prefixes, strict=True):
         activity = sanitize_line(live.activity[:_MAX_TEXT_CHARS])
         text_columns = columns - display_width(prefix)
         if has_activity_rows or not activity:
-            lines.append(_clip(prefix + _format_title(live.task, text_columns), columns))
+            lines.append(_clip_text(prefix + _format_title(live.task, text_columns), columns))
             if activity:
-                lines.append(dim(_clip(" " * ID_CHARS + _GAP + activity, columns)))
+                lines.append(dim(_clip_text(" " * ID_CHARS + _GAP + activity, columns)))
         else:
             title = _format_title(live.task, text_columns * 2 // 5)
-            lines.append(_clip(f"{prefix}{title} · {activity}", columns))
-    return [*lines, *notes, dim(_clip(_format_footer(tasks, len(tasks) - len(shown)), columns))]
+            lines.append(_clip_text(f"{prefix}{title} · {activity}", columns))
+    return [
+        *lines,
+        *notes,
+        dim(_clip_text(_format_footer(tasks, len(tasks) - len(shown)), columns)),
+    ]
 
 
 def _rank_task(live: LiveTask) -> tuple[bool, bool]:
@@ -102,7 +108,7 @@ def _list_cells(live: LiveTask, now_ms: int) -> list[str]:
     elapsed_s = max(now_ms // 1000 - int(datetime.fromisoformat(task.since).timestamp()), 0)
     elapsed = "-" if task.state in _ENDED_STATES else _format_elapsed(elapsed_s)
     cells = (task.id[:ID_CHARS], live.state, task.engine or "-", live.peer, elapsed, live.cost)
-    return [_clip(sanitize_line(cell), _MAX_CELL_COLUMNS) for cell in cells]
+    return [_clip_text(sanitize_line(cell), _MAX_CELL_COLUMNS) for cell in cells]
 
 
 def _format_elapsed(seconds: int) -> str:
@@ -126,7 +132,7 @@ def _align_cells(rows: Sequence[Sequence[str]], columns: int) -> list[str]:
 
 
 def _format_title(task: Task, columns: int) -> str:
-    return _clip(sanitize_line(task.text[:_MAX_TEXT_CHARS] or task.method), columns)
+    return _clip_text(sanitize_line(task.text[:_MAX_TEXT_CHARS] or task.method), columns)
 
 
 def _format_footer(tasks: Sequence[LiveTask], hidden_count: int) -> str:
@@ -136,7 +142,7 @@ def _format_footer(tasks: Sequence[LiveTask], hidden_count: int) -> str:
     return f"{hidden}{summary} · Ctrl-C stops watching"
 
 
-def _clip(text: str, columns: int) -> str:
+def _clip_text(text: str, columns: int) -> str:
     """Shorten a sanitized text with "…" until it occupies at most `columns` terminal columns."""
     if display_width(text) <= columns:
         return text

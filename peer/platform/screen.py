@@ -48,7 +48,7 @@ class Screen:
             changed = list(enumerate(rows))
         else:
             changed = [(index, row) for index, row in enumerate(rows) if row != shown[index]]
-        _write("".join(f"\x1b[{index + 1};1H{row}{_CLEAR_LINE_END}" for index, row in changed))
+        _write_text("".join(f"\x1b[{index + 1};1H{row}{_CLEAR_LINE_END}" for index, row in changed))
 
     def invalidate(self) -> None:
         """Make the next `draw` write every row."""
@@ -57,8 +57,8 @@ class Screen:
     def enter(self) -> None:
         """Switch to the alternate screen, and keep typed characters off it."""
         self.invalidate()
-        self._restore.callback(_write, _LEAVE)
-        _write(_ENTER)
+        self._restore.callback(_write_text, _LEAVE)
+        _write_text(_ENTER)
         if sys.platform != "win32":
             descriptor = sys.stdout.fileno()
             with suppress(termios.error):
@@ -80,7 +80,7 @@ def _set_modes(descriptor: int, modes: list[int | list[bytes | int]]) -> None:
             termios.tcsetattr(descriptor, termios.TCSAFLUSH, modes)
 
 
-def _write(text: str) -> None:
+def _write_text(text: str) -> None:
     if text:
         sys.stdout.write(text)
         sys.stdout.flush()

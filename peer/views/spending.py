@@ -90,8 +90,7 @@ def _read_local_peers(peer: Context, since_ms: int) -> Iterator[MemberUsage]:
                 if other.home.state.get_text("moved") or get_authorization(other).member is None:
                     continue
                 report = spending.build_own_report(other)
-            entries = spending.expand_report(report) if report else ()
-            recent = [usage for usage in entries if usage.at_ms >= since_ms]
+            recent = list(spending.expand_report(report, since_ms)) if report else []
             yield MemberUsage(identity.address, "current", peer.clock.wall_ms(), recent)
 
 

@@ -294,10 +294,10 @@ def test_each_steward_is_told_once_and_gets_no_escalations() -> None:
     exchange(network)
     spend(network.peers["scout"], DOLLAR)
     exchange(network)
-    notices = {name: homes.list_open_notices(peer) for name, peer in network.peers.items()}
+    notices = {name: homes.list_notices(peer) for name, peer in network.peers.items()}
     network.run_rounds(3)
     for name, level in (("kay", "human"), ("lee", "human"), ("core", "warn")):
-        [notice] = homes.list_open_notices(network.peers[name])
+        [notice] = homes.list_notices(network.peers[name])
         assert ([notice], notice.level, "scout" in notice.text) == (notices[name], level, True)
         assert not network.messages(name)
 
