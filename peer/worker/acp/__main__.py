@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from threading import Thread
 
-from acp import RequestError
+from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
 
 from peer.worker.acp.agent_process import AgentProcess
 from peer.worker.acp.client import AgentClient
@@ -98,7 +98,7 @@ async def _run_conversation(client: AgentClient, server: Sequence[str]) -> bool:
         else:
             error = "the agent cannot load its earlier session"
             print_event(EngineEvent(ended=True, error=error, lost_session=True))
-    except RequestError as error:
+    except RpcError as error:
         print_event(describe_request_error(error.code, str(error), error.data))
     except UsageError as error:
         print_event(EngineEvent(ended=True, error=str(error)[:MAX_ERROR_CHARS]))

@@ -12,8 +12,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
-from acp import RequestError
-from acp.connection import Connection
+from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
 
 from peer.core.clock import SystemClock
 from peer.worker.acp import failures, permissions
@@ -156,7 +155,7 @@ class AgentClient:
                 await asyncio.wait([prompt], timeout=_POLL_S)
             if prompt.done():
                 response = prompt.result()
-        except RequestError as error:
+        except RpcError as error:
             failure = failures.describe_request_error(error.code, str(error), error.data)
             # opencode gives up without the status. That it has retried shows an outage or a limit.
             if not failure.error_kind and len(self._provider_errors) > 1:
@@ -223,7 +222,7 @@ class AgentClient:
             elif get_text(params, "sessionId") == self._session:
                 await self._handle_update(update)
         elif not is_notification:
-            raise RequestError.method_not_found(str(method)[:100])
+            raise RpcError(METHOD_NOT_FOUND, "Method not found")
         return None
 
     async def _handle_update(self, update: Json) -> None:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from acp import PROTOCOL_VERSION, RequestError
-from acp.connection import Connection
+from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
 
 from peer.core.version import VERSION
 from peer.worker.acp.failures import describe_request_error
@@ -16,6 +15,7 @@ from soma_protocol.errors import UsageError
 
 # The ID is stored, and is later passed to the agent's own interface as an argument.
 _SESSION_ID = re.compile(r"(?!.*\.\.)\w[\w.:-]{0,199}", re.ASCII)
+PROTOCOL_VERSION = 1
 _MAX_MODEL_CHARS = 200
 _MAX_LISTED_MODELS = 8
 
@@ -80,7 +80,7 @@ async def open_session(
         return None
     try:
         response = await connection.send_request(method, request | {"sessionId": job.session})
-    except RequestError as error:
+    except RpcError as error:
         # The session may still exist after a login or a usage limit.
         if describe_request_error(error.code, str(error), None).error_kind in (
             "login",
@@ -122,7 +122,7 @@ async def select_model(connection: Connection, session: str, response: object, m
         )
     try:
         await connection.send_request(method, request)
-    except RequestError as error:
+    except RpcError as error:
         names = ", ".join(_list_models(option, response)[:_MAX_LISTED_MODELS])
         advice = f"; its models include {names}" if names else ""
         raise UsageError(f"the agent cannot use the model {model} ({error}){advice}") from error
