@@ -15,10 +15,9 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from threading import Thread
 
-from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
-
 from peer.worker.acp.agent_process import AgentProcess
 from peer.worker.acp.client import AgentClient
+from peer.worker.acp.connection import RpcError
 from peer.worker.acp.failures import MAX_ERROR_CHARS, describe_request_error
 from peer.worker.acp.reporter import print_event
 from peer.worker.engines.acp_job import AGENT_VARIABLE_PREFIX, Job, decode_job

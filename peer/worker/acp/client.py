@@ -12,11 +12,10 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
-
 from peer.core.clock import SystemClock
 from peer.worker.acp import failures, permissions
 from peer.worker.acp.agent_process import AgentProcess
+from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
 from peer.worker.acp.fields import Json, get_field, get_text, list_objects
 from peer.worker.acp.reporter import Reporter, print_event
 from peer.worker.acp.session_setup import initialize_agent, open_session, select_model

@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
-
 from peer.core.version import VERSION
+from peer.worker.acp.connection import Connection, RpcError
 from peer.worker.acp.failures import describe_request_error
 from peer.worker.acp.fields import Json, get_field, get_text, list_objects
 from peer.worker.engines.acp_job import SERVER_NAME, Job

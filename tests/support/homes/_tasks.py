@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from peer.storage import statistics
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
-from peer.storage.tasks import Task, TaskAttempt, TaskNote
+from peer.storage.tasks import Session, Task, TaskAttempt, TaskNote
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
@@ -139,6 +139,11 @@ def start_session(owner: HomeOwner, task: Task, engine: str, now_ms: int, model:
     """Start an agent session for a task, and return its row id."""
     with _get_home(owner).db.atomic():
         return _get_home(owner).tasks.start_session(task, engine, model, None, now_ms)
+
+
+def list_task_sessions(owner: HomeOwner, task: Task) -> list[Session]:
+    """Return a task's agent sessions, oldest first."""
+    return _get_home(owner).tasks.list_sessions(task)
 
 
 def set_session_usage(owner: HomeOwner, session_id: int, tokens: int, micro_usd: int) -> None:
