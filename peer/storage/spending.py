@@ -10,7 +10,7 @@ from soma_protocol import DAY_MS
 # A session that failed or is starting without any usage has not reached a model.
 _SELECT_USAGE = (
     "SELECT coalesce(ended, began), tokens, micros, NOT (micros OR free), engine, model, project,"
-    " labels, private, submitter FROM session"
+    " labels, private, submitted_by FROM session"
     " WHERE coalesce(ended, began) >= ? AND own AND (instr(engine, '@') > 0) = ?"
     " AND (tokens OR micros OR (ended AND why = '' AND instr(engine, '@') = 0)) ORDER BY 1, n"
 )

@@ -743,7 +743,7 @@ class TaskStore(TaskHistory):
         origins = (MergeQueueStore(self._db).find_origin(each.code.queue) for each in named)
         return self._db.insert(
             "INSERT INTO session (task, attempt, engine, model, handle, began, own, project,"
-            " labels, private, submitter, allowance) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?,"
+            " labels, private, submitted_by, allowance) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?,"
             " (SELECT n FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
             task.row_id,
             task.attempt,

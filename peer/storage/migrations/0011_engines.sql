@@ -1,7 +1,7 @@
 -- A session outlives its task, so it keeps the names under which its cost is reported.
 ALTER TABLE session ADD COLUMN project TEXT NOT NULL DEFAULT '';
 ALTER TABLE session ADD COLUMN labels TEXT NOT NULL DEFAULT '';
-ALTER TABLE session ADD COLUMN submitter TEXT NOT NULL DEFAULT '';
+ALTER TABLE session ADD COLUMN submitted_by TEXT NOT NULL DEFAULT '';
 ALTER TABLE session ADD COLUMN private INTEGER NOT NULL DEFAULT 1;
 -- Set if the engine has stated that the session costs nothing.
 ALTER TABLE session ADD COLUMN free INTEGER NOT NULL DEFAULT 0;
