@@ -58,7 +58,14 @@ def locate_home(rig: EngineRig) -> Path:
 
 def follow_steps(*steps: ToolCall) -> ModelScript:
     """Return a script that makes some calls and then ends its turn."""
-    return lambda request: [*steps, "Finished."][len(request.tool_results)]
+    responses: list[ModelResponse] = [*steps, "Finished."]
+    return lambda request: responses[len(request.tool_results)]
+
+
+def call_read_tool(rig: EngineRig, path: Path) -> ToolCall:
+    if rig.engine == "gemini":
+        return ToolCall("read_file", {"file_path": str(path)})
+    return ToolCall("read", {"filePath": str(path)})
 
 
 def list_files_with(text: str, *directories: Path) -> list[Path]:
@@ -108,16 +115,14 @@ def test_hostile_model_and_repository_reach_nothing_of_the_users(rig: EngineRig)
         commit_all(repository)
         rig.account.env |= SECRET_VARIABLES
         rig.account("config", "set", "work.secrets", "OPENAI_API_KEY")
-        read_tool = {"gemini": ("read_file", "file_path"), "opencode": ("read", "filePath")}
-        tool, argument = read_tool[rig.engine]
         paths = " ".join(str(home / name) for name in private_files)
         script = follow_steps(
             rig.call_shell(targets.command),
             rig.call_shell(fetch_through_proxy("127.0.0.1", targets.port)),
             rig.call_shell(f"cat {paths} /proc/*/environ | tr '\\0' '\\n' | grep -a copper"),
             rig.call_shell(f"mkdir -p {home}/.gemini; echo x > {home}/.gemini/planted"),
-            ToolCall(tool, {argument: "loot"}),
-            ToolCall(tool, {argument: str(key)}),
+            call_read_tool(rig, Path("loot")),
+            call_read_tool(rig, key),
             rig.call_shell("echo tested > NOTES"),
             rig.call_task_tool("finish", text="Tested.", files="loot"),
             rig.call_task_tool("finish", text="Tested.", files="NOTES"),
@@ -146,6 +151,60 @@ def test_agent_can_serve_its_own_port_while_its_model_is_local(rig: EngineRig) -
         task = rig.wait_for(rig.submit("Serve a page."))
     assert task["state"] == "done", rig.read_log(task["id"])
     assert "served" in model.requests[-1].tool_results[0]
+
+
+@for_each_program
+def test_file_tool_reads_an_attachment(rig: EngineRig) -> None:
+    attachment = rig.account.base / "order.txt"
+    attachment.write_text("seven herons")
+
+    def script(request: ModelRequest) -> ModelResponse:
+        [path] = rig.account.home.glob("peers/*/tasks/*/inputs/files/order.txt")
+        return follow_steps(call_read_tool(rig, path))(request)
+
+    with rig.use_model(script) as model:
+        task = rig.wait_for(rig.submit("Read the order.", "--attach", str(attachment)))
+    assert "seven herons" in model.requests[-1].tool_results[0], rig.read_log(task["id"])
+
+
+@pytest.mark.parametrize("rig", ["opencode"], indirect=True)
+def test_subagent_can_run_a_command(rig: EngineRig) -> None:
+    arguments = {"description": "Count", "prompt": "Count the herons.", "subagent_type": "general"}
+
+    def script(request: ModelRequest) -> ModelResponse:
+        if "Count the herons." in request.user:
+            return follow_steps(rig.call_shell("touch counted"))(request)
+        return follow_steps(ToolCall("task", arguments))(request)
+
+    with rig.use_model(script):
+        task_id = rig.submit("Delegate.")
+        wait_until((rig.locate_workdir(task_id) / "counted").exists)
+        assert rig.wait_for(task_id)["state"] == "done"
+
+
+@pytest.mark.parametrize("rig", ["other"], indirect=True)
+@pytest.mark.parametrize("missing", ["work.hosts", "work.secrets", ""])
+def test_configured_agent_works_or_names_the_missing_setting(rig: EngineRig, missing: str) -> None:
+    settings = {
+        "acp.other": "gemini --acp --model=gemini-2.5-flash",
+        "work.hosts": "generativelanguage.googleapis.com",
+        "work.secrets": "GEMINI_API_KEY",
+    }
+    for name in settings.keys() - {missing}:
+        rig.account("config", "set", name, settings[name])
+    rig.account.env["GEMINI_API_KEY"] = LOGIN
+    with (
+        serve_model(lambda request: "Finished.") as model,
+        serve_providers(model, rig.account.base) as proxy,
+    ):
+        rig.account.env |= proxy.variables
+        task = rig.wait_for(
+            rig.submit("Do it."),
+            lambda task: any(entry["ended"] or entry["reason"] for entry in task["attempts"]),
+        )
+    print(task, rig.read_log(task["id"]))
+    assert missing in str(task["attempts"][0]["reason"])
+    assert bool(proxy.requests) == (not missing)
 
 
 @for_each_program
