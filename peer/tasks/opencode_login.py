@@ -157,11 +157,11 @@ def _load_config() -> Json:
         paths += [Path(os.path.expanduser(extra), name) for name in names]
     config: Json = {}
     for source in paths:
-        config = _merge_objects(
+        config = merge_objects(
             config, _parse_config(_read_text(source), str(source), source.parent)
         )
     variable = "OPENCODE_CONFIG_CONTENT"
-    return _merge_objects(config, _parse_config(os.environ.get(variable, ""), variable, directory))
+    return merge_objects(config, _parse_config(os.environ.get(variable, ""), variable, directory))
 
 
 def _read_text(path: Path) -> str:
@@ -277,10 +277,11 @@ def _get_object(document: Json, *keys: str) -> Json:
     return document
 
 
-def _merge_objects(base: Json, override: Json) -> Json:
+def merge_objects(base: Json, override: Json) -> Json:
+    """Merge two configurations recursively, as opencode does."""
     merged = dict(base)
     for key, value in override.items():
         merged[key] = (
-            _merge_objects(_get_object(base, key), value) if isinstance(value, dict) else value
+            merge_objects(_get_object(base, key), value) if isinstance(value, dict) else value
         )
     return merged

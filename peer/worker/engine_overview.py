@@ -17,6 +17,7 @@ from peer.tasks.engine_status import (
     read_cooldown,
 )
 from peer.tasks.launcher import start_worker
+from peer.tasks.login_exposure import find_login_refusal
 from peer.tasks.squads import find_squad_coordinator
 from peer.tasks.usage_windows import list_windows, release_reserves
 from peer.worker import billing, select_engine
@@ -52,6 +53,7 @@ def describe_engines(peer: Context) -> list[dict[str, Any]]:
                 "install": engine.install_hint,
                 "login": engine.login_command,
                 "api_key_notice": billing.describe_api_keys(peer, name, engine),
+                "own_tasks_only": bool(find_login_refusal(peer, name, "", is_own_task=False)),
                 "rests_until": format_timestamp(cooldown[0]) if cooldown else None,
                 "why": cooldown[1] if cooldown else "",
                 "usage_windows": _describe_windows(peer, name),

@@ -168,18 +168,13 @@ def test_file_tool_reads_an_attachment(rig: EngineRig) -> None:
 
 
 @pytest.mark.parametrize("rig", ["opencode"], indirect=True)
-def test_subagent_can_run_a_command(rig: EngineRig) -> None:
-    arguments = {"description": "Count", "prompt": "Count the herons.", "subagent_type": "general"}
-
-    def script(request: ModelRequest) -> ModelResponse:
-        if "Count the herons." in request.user:
-            return follow_steps(rig.call_shell("touch counted"))(request)
-        return follow_steps(ToolCall("task", arguments))(request)
-
-    with rig.use_model(script):
-        task_id = rig.submit("Delegate.")
-        wait_until((rig.locate_workdir(task_id) / "counted").exists)
-        assert rig.wait_for(task_id)["state"] == "done"
+@pytest.mark.parametrize("options", [(), ("--no-sandbox",)])
+def test_opencode_has_no_subagent_whose_permission_request_would_hang(
+    rig: EngineRig, options: tuple[str, ...]
+) -> None:
+    with rig.use_model(follow_steps()) as model:
+        rig.wait_for(rig.submit("Delegate.", *options))
+    assert {"bash", "task"} & set(model.requests[-1].tools) == {"bash"}
 
 
 @pytest.mark.parametrize("rig", ["other"], indirect=True)
@@ -202,8 +197,7 @@ def test_configured_agent_works_or_names_the_missing_setting(rig: EngineRig, mis
             rig.submit("Do it."),
             lambda task: any(entry["ended"] or entry["reason"] for entry in task["attempts"]),
         )
-    print(task, rig.read_log(task["id"]))
-    assert missing in str(task["attempts"][0]["reason"])
+    assert missing in str(task["attempts"][0]["reason"]), rig.read_log(task["id"])
     assert bool(proxy.requests) == (not missing)
 
 

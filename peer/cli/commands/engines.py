@@ -53,6 +53,8 @@ def _format_engines(summary: Json) -> Iterator[str]:
         yield from _format_usage(engine)
         if engine["installed"] and engine["login"]:
             yield output.dim(f"          if the engine is not logged in: {engine['login']}")
+        if engine["installed"] and engine["own_tasks_only"]:
+            yield "          runs only your own tasks, unless work.expose_login names it"
         if engine["installed"] and engine["api_key_notice"]:
             yield f"          {engine['api_key_notice']}"
     yield ""

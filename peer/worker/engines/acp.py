@@ -12,6 +12,7 @@ from peer.worker.engines.acp_job import AGENT_VARIABLE_PREFIX, Job, encode_job
 from peer.worker.engines.acp_profiles import AcpProfile
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.engines.driver import decode_event
+from peer.worker.engines.error_kinds import classify_message
 from soma_protocol.records import replace
 
 
@@ -74,8 +75,10 @@ class AcpEngine:
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from the driver into an event."""
         event = decode_event(line)
-        if event.error:
-            return replace(event, error=self.profile.explain_error(event.error))
+        # The explanation shortens the error and adds to its wording.
+        kind = event.error_kind or classify_message(event.error)
+        if event.error and kind != "usage_limit":
+            return replace(event, error=self.profile.explain_error(event.error), error_kind=kind)
         return event
 
     def handle_exit(self, exit_code: int) -> EngineEvent:

@@ -23,7 +23,12 @@ from peer.core.json_editor import JsonError, parse_json
 from peer.core.settings import strip_privileged_variables
 from peer.platform.programs import require_program
 from peer.sandbox.launch import Launch
-from peer.tasks.opencode_login import OpencodeLogin, load_opencode_login, locate_catalogue
+from peer.tasks.opencode_login import (
+    OpencodeLogin,
+    load_opencode_login,
+    locate_catalogue,
+    merge_objects,
+)
 from peer.worker.engines.base import Turn
 from peer.worker.engines.whole_agent import (
     AgentSetup,
@@ -83,8 +88,9 @@ class OpencodeProfile:
         arguments = ["acp", "--print-logs", "--log-level=ERROR"]
         # The driver then decides these calls by the task's rights.
         rules = dict.fromkeys(("bash", "edit", "webfetch"), "ask") if turn.has_shell else {}
-        rules |= _build_rules(turn)
-        return self._launch(turn, arguments, {"permission": rules})
+        rules = {} if turn.uses_owner_settings else rules | _build_rules(turn)
+        # opencode does not pass on a subagent's permission request, and waits for it forever.
+        return self._launch(turn, arguments, {"permission": rules | {"task": "deny"}})
 
     def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch | None:
         """Return the command of opencode's own interface."""
@@ -96,7 +102,7 @@ class OpencodeProfile:
         # If the owner has narrowed `work.tools`, the interface asks the user instead.
         tools = {"bash": "Bash", "edit": "Edit", "webfetch": "WebFetch"} if turn.has_shell else {}
         rules = {rule: "ask" for rule, tool in tools.items() if tool not in turn.tools}
-        rules |= _build_rules(turn)
+        rules = {} if turn.uses_owner_settings else rules | _build_rules(turn)
         return self._launch(turn, arguments, {"mcp": {_SERVER_NAME: entry}, "permission": rules})
 
     def explain_error(self, error: str) -> str:
@@ -117,13 +123,12 @@ class OpencodeProfile:
 
 def _extend_owner_settings(turn: Turn, config: Json) -> AgentSetup:
     """Return the setup that adds the task's model and tools to the user's own configuration."""
-    config = {name: value for name, value in config.items() if name != "permission"}
     if turn.model:
         model = load_opencode_login(turn.model).model
         config = {**config, "model": model, "agent": {"build": {"model": model}}}
     variable = "OPENCODE_CONFIG_CONTENT"
     with suppress(JsonError):
-        config = parse_json(os.environ.get(variable, "")) | config
+        config = merge_objects(parse_json(os.environ.get(variable, "")), config)
     return AgentSetup(variables={variable: json.dumps(config)})
 
 

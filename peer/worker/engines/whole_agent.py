@@ -28,7 +28,8 @@ from soma_protocol.records import record, replace
 _MAX_QUOTED_ERROR_CHARS = 150  # A task's error is cut after 300, and the fix must survive that.
 _BLOCKED_HOST = re.compile(
     r"network allowlist|blocked-by-allowlist|(proxy|tunnel|connect)\b.{0,40}\b403|^\W*forbidden\W*$"
-    r"|ENOTFOUND|EAI_AGAIN|name resolution|network is unreachable",
+    r"|ENOTFOUND|EAI_AGAIN|name resolution|network is unreachable|fetch failed|connection error"
+    r"|(cannot|unable to) connect|error sending request",
     re.IGNORECASE,
 )
 _HOST_FIX = "if the sandbox blocked the model's host, add it with `peer config set work.hosts HOST`"
