@@ -141,8 +141,8 @@ SUBCOMMANDS = {
     "outbox": "cancel",
     "quarantine": "drop list retry show",
     "task": (
-        "accept allow answer cancel diff done drain fail fetch merge move rebase retry return show"
-        " stop tail take tell watch"
+        "accept allow answer attach cancel diff done drain fail fetch merge move rebase retry"
+        " return show stop tail take tell watch"
     ),
     "knowledge": (
         "digest dispute endorse experts export graph import imports index list mentor retract"
