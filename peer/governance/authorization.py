@@ -463,7 +463,9 @@ def _compute_authorization(peer: Context) -> tuple[EffectiveDocuments, Authoriza
     effective = get_effective_documents(peer)
     roster = load_effective_roster(peer.home, peer.identity.network, peer.identity.cluster)
     member = None if roster is None else roster.get_member(peer.name)
-    if member is not None and member.get_key_state(peer.signer.key) != "active":
+    # Another process may have rotated the key since this one loaded its signer.
+    key = peer.home.state.get_text("key") or peer.signer.key
+    if member is not None and member.get_key_state(key) != "active":
         member = None
     others = [entry for entry in (roster.members if roster else ()) if entry.name != peer.name]
     end_by_digest = {

@@ -27,6 +27,7 @@ from peer.core.text import one_line
 from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import PolicyDecision, evaluate_run_policy
+from peer.governance.squads import list_common_squads
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue
@@ -34,7 +35,6 @@ from peer.tasks.environment import TASK_VARIABLE
 from peer.tasks.methods import list_methods, uses_agent
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import TaskRequest
 from soma_protocol.records import replace
@@ -358,19 +358,7 @@ def _get_approval_reason(peer: Context, method: str, address: str, *, runs_code:
 
 def list_shared_squads(peer: Context, address: str) -> set[str]:
     """Return the squads that contain both the local peer and the peer with this full address."""
-    authorization = get_authorization(peer)
-    members = [
-        authorization.member,
-        authorization.find_member(peer.short_name(address))
-        if authorization.admits(address)
-        else None,
-    ]
-    local_roles, remote_roles = ({*member.roles} if member else set[str]() for member in members)
-    return {
-        role.removeprefix(SQUAD_ROLE_PREFIX)
-        for role in local_roles & remote_roles
-        if role.startswith(SQUAD_ROLE_PREFIX)
-    }
+    return set(list_common_squads(peer, [address]))
 
 
 def get_access_level(peer: Context, task: Task) -> AccessLevel:

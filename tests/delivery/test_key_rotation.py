@@ -13,13 +13,17 @@ import pytest
 from peer.core import keys
 from peer.core.context import open_peer
 from peer.core.lock import try_acquire
+from peer.governance.authorization import get_authorization
+from peer.governance.refresh import read_local_documents
 from peer.mail import send
 from peer.membership.export import export_peer, import_peer
 from peer.membership.join import join_network, leave_network, request_new_key
 from peer.membership.repair import repair_home
 from peer.stewards.admission import admit_peer
 from peer.stewards.delegation import revoke_key
+from peer.stewards.squads import update_squad
 from peer.storage.paths import read_identity, select_identity
+from peer.tasks.permissions import list_shared_squads
 from soma_protocol import canonical, peer_documents
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError, UsageError
 from soma_protocol.governance.documents import KeyState, Roster
@@ -780,3 +784,23 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
     peer("admit", "core", "--reuse", "--rekey", code=2)
     assert os.path.exists(peer.get_peer_dir("core") / "key.1")
     assert "--compromised" in peer("rekey", "--as", "core", "--compromised").stdout
+
+
+def test_worker_started_before_a_rotation_keeps_its_membership_and_squads(tmp_path: Path) -> None:
+    """Otherwise it holds its squad's tasks for an approval, as if they came from a stranger."""
+    network = FolderNetwork(tmp_path)
+    network.run_rounds(2)
+    update_squad(network.signing(), "dev", ["core", "scout"], add=True)
+    network.run_rounds(1)
+    request_new_key(network.peers["core"])
+    worker = open_peer(*select_identity(network.home, "peers", "core", None), clock=network.clock)
+    submitter = network.peers["scout"].address
+
+    admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
+    read_local_documents(worker)
+    assert list_shared_squads(worker, submitter) == {"dev"}
+
+    network.tick("core")
+    assert get_authorization(worker).may_act
+    assert list_shared_squads(worker, submitter) == {"dev"}
+    worker.home.close()
