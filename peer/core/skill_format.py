@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from soma_protocol.errors import UsageError
@@ -23,9 +24,10 @@ _MAX_FRONT_MATTER_CHARS = 16_000
 _MAX_FIELD_CHARS = {"name": 64, "description": 1024, "compatibility": 500}  # As specified.
 _SPECIFIED_NAME = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 _DELIMITER = re.compile(r"^---[ \t]*$", re.MULTILINE)
-# A top-level field whose value is neither quoted nor a block, with its continuation lines.
-_PLAIN_FIELD = re.compile(r"""^([\w-]+):[ \t]+([^\s"'|>#].*(?:\n[ \t].*)*)""", re.MULTILINE)
-_NEEDS_QUOTES = re.compile(r"^[\[{*!%@`]|:(\s|$)")
+# A top-level field with its continuation lines. Only a description may start on the next line.
+_FIELD = re.compile(
+    r"^([\w-]+):(?:[ \t]+|(?<=^description:)\n[ \t]+)([^\s#].*(?:\n+[ \t].*)*)", re.MULTILINE
+)
 
 
 class SkillError(UsageError):
@@ -103,7 +105,7 @@ def _load_fields(front_matter: str) -> tuple[dict[str, Any], list[str]]:
     try:
         fields = _load_yaml(front_matter)
     except SkillError:
-        fields = _load_yaml(_PLAIN_FIELD.sub(_quote_value, front_matter))
+        fields = _load_yaml(_FIELD.sub(_quote_value, front_matter.expandtabs(2)))
         warnings.append("the front matter is not valid YAML until its values are put in quotes")
     if not isinstance(fields, dict | None):
         raise SkillError("its front matter has no fields", "write lines such as `name: NAME`")
@@ -129,9 +131,14 @@ def _quote_value(field: re.Match[str]) -> str:
     """Quote a value such as `Use when: ...` or `[file] [format]`, which Claude Code accepts."""
     key, value = field.groups()
     is_unclosed = value[0] in "[{" and not {"]", "}"} & set(value)
-    if is_unclosed or not _NEEDS_QUOTES.search(value):
+    is_quoted = value[0] in "\"'" and (value[0] not in value[1:] or value.endswith(value[0]))
+    if is_unclosed or is_quoted:
         return field[0]
-    padding = "\n" * value.count("\n")  # Later errors keep their line numbers.
+    with suppress(SkillError):
+        _load_yaml(field[0])
+        return field[0]
+    value = re.sub(r"^[|>][+-]?\s", "", value)
+    padding = "\n" * field[0].count("\n")  # Later errors keep their line numbers.
     return f"{key}: {json.dumps(' '.join(value.split()), ensure_ascii=False)}{padding}"
 
 

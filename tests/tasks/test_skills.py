@@ -71,6 +71,12 @@ def run_for_scout(cli: PeerCli, method: str) -> Task:
         ('---\ndescription: "\\ud83d\\ude00 \\ud800\\e"\n---\nSort.', "\U0001f600 \ufffd"),
         ("---\ndescription: !!python/object/apply:os.abort []\n---\nSort.", "Sort."),
         pytest.param(f"---\n{ALIAS_BOMB}description: *a99\n---\nSort.", "Sort.", id="bomb"),
+        (
+            "---\ndescription:\n  By month.\n  Use when: asked\n---\nSort.",
+            "By month. Use when: asked",
+        ),
+        ('---\ndescription: "By" month.\n---\nSort.', '"By" month.'),
+        ("---\ndescription:\t>-\n\tBy\n\tmonth.\n---\nSort.", "By month."),
         ("---\n---\nSort.", "Sort."),
         ("Sort.", "Sort."),
     ],

@@ -11,9 +11,12 @@ from typing import Any
 
 from peer.worker.api_agent.history import Json, ToolCall
 
-_THINK_TAG = r"(?:think|thinking|thought)"
-_OPENING = rf"(?:<{_THINK_TAG}>|\[THINK\])"
-_CLOSING = rf"(?:</{_THINK_TAG}>|\[/THINK\])"
+_THINK_TAG = r"(?:(?:seed:)?think|thinking|thought|reasoning)"
+_OPENING = rf"(?:<{_THINK_TAG}>|\[THINK\]|◁think▷|<\|begin_of_thought\|>)"
+_CLOSING = rf"(?:</{_THINK_TAG}>|\[/THINK\]|◁/think▷|<\|end_of_thought\|>)"
+# The gpt-oss models write their reasoning and their answer in channels of one text.
+_BEFORE_FINAL_CHANNEL = re.compile(r"\A\s*<\|.*<\|channel\|>final<\|message\|>", re.DOTALL)
+_END_TOKEN = re.compile(r"<\|(?:im_end|eot_id|end|return|endoftext)\|>\s*\Z")
 _CODE = r"```.*?```|`[^`\n]*`"
 _CALL_START = r"<tool_call>|<function=|\[TOOL_CALLS\]|<\|python_tag\|>"
 # Tags count only outside code and before a tool call, whose arguments may contain anything.
@@ -36,6 +39,7 @@ def strip_reasoning(text: str) -> str:
     """Remove reasoning in tags such as `<think>`, also if one of the two tags is missing."""
     if _decode_json(text) is not None:
         return text.strip()
+    text = _END_TOKEN.sub("", _BEFORE_FINAL_CHANNEL.sub("", text))
     first_tag = next((match for match in _FIRST_TAG.finditer(text) if match["tag"]), None)
     if first_tag and first_tag["closing"]:  # The chat template has opened the block.
         text = text[first_tag.end() :]
