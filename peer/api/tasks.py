@@ -69,7 +69,8 @@ class TasksApi(RuntimeApi):
 
         peer = self.context
         parent = permissions.get_calling_task(self.context)
-        record_user_environment(peer)
+        if not (options and options.by_agent):  # A server's environment may be long out of date.
+            record_user_environment(peer)
         is_new = key is None or self.home.tasks.get_by_key(key) is None
         task = submit.add_task(
             peer,

@@ -140,7 +140,7 @@ def add_account(peer: Context, options: TaskOptions, method: str) -> TaskOptions
     A script that selects no account means the recorded one. An agent's environment is filtered by
     its program and controlled by the agent, so it never counts.
     """
-    if method in BUILTIN_METHODS or is_called_by_agent():
+    if method in BUILTIN_METHODS or options.by_agent or is_called_by_agent():
         return replace(options, account="") if options.account else options
     account = _split_environment(peer)[1]
     is_selected = any(not name.startswith("XDG_") for name in account.variables)

@@ -9,9 +9,11 @@ from typing import Any
 
 import pytest
 
+from peer.api.peer import Peer
 from peer.sandbox.policy import open_sandbox
+from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
-from peer.tasks.user_environment import record_user_environment
+from peer.tasks.user_environment import load_account, record_user_environment
 from tests.support.cli_tasks import open_peer_context
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
@@ -122,6 +124,19 @@ def test_scheduler_and_agent_use_the_record_without_changing_it(shell: PeerCli) 
     environments = list_environments(shell)
     assert [each.get("CLAUDE_CONFIG_DIR") for each in environments] == ["/accounts/a"] * 2
     assert not any({"ANTHROPIC_BASE_URL", TOKEN} & each.keys() for each in environments)
+
+
+def test_task_of_an_outside_client_leaves_the_record_unchanged(
+    shell: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ACCOUNT-2."""
+    gate = add_gate(shell)
+    shell("engines", env={"CODEX_HOME": "/accounts/new"})
+    monkeypatch.setenv("CODEX_HOME", "/accounts/of-the-server")
+    with Peer.open(name="core", home=str(shell.home)) as core:
+        task = core.do("count", options=TaskOptions(by_agent=True), after=[gate])
+        account = load_account(core.context, core.home.tasks.get(task.id).options.account)
+    assert account.variables["CODEX_HOME"] == "/accounts/new"
 
 
 def test_variable_that_the_user_has_unset_is_forgotten(shell: PeerCli) -> None:
