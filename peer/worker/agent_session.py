@@ -61,6 +61,7 @@ _TURN_OVER = AttemptOutcome()  # Stops a process whose events decide the outcome
 _STUCK = "You have produced no output for a long time. Continue, or explain what is blocking you."
 # An agent that is silent outside a tool call is nudged after half of this time, then stopped.
 MAX_IDLE_MS = 30 * 60_000
+COMMAND_SILENCE_MS = 10_000  # After its JSON result, a command may still have to save files.
 
 
 def run_agent(attempt: Attempt) -> AttemptOutcome:
@@ -325,13 +326,20 @@ class _AgentSession:
             return _TURN_OVER if progress.is_exit_overdue() else None
         if self._terminal.should_pause(turn, self._reported_session):
             return PAUSED
-        if (error := progress.find_stalled_retry()) is not None:
-            progress.end_turn(error)
+        if (event := progress.find_stalled_retry() or self._find_printed_result()) is not None:
+            progress.end_turn(event)
             return _TURN_OVER
         has_submitted = self._read_submission() != self._earlier_submission
         if has_submitted and progress.is_lingering_after_submission(self._idle_ms()):
             self._interrupt(process)
         return self._check_limits()
+
+    def _find_printed_result(self) -> EngineEvent | None:
+        """Return the outcome of a command that has printed its JSON result but does not exit."""
+        engine = self._choice.engine
+        if isinstance(engine, CommandEngine) and self._idle_ms() >= COMMAND_SILENCE_MS:
+            return clean_event(engine.handle_exit(0)) if engine.has_final_output() else None
+        return None
 
     def _read_submission(self) -> tuple[str | None, str | None]:
         """Return the result and the question that the agent has submitted with a tool."""

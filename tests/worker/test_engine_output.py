@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import is_process_running
 from peer.tasks import process
-from peer.worker import turn_progress
+from peer.worker import agent_session, turn_progress
 from peer.worker.engines import command
 from peer.worker.engines.base import EngineEvent
 from peer.worker.engines.claude import ClaudeEngine
@@ -76,6 +76,15 @@ def test_error_on_stderr_with_status_zero_fails_and_is_the_reason(
         '{"type": "turn.started"}\n{"type": "turn.failed", "error": {"message": "broken"}}',
         "Error: no such model",
         "[API Error: no such model]",
+        "Error: no such model\n    at main (cli.js:1)\nRun with --help for usage.",
+        'Traceback (most recent call last):\n  File "a.py", line 1\nKeyError: 1',
+        '{"success": false, "message": "broken"}',
+        '{"status": "failed"}',
+        '{"errors": ["broken"]}',
+        '{"type": "result", "subtype": "error_max_turns"}',
+        'Loaded.\n{\n  "error": {"message": "broken"}\n}',
+        "You've hit your usage limit. Try again in 3 hours.",
+        "Not logged in · Please run /login",
     ],
 )
 def test_command_output_that_reports_an_error_is_no_answer(output: str) -> None:
@@ -89,6 +98,10 @@ def test_command_output_that_reports_an_error_is_no_answer(output: str) -> None:
     [
         ('{"result": "42", "error": null, "is_error": false}', "42"),
         ('\ufeff\x1b[32m{"result": 0}\x1b[0m\r', "0"),
+        ('Loaded.\n{\n  "response": "42",\n  "stats": {}\n}', "42"),
+        ('[{"type": "system"}, {"type": "result", "result": "42"}]', "42"),
+        ('Send this:\n{"text": "hi"}', 'Send this:\n{"text": "hi"}'),
+        ("I fixed the rate limit exceeded bug; please review.",) * 2,
         ('{"result": {"ok": true}}', '{"ok": true}'),
         ('{"response": "a\\ud800b\\u0000"}', "a?b"),
         ("\x1b]0;title\x07Error: handling\nis added.", "Error: handling\nis added."),
@@ -203,6 +216,41 @@ def test_program_that_ignores_sigterm_is_killed_after_its_result(
     worker.install("claude", start + print_events(ANSWER) + "while :; do echo noise; sleep 1; done")
     assert worker.run_task(engine="claude").result == "42"
     assert not is_process_running(int((worker.base / "pid").read_text()))
+
+
+def test_command_that_lingers_after_its_json_result_is_ended(
+    worker: StubWorker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(agent_session, "COMMAND_SILENCE_MS", 0)
+    worker.install("mine", print_events({"response": "42"}) + "exec sleep 600")
+    assert worker.run_task(engine="mine").result == "42"
+
+
+@pytest.mark.parametrize("line", ["42", '{"text": "Working"}', '{"type": "error", "error": "x"}'])
+def test_progress_of_a_command_is_not_its_final_output(line: str) -> None:
+    engine = CommandEngine("any")
+    engine.parse_line(line)
+    assert not engine.has_final_output()
+
+
+@pytest.mark.parametrize(
+    ("engine", "event"),
+    [
+        ("claude", "Weekly limit reached"),
+        ("claude", {"type": "rate_limit_event", "rate_limit_info": {"status": "rejected"}}),
+        ("claude", {"type": "result", "result": "Claude AI usage limit reached|1"}),
+        ("codex", "ERROR: You've hit your usage limit."),
+        ("codex", {"type": "error", "message": "No.", "code": "usage_limit_reached"}),
+        ("mine", {"error": "No.", "status": 429}),
+        ("mine", "You've hit your usage limit."),
+    ],
+)
+def test_usage_limit_outside_a_final_error_is_no_failed_attempt(
+    worker: StubWorker, engine: str, event: object
+) -> None:
+    worker.install(engine, print_events(event))
+    task = worker.run_task(engine=engine)
+    assert (task.state, task.failed_attempts) == ("waiting", 0)
 
 
 def test_child_that_keeps_the_pipes_busy_does_not_delay_the_answer(worker: StubWorker) -> None:

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
@@ -48,6 +50,8 @@ _ERROR_KINDS: dict[str, ErrorKind] = {
     "server_error": "outage",
 }
 _ACCOUNT_WINDOWS = ("five_hour", "seven_day")
+# This form is meant for programs, so it is no answer even without `is_error`.
+_OLD_LIMIT_RESULT = re.compile(r"Claude AI usage limit reached\|\d+")
 _MODEL_WINDOWS = ("seven_day_opus", "seven_day_sonnet")
 _READ_TOOLS = ("Read", "Glob", "Grep")
 _LOGIN_VARIABLES = (
@@ -89,11 +93,13 @@ class ClaudeEngine:
     def __init__(self) -> None:
         self._rejection: Json = {}  # The limit that the last request exceeded, if any.
         self._failed_request: Json = {}  # The last message, if it stands for an error.
+        self._plain_line = ""  # The last line that is no event. It may explain an early exit.
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command and environment that run one turn of Claude Code."""
         self._rejection = {}
         self._failed_request = {}
+        self._plain_line = ""
         options = ["--print", "--verbose", "--permission-prompts", "none"]
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
         if not turn.uses_owner_settings:
@@ -183,6 +189,7 @@ class ClaudeEngine:
         event = parse_object(line)
         match event.get("type"):
             case None:
+                self._plain_line = one_line(line, 200) or self._plain_line
                 return EngineEvent(text=line)
             case "system":
                 return _parse_system_event(event)
@@ -205,6 +212,8 @@ class ClaudeEngine:
         cause = read_text(self._failed_request.get("error"))
         if cause and not result.error and cause != "max_output_tokens":
             result = replace(result, answer="", error=result.answer or cause)
+        if _OLD_LIMIT_RESULT.fullmatch(result.answer):
+            result = replace(result, answer="", error=result.answer)
         if not result.error:
             return result
         kind = _ERROR_KINDS.get(cause, "")
@@ -225,7 +234,9 @@ class ClaudeEngine:
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of Claude Code in the middle of a turn."""
-        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")
+        error = f"the agent exited with code {exit_code} without a result"
+        cause = _parse_assistant_event(self._failed_request).text or self._plain_line
+        return self._classify_result(EngineEvent(error=f"{error}: {cause}" if cause else error), {})
 
 
 def _select_restricted_tools(turn: Turn) -> list[str]:

@@ -19,6 +19,7 @@ from typing import Any
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
+from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import Launch
@@ -80,11 +81,12 @@ class CodexEngine:
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
     _error = ""  # The last one that Codex reported, unless it has continued since.
+    _plain_line = ""  # The last line that is no event. It may explain an early exit.
     _rollout: Rollout | None = None
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command and environment that run one turn of Codex."""
-        self._error = ""
+        self._error = self._plain_line = ""
         self._rollout = (
             Rollout(_locate_home(), turn.session, resumed=True) if turn.resumed else None
         )
@@ -162,6 +164,7 @@ class CodexEngine:
         event = parse_object(line)
         kind = event.get("type")
         if kind is None:
+            self._plain_line = one_line(line, 200) or self._plain_line
             return EngineEvent(text=line)
         if kind == "thread.started" and isinstance(session := event.get("thread_id"), str):
             self._rollout = self._rollout or Rollout(_locate_home(), session, resumed=False)
@@ -178,6 +181,9 @@ class CodexEngine:
         details = event.get("error") or event
         message = details.get("message") if isinstance(details, dict) else details
         self._error = read_text(message) or "Codex failed"
+        fields = {name: value for name, value in read_object(details).items() if name != "message"}
+        if classify_message(extra := read_text(fields)):  # A code, and perhaps a reset time.
+            self._error += f"\n{extra}"
         error = EngineEvent(error=self._error, error_kind=classify_message(self._error))
         if kind == "error":  # Codex retries the request, or else `turn.failed` follows.
             return replace(error, text=self._error)
@@ -188,8 +194,8 @@ class CodexEngine:
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of Codex in the middle of a turn."""
-        error = self._error or f"the agent exited with code {exit_code} without a result"
-        return self._add_usage(EngineEvent(error=error))
+        error = f"the agent exited with code {exit_code} without a result: {self._plain_line}"
+        return self._add_usage(EngineEvent(error=self._error or error.removesuffix(": ")))
 
 
 def _confinement_settings(turn: Turn) -> Json:

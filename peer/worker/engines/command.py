@@ -5,8 +5,8 @@ the command's stdout. If that is one JSON object, the answer is its field `resul
 `answer`, `text` or `output`. Without any of these, the field `question` is a question for the
 task's submitter; it may also be the last line after others.
 
-Many programs exit with status 0 after an error, so empty output, a JSON error and a lone error line
-are failures too.
+Many programs exit with status 0 after an error, so empty output, a JSON error, a lone error message
+and a lone notice of a usage limit are failures too.
 """
 
 from __future__ import annotations
@@ -20,12 +20,26 @@ from pathlib import Path
 from peer.platform.shell import split_command
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.worker.engines.base import Engine, EngineEvent, Turn
-from peer.worker.engines.error_kinds import classify_message, classify_status, select_cause
+from peer.worker.engines.error_kinds import (
+    MAX_MESSAGE_CHARS,
+    classify_message,
+    classify_status,
+    is_engine_notice,
+    select_cause,
+)
 from peer.worker.engines.event_fields import Json, clean_text, parse_object, read_object, read_text
 
 _ANSWER_KEYS = ("result", "response", "answer", "text", "output")
 _ERROR_TYPES = ("error", "turn.failed")
-_ERROR_LINE = re.compile(r"\W{0,3}(?:API )?(?:Error|ERROR|error): .+")
+_FINAL_TYPES = ("result", *_ERROR_TYPES)
+_STATUS_KEYS = ("code", "status", "status_code", "statusCode", "api_error_status")
+_ENVELOPE_KEYS = {"response", "error", "errors", "question", "stats", "usage", "session_id"}
+# An error line, which only a stack trace or a hint may follow, or a Python traceback.
+_ERROR_OUTPUT = re.compile(
+    r"(?:\W{0,3}(?:(?:API |Fatal )?(?:Error|ERROR|error)|FATAL|fatal|\w+\.\w+Error): |\[ERROR\] ).+"
+    r"(?:\n+(?:[ \t]+at |(?:Run|Try|Use|See|Usage:|Please|Hint:|hint:|Error:) ).*){0,50}"
+    r"|Traceback \(most recent call last\):(?:\n .*)+\n.+"
+)
 _CAUSE_LINES = 3  # Earlier lines of stdout are the agent's own words.
 MAX_OUTPUT_CHARS = 8 * 1024 * 1024  # Only the end of a longer output is kept.
 MAX_ARGUMENT_BYTES = 100_000  # Linux allows 128 KiB per argument.
@@ -111,13 +125,24 @@ class CommandEngine:
             self._output_chars -= len(self._output_lines.popleft()) + 1
         return EngineEvent(text=line)
 
+    def has_final_output(self) -> bool:
+        """Return whether the output so far ends with a JSON result. Plain text has no known end."""
+        document = _parse_document(self._join_output())
+        if "type" in document:  # A stream's `error` may be followed by a retry.
+            return document["type"] in ("result", "turn.failed")
+        return any(map(document.get, ("result", "response", "answer", "question", "error")))
+
+    def _join_output(self) -> str:
+        return "\n".join(self._output_lines).removeprefix("\ufeff").strip()
+
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the answer, question or error in the command's output."""
-        text = "\n".join(self._output_lines).removeprefix("\ufeff").strip()
-        document = parse_object(text) or _parse_last_event(text)
+        text = self._join_output()
+        document = _parse_document(text)
         if error := _find_error(document):
             return error
-        if exit_code or _ERROR_LINE.fullmatch(text):
+        is_error = len(text) <= MAX_MESSAGE_CHARS and _ERROR_OUTPUT.fullmatch(text)
+        if exit_code or is_error or is_engine_notice(text):
             cause = select_cause(text.splitlines()[-_CAUSE_LINES:])
             error_text = f"the agent exited with code {exit_code}: {cause}".removesuffix(": ")
             return EngineEvent(error=error_text, error_kind=classify_message(cause))
@@ -130,25 +155,43 @@ class CommandEngine:
         return EngineEvent(error="the agent exited without a result")
 
 
-def _parse_last_event(text: str) -> Json:
-    """Return the last line of an output if it is a question, or the end of a stream of events."""
-    event = parse_object(text.rpartition("\n")[2])
-    is_final = event.keys() == {"question"} or event.get("type") in ("result", *_ERROR_TYPES)
-    return event if is_final else {}
+def _parse_document(text: str) -> Json:
+    """Return the JSON object that is the outcome in a command's output, or an empty one."""
+    if document := parse_object(text):
+        return document
+    if text.startswith("["):  # Some programs print all of their events as one array.
+        events = parse_object(f'{{"events": {text}}}').get("events")
+        event = read_object(events[-1]) if isinstance(events, list) and events else {}
+        if event.get("type") in _FINAL_TYPES:
+            return event
+    # An object after other lines may be part of an answer, so it must look like a program's.
+    event = parse_object(text[text.rfind("\n{") + 1 :])
+    is_envelope = "type" not in event and event.keys() <= _ENVELOPE_KEYS
+    is_final = is_envelope and bool(event.keys() & {"response", "error", "question"})
+    return event if is_final or event.get("type") in _FINAL_TYPES else {}
 
 
 def _find_error(document: Json) -> EngineEvent | None:
     """Return the error that a command reports as JSON, if any."""
     error = document.get("error")
-    is_error = document.get("is_error") is True or document.get("status") == "error"
-    if not (error or is_error or document.get("type") in _ERROR_TYPES):
+    is_error = (
+        True in (document.get("is_error"), document.get("isError"))
+        or document.get("type") in _ERROR_TYPES
+        or read_text(document.get("subtype")).startswith("error")
+        or read_text(document.get("status")).lower() in ("error", "failed", "failure")
+        or document.get("success") is False
+    )
+    if not error and document.keys() <= _ENVELOPE_KEYS and not any(map(document.get, _ANSWER_KEYS)):
+        error = document.get("errors")
+    if not (error or is_error):
         return None
     details = read_object(error)
     texts = [details.get("message"), error, *map(document.get, ("message", *_ANSWER_KEYS))]
     message = next((text for text in texts if text and isinstance(text, str)), "")
-    status = details.get("code") or details.get("status") or document.get("api_error_status")
+    statuses = [part.get(name) for part in (details, document) for name in _STATUS_KEYS]
+    kind = next(filter(None, map(classify_status, statuses)), "")
     # The whole error is classified, because its type or code may say more than its message.
-    kind = classify_status(status) or classify_message(read_text(error))
-    if kind == "usage_limit" and details:  # Another field may hold the reset time.
-        message = f"{message}\n{read_text(details)}".strip()
+    kind = kind or classify_message(f"{read_text(error)}\n{message}")
+    if kind == "usage_limit":  # Another field may hold the reset time.
+        message = f"{message}\n{read_text(document)}".strip()
     return EngineEvent(error=message or read_text(error or document), error_kind=kind)

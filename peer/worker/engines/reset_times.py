@@ -29,15 +29,18 @@ _WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS, "w": 7 * DAY_MS}
 _ZONE_HOURS = {"PST": -8, "PDT": -7, "MST": -7, "MDT": -6, "CDT": -5, "EST": -5, "EDT": -4}
 _ZONE_HOURS |= {"BST": 1, "CET": 1, "CEST": 2, "EET": 2, "EEST": 3, "JST": 9, "KST": 9}
+_ZONE_HOURS |= {"MSK": 3, "SGT": 8, "HKT": 8, "AEST": 10, "AEDT": 11, "NZST": 12, "NZDT": 13}
+_NUMBER_WORDS = "one two three four five six seven eight nine ten eleven twelve".split()  # noqa: SIM905
 _ZONE_NAMES = {"PT": "America/Los_Angeles", "ET": "America/New_York"}
 
 # The words that introduce a reset time, including field names such as `resets_in_seconds`.
 _CUE = _compile(
     r"(?:reset|retry(?! ?(?:limit|error))|again|until|wait|available|renew|refresh|resume"
-    r"|regain access)[a-z_-]{0,20}|\|(?=\d{10})"
+    r"|regain access|cool.?down|\b(?:back|try|lifts|lifted|opens)(?= (?:at|in|on|after) ))"
+    r"[a-z_-]{0,20}|\|(?=\d{10})"
 )
 _FIELD_VALUE = _compile(
-    r"""^(?:\\?["']?\s?[:=]\s?\\?["']?| at | after |)(\d[\d.]*)(?!\s?[\w:/-])"""
+    r"""^(?:\\?["']?\s?[:=]\s?\\?["']?| at | after |)(\d[\d.]*)(?!\s?[\w:/-]|\.\d)"""
 )
 _DURATION_PART = (
     r"(\d{1,12}(?:\.\d{1,12})?|an?(?= )) ?"
@@ -54,6 +57,7 @@ _YEAR = r"(?:,? (?P<year>\d{4})\b)?"
 _DATES = (
     _ISO_DATE,
     _compile(r"\b(?P<month>\d\d?)/(?P<day>\d\d?)/(?P<year>\d{4})\b"),
+    _compile(r"\b(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>\d{4})\b"),
     _compile(rf"(?<![\w:]){_DAY} {_MONTH}{_YEAR}"),
     _compile(rf"\b{_MONTH} {_DAY}{_YEAR}"),
 )
@@ -120,6 +124,7 @@ def find_reset_time(text: str, now_ms: int) -> int:
     A time without a zone is local. A time without a date, or a date without a year, is the next
     such time.
     """
+    text = re.sub(r"[^\S\n]+", " ", text)  # Formatted times have no-break spaces.
     for cue in _CUE.finditer(text):
         phrase = text[cue.end() : cue.end() + _MAX_PHRASE_CHARS].partition("\n")[0]
         field = _FIELD_VALUE.match(phrase)
@@ -134,6 +139,7 @@ def find_reset_time(text: str, now_ms: int) -> int:
 def _parse_phrase(phrase: str, now_ms: int) -> int:
     """Return the time in the first sentence of a phrase, preferring a duration to a date."""
     phrase = re.split(r"(?<!\b[A-Z][a-z]{2})(?<![ap]\.m)\. (?=[A-Z])", phrase)[0]
+    phrase = _rewrite_rare_forms(phrase)
     if duration := _DURATION.search(phrase):
         return now_ms + sum(
             round((float(count) if count[0].isdigit() else 1) * _UNITS_MS[_name_unit(unit)])
@@ -142,6 +148,16 @@ def _parse_phrase(phrase: str, now_ms: int) -> int:
     with suppress(OverflowError, OSError, ValueError):  # The date or time does not exist.
         return _parse_date_and_time(phrase, now_ms)
     return 0
+
+
+def _rewrite_rare_forms(phrase: str) -> str:
+    """Rewrite `in 1:30:00`, `PT2H`, `two hours` and `11.30pm` as the patterns expect them."""
+    phrase = re.sub(r"^ in (\d+):(\d\d):(\d\d)\b", r" in \1h\2m\3s", phrase)
+    phrase = re.sub(r"\bP(?:(\d+D)T?|T)(?=[\d\W]|$)(?<!\bPT(?!\d))", r"\1", phrase)
+    phrase = re.sub(r"\b(\d\d?)\.(\d\d ?[ap]m)\b", r"\1:\2", phrase, flags=re.IGNORECASE)
+    for number, word in enumerate(_NUMBER_WORDS, 1):
+        phrase = re.sub(rf"\b{word}(?= )", str(number), phrase)
+    return phrase.replace("half an hour", "30m")
 
 
 def _name_unit(word: str) -> str:
@@ -182,6 +198,8 @@ def _list_named_days(phrase: str, today: date) -> Iterator[date]:
     elif match := _WEEKDAY.search(phrase):
         ahead = (_WEEKDAYS.index(match[1].lower()) - today.weekday()) % 7
         yield from (today + timedelta(days=ahead), today + timedelta(days=ahead + 7))
+    elif "next month" in phrase.lower():
+        yield (today.replace(day=1) + timedelta(days=31)).replace(day=1)
     elif "tomorrow" in phrase.lower():
         yield today + timedelta(days=1)
 
