@@ -179,8 +179,8 @@ def test_sync_and_ask_suggest_next_command_and_doctor_ends_with_warning_summary(
 
 def test_files_created_by_the_brain_command_cause_no_doctor_warning(tmp_path: Path) -> None:
     peer = make_network(tmp_path)
-    peer("brain", "--as", "core")
-    assert list(peer.home.rglob("SKILL.md"))
+    folder = Path(peer("brain", "--as", "core", "--json").json["folder"])
+    assert list(folder.rglob("*.md"))
     assert ".md" not in peer("doctor", "--as", "core").stdout
 
 

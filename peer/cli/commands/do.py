@@ -316,7 +316,7 @@ def _format_submission(task: Task, assignee: str | None) -> str:
     is_starting = task.state in ("submitted", "open", "running")
     parts = [
         f"{assignee} will run it" if assignee and is_starting else describe_task_state(task),
-        f"`peer task {'attach' if task.terminal else 'watch'} {short_id}`",
+        f"`peer task attach {short_id}`" if task.terminal else f"`peer task watch {short_id}`",
     ]
     return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
 
