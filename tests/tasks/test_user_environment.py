@@ -135,7 +135,7 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
     monkeypatch.setenv("CODEX_HOME", "/accounts/of-the-server")
     with Peer.open(name="core", home=str(shell.home)) as core:
         task = core.do("count", options=TaskOptions(by_agent=True), after=[gate])
-        account = load_account(core.context, core.home.tasks.get(task.id).options.account)
+        account = load_account(core.context, task.options.account)
     assert account.variables["CODEX_HOME"] == "/accounts/new"
 
 

@@ -25,7 +25,7 @@ from peer.worker.api_agent.history import Json, Message, measure_replies, trim_m
 from peer.worker.api_agent.reply_text import extract_calls, strip_reasoning
 from peer.worker.api_agent.tools import Tool
 from peer.worker.engines.base import ErrorKind
-from peer.worker.engines.error_kinds import classify_status
+from peer.worker.engines.error_kinds import classify_message, classify_status
 from peer.worker.engines.reset_times import find_reset_time, parse_reset_headers
 from soma_protocol.records import replace
 
@@ -236,6 +236,8 @@ class ModelClient:
             else:
                 body = json.loads(response.text)
         error = _find_error(body)
+        if "{" not in response.text and classify_message(response.text):
+            error = ""  # A proxy's error in plain text.
         if response.status < 300 and error is None:
             return body if isinstance(body, dict) else {}
         status = response.status if response.status >= 300 else _find_status(error)
@@ -415,8 +417,11 @@ def _find_error(body: Any) -> Any:
             return choice.get("error") or body.get("error") or "the model failed while replying"
     if body.get("error"):
         return body["error"]
-    has_reply = body.get("choices") or "content" in body
-    return body if not has_reply and {"message", "detail", "msg"} & set(body) else None
+    if body.get("choices") or "content" in body:
+        return None
+    if {"message", "detail", "msg"} & set(body):
+        return body
+    return body.get("errors") or body.get("base_resp")  # Cloudflare's and MiniMax's fields.
 
 
 def _find_status(error: Any) -> int:

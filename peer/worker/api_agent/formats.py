@@ -167,8 +167,12 @@ class OpenAIFormat:
     def parse_reply(self, response: Json) -> ModelReply:
         """Parse a completion, whatever its `finish_reason` says about tool calls."""
         choice = response["choices"][0]
-        message = choice["message"]
+        message = choice.get("message", choice.get("delta"))
+        if message is None:  # The format of the older Completions API.
+            message = {"content": choice["text"]}
         entries = message.get("tool_calls") or message.get("function_call") or []
+        if isinstance(entries, str):
+            entries = json.loads(entries)
         calls = [
             self._parse_call(entry)
             for entry in ([entries] if isinstance(entries, dict) else entries)
@@ -178,7 +182,7 @@ class OpenAIFormat:
             for key, value in message.items()
             if key not in _STANDARD_FIELDS and value not in (None, [])
         }
-        usage = response.get("usage") or {}
+        usage = response["usage"] if isinstance(response.get("usage"), dict) else {}
         reason = choice.get("finish_reason")
         return ModelReply(
             Message("assistant", _join_text(message.get("content")), calls, extras),

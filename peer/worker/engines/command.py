@@ -189,9 +189,9 @@ def _find_error(document: Json) -> EngineEvent | None:
     texts = [details.get("message"), error, *map(document.get, ("message", *_ANSWER_KEYS))]
     message = next((text for text in texts if text and isinstance(text, str)), "")
     statuses = [part.get(name) for part in (details, document) for name in _STATUS_KEYS]
-    kind = next(filter(None, map(classify_status, statuses)), "")
+    kinds = [kind for kind in map(classify_status, statuses) if kind]
     # The whole error is classified, because its type or code may say more than its message.
-    kind = kind or classify_message(f"{read_text(error)}\n{message}")
+    kind = kinds[0] if kinds else classify_message(f"{read_text(error)}\n{message}")
     if kind == "usage_limit":  # Another field may hold the reset time.
         message = f"{message}\n{read_text(document)}".strip()
     return EngineEvent(error=message or read_text(error or document), error_kind=kind)
