@@ -138,7 +138,7 @@ def test_older_version_is_marked_and_only_own_tasks_there_are_counted() -> None:
         patch.setattr(spending, "build_own_report", lambda *_: None)
         run_agents(network.peers["scout"])
         exchange(network)
-        patch.setattr("peer.tasks.assignee.WORK_VERSION", 1)
+        patch.setattr("peer.tasks.assignee.WORK_VERSION", 2)
         network.tick("scout")
     network.tick("core")
     assert get_member_states(core)["scout"] == "outdated"
