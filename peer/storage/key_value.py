@@ -35,6 +35,7 @@ from soma_protocol.errors import HomeError
 # Followed by a cluster. The value is the bridge that publishes that cluster's roster and the day on
 # which it was last read. It is defined here because every tick checks it.
 MEMBERS_SOURCE_PREFIX = "members-by:"
+ENGINES_CHECKED_KEY = "engines_checked"  # Without it, the next idle tick searches for engines.
 # Set from the start of an epoch until all lasting items have been queued for its feed.
 RENEW_ALL_KEY = "renew_all"
 _MAX_CACHED_MISSES = 200  # Beyond this many entries, absent keys are no longer cached.

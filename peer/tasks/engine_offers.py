@@ -86,7 +86,7 @@ def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str 
 
 def _describe_offer(name: str, engines: Sequence[str] | None) -> str:
     if engines is None:
-        return f"{name} has sent no heartbeat yet or runs an older version"
+        return f"{name} has announced no engine, or runs an older version"
     return f"{name} offers {', '.join(engines) or 'none'}"
 
 

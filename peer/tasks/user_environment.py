@@ -32,6 +32,7 @@ from peer.sandbox.environment import (
     TOOLCHAIN_VARIABLES,
     select_variables,
 )
+from peer.storage.key_value import ENGINES_CHECKED_KEY
 from peer.storage.task_options import TaskOptions
 from peer.tasks.environment import is_called_by_agent
 from soma_protocol.records import replace
@@ -129,9 +130,10 @@ def record_user_environment(peer: Context) -> None:
     record = _Record(
         general, _encode_account(account), tuple(seen[-_MAX_SEEN_VALUES:]), _is_at_terminal()
     )
-    if record != previous:
+    if record != previous or peer.home.state.get_text(ENGINES_CHECKED_KEY):
         with peer.home.transaction(durable=False):
             peer.home.state.put(_RECORD_KEY, json.dumps(record))
+            peer.home.state.delete(ENGINES_CHECKED_KEY)
 
 
 def add_account(peer: Context, options: TaskOptions, method: str) -> TaskOptions:

@@ -46,10 +46,10 @@ from peer.knowledge.indexing import embed_new_items, prepare_for_hooks
 from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
-from peer.storage.key_value import MEMBERS_SOURCE_PREFIX
+from peer.storage.key_value import ENGINES_CHECKED_KEY, MEMBERS_SOURCE_PREFIX
 from peer.tick.question_schedule import is_follow_up_due
 from peer.tick.retention import apply_retention, withdraw_compromised_pages
-from soma_protocol import canonical
+from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import HumanNeededError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, describe_halts
 from soma_protocol.messages import Note
@@ -369,6 +369,26 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
 
                 report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
+    elif peer.folder is not None and not authorization.is_mailbox:
+        _advertise_engines(peer, may_act=authorization.may_act)
+
+
+def _advertise_engines(peer: Context, *, may_act: bool) -> None:
+    """Record the capacity of a peer without tasks, so that it can get one that names an engine.
+
+    The search for programs is too slow for every idle tick, so it is repeated hourly, and after a
+    change of the settings or of the user's environment.
+    """
+    work = peer.settings.work
+    stamp = f"{peer.clock.wall_ms() // HOUR_MS} {may_act} {work.light} {work.normal} {work.hard}"
+    if peer.home.state.get_text(ENGINES_CHECKED_KEY) == stamp:
+        return
+    from peer.tasks import assignee, engine_choice
+
+    if engine_choice.list_offered_engines(peer) or peer.home.state.get_bytes(assignee.CAPACITY_KEY):
+        assignee.record_capacity(peer, may_act=may_act)
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(ENGINES_CHECKED_KEY, stamp)
 
 
 def _follow_up_questions(peer: Context) -> list[str]:

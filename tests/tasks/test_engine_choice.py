@@ -13,6 +13,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import dispatch, submit, takeover
 from peer.tasks.engine_choice import record_connection
+from peer.tasks.engine_offers import list_peer_engines
 from peer.views.tasks import summarize_task
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
@@ -21,6 +22,7 @@ from soma_protocol import wire
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.task_messages import SharedOptions
 from tests.support import homes
+from tests.support.cli_tasks import open_peer_context
 from tests.support.mcp_client import connect_mcp, run_async
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
@@ -68,6 +70,18 @@ def run_selection(peer: Context) -> list[str]:
 
     run_slot(peer, 0, select)
     return selected
+
+
+def test_peer_without_a_squad_or_any_task_offers_its_engines(
+    tmp_path: Path, programs: Path
+) -> None:
+    cli = make_network(tmp_path)
+    install_programs(programs, "gemini")
+    cli("config", "set", "work.sandbox", "off", "--as", "scout")
+    cli("engines", "--as", "scout")
+    cli.tick_all(2)
+    with open_peer_context(cli, "core") as core:
+        assert list_peer_engines(core, "scout") == ["claude", "codex", "gemini"]
 
 
 def test_remote_task_with_engine_and_model_runs_them_and_names_them(
