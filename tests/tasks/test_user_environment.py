@@ -13,7 +13,7 @@ from peer.api.peer import Peer
 from peer.sandbox.policy import open_sandbox
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
-from peer.tasks.user_environment import load_account, record_user_environment
+from peer.tasks.user_environment import add_account, load_account, record_user_environment
 from tests.support.cli_tasks import open_peer_context
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
@@ -134,8 +134,9 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
     shell("engines", env={"CODEX_HOME": "/accounts/new"})
     monkeypatch.setenv("CODEX_HOME", "/accounts/of-the-server")
     with Peer.open(name="core", home=str(shell.home)) as core:
-        task = core.do("count", options=TaskOptions(by_agent=True), after=[gate])
-        account = load_account(core.context, task.options.account)
+        options = TaskOptions(by_agent=True)
+        core.do("count", options=options, after=[gate])
+        account = load_account(core.context, add_account(core.context, options, "agent").account)
     assert account.variables["CODEX_HOME"] == "/accounts/new"
 
 
