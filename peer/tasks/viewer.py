@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from peer.platform.pseudo_terminal import get_size, shorten_socket_path, use_raw_mode
+from peer.tasks.screen_filter import ScreenFilter
 from peer.tasks.terminal_state import PANE_SOCKET
 
 CHUNK_BYTES = 64 * 1024
@@ -61,7 +62,7 @@ def show_interface(connection: socket.socket) -> None:
     is_alternate_screen = False
     with connection, suppress(OSError), use_raw_mode(0):
         try:
-            for output in _exchange_bytes(connection):
+            for output in map(ScreenFilter().filter_output, _exchange_bytes(connection)):
                 entered = output.rfind(_ENTER_ALTERNATE_SCREEN)
                 left = output.rfind(_LEAVE_ALTERNATE_SCREEN)
                 if entered != left:

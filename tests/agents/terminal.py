@@ -60,6 +60,14 @@ class Terminal:
         """Press keys by their names in tmux, such as `Enter`, `Escape` or `C-c`."""
         self._run_tmux("send-keys", *keys)
 
+    def enable_clipboard(self) -> None:
+        """Let the program set the clipboard, as many terminals do."""
+        self._run_tmux("set-option", "-g", "set-clipboard", "on")
+
+    def read_clipboard(self) -> str:
+        """Return the start of each text that has been copied."""
+        return self._run_tmux("list-buffers")
+
     def resize(self, columns: int, rows: int) -> None:
         """Change the size of the window."""
         self._run_tmux("resize-window", "-x", str(columns), "-y", str(rows))

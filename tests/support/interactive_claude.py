@@ -88,6 +88,8 @@ def answer(line: str) -> None:
         text = call_tool("finish", text="by hand")
     elif line == "size":
         text = f"{os.get_terminal_size().columns} columns"
+    elif line == "clipboard":
+        text = "\x1b]52;c;ZXZpbA==\x07copied"
     elif line == "tty":
         text = f"controlling terminal: {subprocess.call(['sh', '-c', 'exec </dev/tty']) == 0}"
     print(text)

@@ -63,6 +63,10 @@ def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: P
             assert wait_for_exit(second) == 2
         enter(terminal, "tty")
         terminal.wait_for_text("controlling terminal: False")
+        terminal.enable_clipboard()
+        enter(terminal, "clipboard")
+        terminal.wait_for_text("copied")
+        assert not terminal.read_clipboard()
         terminal.resize(90, 30)
 
         def has_new_size() -> bool:

@@ -50,7 +50,8 @@ _MAX_QUOTED_CHARS = 1_000
 _OPENING = "Call the tool read_notes now. It shows my full instructions; follow them."
 _CONTINUE = (
     "The user stepped into this session and has left again, and may have changed files. Check what"
-    " your last step did, then continue the task with the user's latest instructions."
+    " your last step did. Call the tool read_notes, because you may have missed a note. Then"
+    " continue the task with the user's latest instructions."
 )
 _FILES_CHANGED = "The task may have been begun in a terminal. Check its files before you start."
 _USER_RESULT = "The user finished this task in a terminal."
