@@ -50,11 +50,12 @@ def exposes_login(peer: Context, engine: str, model: str = "") -> bool:
     """
     work = peer.settings.work
     has_secrets = bool(select_variables(os.environ, work.secrets.split()))
+    # The login may also be a file, or a part of the command. Only a local model needs none.
+    has_remote_hosts = bool(set(work.hosts.split()) - set(LOOPBACK_HOSTS))
     if engine in peer.settings.engines:
-        return has_secrets
+        return has_secrets or has_remote_hosts
     if engine in peer.settings.acp:
-        # The login may also be a file, or a part of the command. Only a local model needs none.
-        return has_secrets or bool(work.read or set(work.hosts.split()) - set(LOOPBACK_HOSTS))
+        return has_secrets or has_remote_hosts or bool(work.read)
     if engine == "opencode":
         try:
             return load_opencode_login(model).has_credential

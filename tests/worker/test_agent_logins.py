@@ -172,6 +172,7 @@ def test_damaged_opencode_settings_are_an_error(home: Path) -> None:
         ("opencode", {}, {CONFIG: "{"}, True),
         ("x", {"engines.x": "x"}, {}, False),
         ("x", {"engines.x": "x", "work.secrets": "HOME"}, {}, True),
+        ("x", {"engines.x": "x --key k", "work.hosts": "model.example"}, {}, True),
         ("x", {"acp.x": "x", "work.hosts": "127.0.0.1"}, {}, False),
         ("x", {"acp.x": "x", "work.secrets": "HOME"}, {}, True),
         ("x", {"acp.x": "x", "work.read": "/login"}, {}, True),

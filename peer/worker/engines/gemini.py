@@ -35,7 +35,8 @@ from soma_protocol.errors import UsageError
 _SERVER_NAME = "peer"
 _PROJECT_CONFIGURATION = ("settings.json", ".env", "policies", "agents", "commands", "system.md")
 # Google's servers run these tools, so the sandbox's list of hosts does not limit them.
-_WEB_TOOLS = ("google_web_search", "web_fetch")
+_SEARCH_TOOL = "google_web_search"
+_FETCH_TOOL = "web_fetch"
 _RUN_VARIABLES = {
     "GEMINI_CLI_TRUST_WORKSPACE": "true",
     "NO_BROWSER": "true",
@@ -70,7 +71,8 @@ class GeminiProfile:
         """Return the command of Gemini CLI's own interface."""
         arguments = [f"--resume={turn.session}" if turn.resumed else f"--session-id={turn.session}"]
         # If the owner has narrowed `work.tools`, the interface asks the user instead.
-        if turn.sandbox is not None and {"Bash", "Edit", "Write"} <= set(turn.tools):
+        needed = {"Bash", "Edit", "Write", *(["WebFetch"] if turn.access_level == "own" else [])}
+        if turn.sandbox is not None and needed <= set(turn.tools):
             arguments.append("--approval-mode=yolo")
         if turn.prompt:
             arguments.append(f"--prompt-interactive={turn.prompt}")
@@ -132,7 +134,9 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
     if turn.access_level == "answer":
         tools["core"] = ["mcp_*"]  # Ours is the only server that may start.
     elif turn.access_level != "own":
-        tools["exclude"] = _WEB_TOOLS
+        tools["exclude"] = [_SEARCH_TOOL, _FETCH_TOOL]
+    elif "WebSearch" not in turn.tools:
+        tools["exclude"] = [_SEARCH_TOOL]  # Gemini CLI never asks before a search.
     settings: dict[str, Any] = {
         "security": {
             "auth": {"selectedType": login.method} if login.method else {},

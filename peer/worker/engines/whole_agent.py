@@ -64,6 +64,9 @@ def prepare_state_directory(turn: Turn) -> str:
     Raises:
         OSError: The directory cannot be created.
     """
+    # On macOS, an agent can replace the directory itself. The link's target would become writable.
+    if os.path.islink(turn.state_directory):
+        os.unlink(turn.state_directory)
     make_private_folder(turn.state_directory)
     return os.path.realpath(turn.state_directory)
 
