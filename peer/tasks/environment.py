@@ -8,6 +8,8 @@ from peer.core.context import Context
 from peer.core.settings import AGENT_MARKERS
 
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
+ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that runs an attempt.
+OPEN_ATTEMPTS = "attempts"  # In the identity's directory: the records of `open_attempts`.
 TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
 AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.
 
@@ -15,6 +17,14 @@ AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messag
 def is_called_by_agent() -> bool:
     """Return whether a connected agent or a task started this process."""
     return any(map(os.environ.get, AGENT_MARKERS))
+
+
+def list_open_attempts(peer: Context) -> list[str]:
+    """Return the IDs of the tasks with an attempt that its worker has not ended."""
+    try:
+        return os.listdir(os.path.join(peer.folder, OPEN_ATTEMPTS)) if peer.folder else []
+    except OSError:
+        return []
 
 
 def slot_lock_name(slot: int) -> str:

@@ -18,12 +18,15 @@ from peer.platform.processes import get_detached_options
 from peer.storage.paths import get_home_root
 from peer.tasks.awake import is_awake_worker_needed
 from peer.tasks.environment import (
+    ATTEMPT_LOCK,
     WAITING_LOCK,
     is_called_by_agent,
+    list_open_attempts,
     list_worker_slots,
     slot_lock_name,
 )
 from peer.tasks.integration import list_ready_tasks
+from peer.tasks.paths import get_task_dir
 from peer.tasks.shell_logins import is_login_needed
 from peer.tasks.user_environment import remove_agent_values
 from soma_protocol import HOUR_MS
@@ -114,6 +117,10 @@ def _is_worker_needed(peer: Context) -> bool:
         return True
     if list_free_merge_queues(peer) or peer.home.transfers.has_pending() or is_login_needed(peer):
         return True
+    # The agent of a dead worker may still run, even if its task has been stopped since.
+    for task_id in list_open_attempts(peer):
+        if not lock.is_held(get_task_dir(peer, task_id), ATTEMPT_LOCK):
+            return True
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()
     due_ms = tasks.get_next_due_ms(now_ms)

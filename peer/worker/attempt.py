@@ -23,10 +23,11 @@ from peer.storage.tasks import Task
 from peer.tasks import confinement, permissions, setup
 from peer.tasks.checks import prepare_additions
 from peer.tasks.context_files import collect_context_files
-from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
+from peer.tasks.environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
 from peer.tasks.leases import is_stale_coordinator
 from peer.tasks.methods import Skill, UnusableSkillError, find_skill
-from peer.tasks.paths import AGENT_LOGIN, FILES, LOG, get_task_dir
+from peer.tasks.open_attempts import record_attempt, record_directory
+from peer.tasks.paths import FILES, LOG, get_task_dir
 from peer.tasks.process import TaskProcess
 from peer.tasks.result_files import locate_working_directory
 from peer.tasks.runner import (
@@ -308,6 +309,7 @@ class Attempt:
             programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
             additions=additions,
         ) as sandbox:
+            record_directory(self.peer, self.task.id, os.path.dirname(sandbox.control))
             yield sandbox
 
     @contextmanager
@@ -399,7 +401,7 @@ def resolve_sender_address(peer: Context, engine: str = "") -> str:
 def _wait_for_previous_attempt(folder: str) -> Iterator[None]:
     """Hold a task's lock. A stopped attempt may still be ending its agent or saving its work."""
     while True:
-        with lock.try_acquire(folder, "attempt.lock") as is_acquired:
+        with lock.try_acquire(folder, ATTEMPT_LOCK) as is_acquired:
             if is_acquired:
                 yield
                 return
@@ -420,14 +422,11 @@ def open_attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
     assert peer.folder is not None
     with (
         _wait_for_previous_attempt(folder),
+        record_attempt(peer, task.id, format_attempt_id(peer, task)),
         open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as log,
         lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
     ):
-        try:
-            yield Attempt(peer, task, lock_fd, log)
-        finally:
-            with suppress(OSError):
-                delete_tree(os.path.join(folder, AGENT_LOGIN))
+        yield Attempt(peer, task, lock_fd, log)
 
 
 def follow_output(

@@ -46,6 +46,7 @@ from peer.tasks.launcher import (
     start_worker,
 )
 from peer.tasks.methods import uses_agent
+from peer.tasks.open_attempts import clean_up_attempts
 from peer.tasks.process import kill_leftover_processes
 from peer.tasks.shell_logins import wait_with_login
 from peer.tick.overlap import publish_announcements
@@ -222,6 +223,7 @@ def recover_orphaned_tasks(peer: Context) -> None:
     The workers of all slots (places for parallel tasks) are checked, because no other worker may
     ever use the dead worker's slot.
     """
+    clean_up_attempts(peer)
     clean_up_checks(peer)
     withdraw_obsolete_requests(peer)
     for slot in sorted({running.slot or 0 for running in peer.home.tasks.list_running()}):

@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import psutil
 import pytest
 
+from peer.platform.processes import is_process_running
 from tests.sandbox.support import Json, install_program, join_squad, run_task, user_home
 from tests.sandbox.targets import CURL, SECRET, serve_http
 from tests.support.peer_cli import PeerCli
@@ -57,6 +59,58 @@ def test_gemini_gets_a_copy_of_its_login_that_ends_with_the_attempt(account: Pee
     assert not Path(report.partition("\n")[0]).exists()
     assert LOGIN in (user_home(account) / ".gemini/oauth_creds.json").read_text()
     assert [path.name for path in (folder / "state-gemini").iterdir()] == ["session"]
+
+
+def test_stopping_the_task_of_a_killed_worker_ends_its_agent_and_deletes_its_login(
+    account: PeerCli,
+) -> None:
+    write_user_files(account, {".gemini/oauth_creds.json": {"refresh_token": LOGIN}})
+    script = '#!/bin/sh\necho "$GEMINI_CLI_HOME" > new; mv new report; sleep 600\n'
+    install_program(account, "gemini", script)
+    task = run_task(
+        account,
+        *("--engine", "gemini", "Do it."),
+        until=lambda task: Path(task["folder"] or "", "work/report").exists(),
+    )
+    login_home = Path(Path(task["folder"], "work/report").read_text().strip())
+    processes = [
+        process
+        for process in psutil.process_iter(["environ"])
+        if task["id"] in (process.info["environ"] or {}).get("PEER_TASK", "")
+    ]
+    [worker] = {process.parent() for process in processes} - set(processes)
+    assert worker is not None
+    worker.kill()
+    wait_until(lambda: not is_process_running(worker.pid))
+    assert login_home.exists()
+    account("task", "cancel", task["id"])
+    wait_until(lambda: not any(is_process_running(process.pid) for process in processes))
+    wait_until(lambda: not login_home.exists())
+
+
+def test_link_in_place_of_the_state_directory_does_not_open_its_target(account: PeerCli) -> None:
+    """SANDBOX-1. On macOS, an agent can replace that directory itself."""
+    write_user_files(account, {"documents/letter": SECRET})
+    documents = user_home(account) / "documents"
+    _, folder = run_probe(account, "gemini", f"cat {documents}/letter; echo >> attempts")
+    account("task", "stop", folder.name)
+    (folder / "state-gemini").rmdir()
+    (folder / "state-gemini").symlink_to(documents)
+    account("task", "retry", folder.name)
+    wait_until(lambda: (folder / "work/attempts").read_text() == "\n\n")
+    assert SECRET not in (folder / "work/report").read_text()
+
+
+def test_gemini_gets_no_web_tool_that_the_owner_has_removed(account: PeerCli) -> None:
+    write_user_files(account, {})
+    account("config", "set", "work.tools", "Bash Edit Write")
+    commands = 'cat "$GEMINI_CLI_HOME/.gemini/settings.json"; echo; echo "$@"'
+    install_program(account, "gemini", f"#!/bin/sh\n{{ {commands}; }} > report\nexit 1\n")
+    task = run_task(account, "--terminal", "--engine", "gemini", "Do it.", until=has_failed_once)
+    settings, _, arguments = Path(task["folder"], "work/report").read_text().partition("\n")
+    assert json.loads(settings)["tools"]["exclude"] == ["google_web_search"]
+    assert "--session-id" in arguments
+    assert "yolo" not in arguments
 
 
 def test_gemini_cannot_see_the_settings_that_an_earlier_attempt_has_planted(
