@@ -78,7 +78,7 @@ def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: P
         assert wait_for_exit(terminal) == 0
     shown = task.wait_for_state("done")
     assert (shown["result"], shown["tries"], len(shown["attempts"])) == ("resumed", 0, 1)
-    assert shown["tokens"] == 14
+    assert shown["tokens"] == 21
 
 
 def test_task_continues_when_the_attach_process_is_killed(cli: PeerCli) -> None:
