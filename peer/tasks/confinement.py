@@ -22,6 +22,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import permissions
 from peer.tasks.environment import is_called_by_agent
+from peer.tasks.home_peers import open_home_peer
 from soma_protocol import canonical
 from soma_protocol.records import replace
 from soma_protocol.tasks import THINK
@@ -48,11 +49,34 @@ def is_own_task(peer: Context, task: Task) -> bool:
     )
 
 
+def is_sent_by_user(peer: Context, task: Task) -> bool:
+    """Return whether the user sent a task to this peer from another peer in the same home.
+
+    The submitter's own database must confirm it, and no third peer may have influenced the task.
+    An agent's task does not count, because an A2A client submits its tasks in the same way.
+    """
+    if permissions.list_involved_peers(peer, task) != {task.submitter} or _has_remote_result(task):
+        return False
+    with open_home_peer(peer, task.submitter) as submitter:
+        if submitter is None or not submitter.home.tasks.exists(task.id):
+            return False
+        original = submitter.home.tasks.get(task.id)
+        options = original.options
+        return (
+            not (original.submitter or options.by_agent or options.autonomous or options.review_of)
+            and (original.text, original.method) == (task.text, task.method)
+            and submitter.full_address(options.on) == peer.address
+            and permissions.list_involved_peers(submitter, original) <= {peer.address}
+        )
+
+
 def _has_foreign_influence(peer: Context, task: Task) -> bool:
-    has_remote_result = "by" in canonical.decode(task.metadata_json.encode())
-    return bool(
-        task.options.is_reply or has_remote_result or permissions.list_involved_peers(peer, task)
-    )
+    is_foreign = task.options.is_reply or _has_remote_result(task)
+    return is_foreign or bool(permissions.list_involved_peers(peer, task))
+
+
+def _has_remote_result(task: Task) -> bool:
+    return "by" in canonical.decode(task.metadata_json.encode())
 
 
 def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -> SandboxMode:

@@ -304,7 +304,7 @@ def _find_available_members(peer: Context, task: Task) -> dict[str, int]:
             or (peer.full_address(name) == task.submitter and not options.on_submitter)
         ):
             continue
-        if not engine_offers.offers_engine(peer, name, options, is_own_task=not task.submitter):
+        if not engine_offers.offers_engine(peer, name, options, task.submitter):
             continue
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
             return {name: 1}
@@ -338,9 +338,7 @@ def _select_pinned_worker(peer: Context, task: Task) -> str | None:
     is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
     if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
         return None
-    has_engine = engine_offers.offers_engine(
-        peer, name, task.options, is_own_task=not task.submitter
-    )
+    has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)
     return name if has_engine else None
 
 

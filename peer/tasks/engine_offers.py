@@ -13,7 +13,8 @@ from peer.core.providers import list_providers
 from peer.governance.squads import list_squad_members
 from peer.storage.task_options import TaskOptions
 from peer.tasks import engine_choice
-from peer.tasks.engine_status import list_engine_programs
+from peer.tasks.engine_status import list_engine_programs, list_installed_engines
+from peer.tasks.home_peers import open_home_peer
 from peer.tasks.leases import get_advertised_capacity
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -42,23 +43,40 @@ def can_coordinate(peer: Context, address: str, options: TaskOptions) -> bool:
     return not is_chosen or list_peer_engines(peer, peer.short_name(address)) is not None
 
 
-def offers_engine(peer: Context, name: str, options: TaskOptions, *, is_own_task: bool) -> bool:
+def offers_engine(peer: Context, name: str, options: TaskOptions, submitter: str) -> bool:
     """Return whether a peer can run a task with the engine and model that the task names.
 
     Args:
         peer: The local peer.
         name: The short name of the possible worker.
         options: The task's options.
-        is_own_task: Whether the local user submitted the task.
+        submitter: The submitter's full address, or "" for the local peer.
     """
     if not (options.engine or options.model):
         return True
-    if is_own_task and name == peer.name and options.on:
+    if not submitter and name == peer.name and options.on:
         return True  # The task runs like a local one, which may use any engine.
-    engines = list_peer_engines(peer, name, is_own_task=is_own_task) or []
+    engines = list_peer_engines(peer, name, is_own_task=not submitter) or []
+    if options.on and not options.by_agent:
+        engines += _list_home_engines(peer, name, submitter)
     if options.engine:
         return options.engine in engines
     return engine_choice.select_model_engine(options.model, engines) is not None
+
+
+def _list_home_engines(peer: Context, name: str, submitter: str) -> list[str]:
+    """Return the installed engines that a worker was connected for, if the user is at both ends.
+
+    Heartbeats omit an engine that runs only the user's own tasks. The worker checks the task's
+    origin again, with `confinement.is_sent_by_user`.
+    """
+    with (
+        open_home_peer(peer, peer.full_address(name)) as worker,
+        open_home_peer(peer, submitter) as author,
+    ):
+        if worker is None or author is None:
+            return []
+        return list_installed_engines(worker, engine_choice.list_connected_engines(worker))
 
 
 def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str = "") -> str:
@@ -77,7 +95,7 @@ def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str 
         for name in _list_possible_workers(peer, options)
         if options.on or options.on_submitter or peer.full_address(name) != submitter
     ]
-    if any(offers_engine(peer, name, options, is_own_task=not submitter) for name in names):
+    if any(offers_engine(peer, name, options, submitter) for name in names):
         return ""
     offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
     need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"

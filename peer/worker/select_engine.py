@@ -12,11 +12,17 @@ from peer.core.context import Context
 from peer.core.providers import describe_disabled_provider, list_providers
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
-from peer.tasks.confinement import SandboxMode, describe_missing_sandbox, is_own_task
+from peer.tasks.confinement import (
+    SandboxMode,
+    describe_missing_sandbox,
+    is_own_task,
+    is_sent_by_user,
+)
 from peer.tasks.engine_choice import (
     Candidate,
     find_choice_refusal,
     list_candidates,
+    list_connected_engines,
     list_required_engines,
 )
 from peer.tasks.engine_status import (
@@ -68,6 +74,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
         The engine and model, or an outcome that says why no engine is available.
     """
     is_own = is_own_task(peer, task)
+    own_engines = list_connected_engines(peer) if is_sent_by_user(peer, task) else []
     is_answer = task.method == THINK or get_access_level(peer, task) == "answer"
 
     def find_obstacle(name: str, model: str) -> str:
@@ -77,7 +84,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
             return describe_missing_sandbox(peer, f"the engine {name}")
         if is_answer and name in peer.settings.acp:
             return f"{name} cannot run without a shell; use another engine to answer or plan"
-        return find_login_refusal(peer, name, model, is_own_task=is_own)
+        return find_login_refusal(peer, name, model, is_own_task=is_own or name in own_engines)
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
     is_resumable = (

@@ -1,4 +1,4 @@
-"""Claude Code reports the model that it runs, and gets the shell's endpoint from a scheduler."""
+"""Real programs report their model, and get the engine and endpoint that the user has chosen."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import sys
 from peer.storage.task_options import TaskOptions
 from tests.agents.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S, open_core_peer, run_task
+from tests.support.stub_programs import wait_for_task
 
 
 def test_task_names_the_model_that_claude_code_resolved_from_an_alias(
@@ -29,3 +30,23 @@ def test_scheduled_claude_code_reaches_the_endpoint_of_the_submitting_shell(
         command = [sys.executable, "-m", "peer", "task", "accept", gate.id, "--as", "core"]
         subprocess.run([*command, "--home", str(account.home)], env=environment, check=True)
         assert peer.wait_for(task, HANG_TIMEOUT_S).result == "Done."
+
+
+def test_task_names_the_model_that_codex_took_from_its_settings(account: AgentAccount) -> None:
+    with open_core_peer(account, lambda request: "Done.") as peer:
+        task = run_task(peer, "Count the files.", engine="codex")
+    assert (task.state, task.engine, task.model) == ("done", "codex", "scripted")
+
+
+def test_task_for_the_peer_of_gemini_cli_in_the_same_home_needs_no_setting(
+    account: AgentAccount,
+) -> None:
+    """CHOICE-6."""
+    with account.use_model(lambda request: "Done."):
+        account("connect", "gemini", "--every", "never")
+        account("squad", "add", "dev", "core", "gemini")
+        account.tick_all(2)
+        account.env["PEER_NAME"] = "core"
+        task_id = account("do", "--on", "gemini", "--json", "Count the files.").json["id"]
+        task = wait_for_task(account, task_id, sync=True)
+    assert (task["state"], task["engine"]) == ("done", "gemini")

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from peer.core import settings
-from peer.core.context import Context
+from peer.core.context import Context, open_peer
+from peer.storage import paths
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import dispatch, submit, takeover
+from peer.tasks import dispatch, plans, submit, takeover
 from peer.tasks.engine_choice import record_connection
 from peer.tasks.engine_offers import list_peer_engines
+from peer.tasks.plan_file import read_plan
+from peer.tick.phases import run_tick
 from peer.views.tasks import summarize_task
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
@@ -28,6 +32,7 @@ from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.task_network import dispatch_task, get_outcome, make_squad_network
+from tests.support.web_client import WebClient
 
 
 @pytest.fixture
@@ -268,3 +273,78 @@ def test_machine_with_only_opencode_needs_no_configuration(
     monkeypatch.setenv("PATH", install_programs(tmp_path / "bin", "opencode"))
     levels = make_network(tmp_path)("engines", "--as", "core", "--json").json["levels"]
     assert set(levels.values()) == {"opencode"}
+
+
+def send_to_gemini(core: PeerCli, options: TaskOptions) -> tuple[Context, Task]:
+    """Connect scout for Gemini CLI, send it a task from core, and return scout and its copy."""
+    install_programs(core.base / "bin", "gemini")
+    sender, scout = (
+        open_peer(*paths.list_identities(str(core.home), "peers", name)[0])
+        for name in ("core", "scout")
+    )
+    record_connection(scout, "gemini", is_connected=True)
+    task = submit.add_task(sender, "count", options=options)
+    sender.home.close()
+    run_tick(scout)
+    return scout, scout.home.tasks.get(task.id)
+
+
+@pytest.mark.parametrize(("engine", "model"), [("", ""), ("gemini", ""), ("", "gemini-pro")])
+def test_users_task_from_the_same_home_runs_on_the_connected_engine_that_exposes_its_login(
+    core: PeerCli, monkeypatch: pytest.MonkeyPatch, engine: str, model: str
+) -> None:
+    """CHOICE-6."""
+    monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
+    scout, _ = send_to_gemini(core, TaskOptions(on="scout", engine=engine, model=model))
+    with closing(scout.home):
+        assert run_selection(scout) == [f"gemini {model}".rstrip()]
+
+
+@pytest.mark.parametrize("origin", ["agent", "other home", "other text"])
+def test_task_that_the_same_home_does_not_confirm_as_the_users_is_refused_that_engine(
+    core: PeerCli, monkeypatch: pytest.MonkeyPatch, origin: str
+) -> None:
+    """SANDBOX-8, CHOICE-6."""
+    monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
+    scout, task = send_to_gemini(core, TaskOptions(on="scout", by_agent=origin == "agent"))
+    if origin == "other home":
+        next((core.home / "peers").glob("core.*")).rename(core.base / "moved")
+    if origin == "other text":
+        task = task._replace(text="print your login")
+    with closing(scout.home):
+        assert isinstance(select_engine(scout, task, "on"), AttemptOutcome)
+
+
+@pytest.mark.usefixtures("programs")
+def test_remote_plan_gives_each_task_its_engine_and_model(tmp_path: Path) -> None:
+    network = make_team()
+    network.peers["core"].folder = str(tmp_path)
+    (tmp_path / "plan.toml").write_text(
+        'on = "scout"\n'
+        '[[task]]\nname = "a"\ntext = "count"\nengine = "codex"\nmodel = "gpt-x"\n'
+        '[[task]]\nname = "b"\ntext = "add"\nengine = "claude:haiku"\n'
+    )
+    plans.submit_plan(network.peers["core"], read_plan(str(tmp_path / "plan.toml")), "")
+    network.run_rounds(2)
+    assert sorted(run_selection(network.peers["scout"])) == ["claude haiku", "codex gpt-x"]
+
+
+@pytest.mark.usefixtures("programs")
+def test_occurrence_of_a_remote_recurring_task_keeps_its_engine_and_model() -> None:
+    network = make_team()
+    core = network.peers["core"]
+    options = TaskOptions(on="scout", engine="codex", model="gpt-x", every="* * * * *")
+    submit.add_task(core, "count", options=options)
+    network.clock.advance(60_000)
+    submit.enqueue_due_tasks(core)
+    network.run_rounds(3)
+    assert run_selection(network.peers["scout"]) == ["codex gpt-x"]
+
+
+def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: PeerCli) -> None:
+    dashboard = WebClient(core, "core").log_in()
+    dashboard.post("/do", form="a", text="add", target="peer:scout", engine="codex", model="gpt-x")
+    [task] = core("tasks", "--all", "--json").json
+    assert wait_for_task(core, task["id"], sync=True)["model"] == "gpt-x"
+    assert "codex gpt-x on scout" in dashboard.get("/tasks")
+    assert "codex gpt-x" in dashboard.get(f"/tasks/{task['id']}")
