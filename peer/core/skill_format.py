@@ -164,7 +164,7 @@ def _list_departures(fields: dict[str, Any], name: str) -> list[str]:
     if not _SPECIFIED_NAME.fullmatch(name):
         departures.append("the name should have only letters and digits, with single hyphens")
     if not _get_text(fields, "description"):
-        departures.append("the front matter should have a `description` that is a text")
+        departures.append("the front matter should have a `description` that is a string")
     departures += [
         f"`{key}` should have at most {limit} characters"
         for key, limit in _MAX_FIELD_CHARS.items()
@@ -172,5 +172,5 @@ def _list_departures(fields: dict[str, Any], name: str) -> list[str]:
     ]
     metadata = fields.get("metadata") or {}
     if not isinstance(metadata, dict) or not all(isinstance(v, str) for v in metadata.values()):
-        departures.append("`metadata` should map keys to texts")
+        departures.append("`metadata` should map keys to strings")
     return departures

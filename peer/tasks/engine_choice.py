@@ -198,7 +198,10 @@ def find_choice_refusal(peer: Context, candidate: Candidate) -> str:
     engine, model = candidate
     listed = {entry.model for entry in _list_entries(peer) if entry.engine == engine}
     if not listed:
-        return f"the settings work.light, work.normal and work.hard of {peer.name} lack {engine}"
+        return (
+            f"{peer.name} does not offer the engine {engine}; its owner can add it to work.light, "
+            "work.normal or work.hard"
+        )
     provider = list_providers(peer.settings).get(engine)
     if provider is not None and "" in listed:
         listed.add(provider.model)

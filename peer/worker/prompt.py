@@ -77,7 +77,8 @@ _CONFINEMENT = {
     "on": (
         "Your commands run in a sandbox. They can write only your working directory, $HOME and"
         " $TMPDIR, and can reach only package indexes and hosts that the owner has allowed. A"
-        " server that one command starts is not reachable from the next command."
+        " server that one command starts may not be reachable from the next, so start and use it in"
+        " the same command."
     ),
     "no-shell": "This machine has no sandbox, so you cannot run commands. Say so in your result.",
 }

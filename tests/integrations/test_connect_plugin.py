@@ -252,3 +252,12 @@ def test_manual_steps_are_printed_by_connect_and_checked_by_doctor(
     assert list_doctor_levels(cli, "connect PATH") == ["warn"]
     assert "/hooks" in cli("connect", "codex", "--as", "core").stdout
     assert "warn" in list_doctor_levels(cli, "connect codex")
+
+
+def test_program_that_takes_the_plugin_query_for_a_prompt_starts_no_session(
+    cli: PeerCli, tmp_path: Path
+) -> None:
+    session = tmp_path / "session"
+    Path(cli.env["PATH"], "claude").write_text(f"#!/bin/sh\nread -r prompt\n: > {session}\n")
+    assert not connect_claude(cli)["plugin"]
+    assert not session.exists()

@@ -121,15 +121,6 @@ def get_outcome(network: Network, task: Task, name: str = "core") -> tuple[str, 
     return current.state, current.result or current.reason
 
 
-def record_spending(peer: Context, micro_usd: int) -> Task:
-    """Record a cost for the only task that a peer has received, and return that task."""
-    [received] = homes.list_received_tasks(peer)
-    with peer.home.transaction():
-        session_id = homes.start_session(peer, received, "mine", peer.clock.wall_ms())
-        homes.set_session_usage(peer, session_id, 0, micro_usd)
-    return received
-
-
 def forge_record(
     submitter: str, method: str = "agent", text: str = "make", **fields: Any
 ) -> TaskRecord:

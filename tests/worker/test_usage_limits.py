@@ -119,6 +119,7 @@ def test_failure_after_output_about_rate_limits_counts(worker: StubWorker) -> No
 def test_codex_limit_is_read_from_its_rollout(worker: StubWorker) -> None:
     window = {"used_percent": 100.0, "window_minutes": 300, "resets_at": get_reset_s(worker)}
     rollout = print_events(
+        {"type": "turn_context", "payload": {"model": "gpt-x"}},
         {"payload": {"type": "token_count", "rate_limits": {"primary": window}}},
         {
             "payload": {
@@ -135,6 +136,7 @@ def test_codex_limit_is_read_from_its_rollout(worker: StubWorker) -> None:
     task = worker.run_task(engine="codex")
     assert (task.failed_attempts, task.not_before_ms) == (0, get_reset_s(worker) * 1000)
     assert describe_engine(worker, "codex")["usage_windows"][0]["used_percent"] == 100
+    assert worker.peer.home.tasks.list_sessions(task)[-1].model == "gpt-x"
 
 
 def test_codex_continues_after_an_error_that_it_retries(worker: StubWorker) -> None:

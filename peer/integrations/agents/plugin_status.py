@@ -101,7 +101,8 @@ def _read_output(
 
     An old version or a wrapper script may not know the subcommand, and may read a prompt instead.
     The end of its input would then start a session, which can be billed. The input therefore stays
-    open, with one space in it: a program that reads the space and keeps waiting is stopped.
+    open, with one space in it: a program that reads the space and keeps waiting is stopped. The
+    cost is that a wrapper that forwards its input, such as `ssh`, gets only a few seconds.
     """
     read_end, write_end = os.pipe()
     with (

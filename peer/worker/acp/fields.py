@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from peer.worker.engines.event_fields import read_number
+
 Json = dict[str, Any]
-_MAX_NUMBER = 10**12
 
 
 def get_field(message: object, *path: str) -> object:
@@ -27,8 +28,7 @@ def get_text(message: object, *path: str) -> str:
 
 def get_number(message: object, *path: str) -> float:
     """Return the plausible count or amount at a path, or 0."""
-    value = get_field(message, *path)
-    return value if isinstance(value, int | float) and 0 < value < _MAX_NUMBER else 0
+    return read_number(get_field(message, *path))
 
 
 def list_objects(message: object, *path: str) -> list[Json]:

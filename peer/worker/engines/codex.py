@@ -88,7 +88,7 @@ class CodexEngine:
         """Return the command and environment that run one turn of Codex."""
         self._error = self._plain_line = ""
         self._rollout = (
-            Rollout(_locate_home(), turn.session, resumed=True) if turn.resumed else None
+            Rollout(locate_codex_home(), turn.session, resumed=True) if turn.resumed else None
         )
         options, environment = self.build_options(turn)
         options += ["--json", "--skip-git-repo-check"]
@@ -167,7 +167,7 @@ class CodexEngine:
             self._plain_line = one_line(line, 200) or self._plain_line
             return EngineEvent(text=line)
         if kind == "thread.started" and isinstance(session := event.get("thread_id"), str):
-            self._rollout = self._rollout or Rollout(_locate_home(), session, resumed=False)
+            self._rollout = self._rollout or Rollout(locate_codex_home(), session, resumed=False)
             return EngineEvent(session=session)
         if kind in ("item.started", "item.completed"):
             self._error = ""
@@ -266,7 +266,8 @@ def _locate_package() -> str:
     return str(next((path for path in program.parents if path.name == "@openai"), program))
 
 
-def _locate_home() -> str:
+def locate_codex_home() -> str:
+    """Return the directory with the user's settings, login and sessions for Codex."""
     return os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
 
 
@@ -276,7 +277,7 @@ def read_user_config() -> Json:
     Raises:
         UsageError: The file cannot be read, so the user's choice of provider is unknown.
     """
-    path = Path(_locate_home(), "config.toml")
+    path = Path(locate_codex_home(), "config.toml")
     try:
         config = tomlkit.parse(path.read_text(encoding="utf-8-sig")).unwrap()
     except FileNotFoundError:

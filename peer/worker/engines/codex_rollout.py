@@ -1,8 +1,8 @@
 """Follow the file in which Codex records a session (its rollout).
 
-`codex exec --json` prints neither the subscription's usage nor the class of an error, and prints
-tokens only at the end of a turn. The rollout has all three. Its format is not a stable interface,
-so a missing file or field only means that Codex's wording decides.
+`codex exec --json` does not print the model, the subscription's usage or the class of an error, and
+prints tokens only at the end of a turn. The rollout has all four. Its format is not a stable
+interface, so a missing file or field only means that Codex's wording decides.
 """
 
 from __future__ import annotations
@@ -40,14 +40,16 @@ class Rollout:
                 self._offset = self._locate().stat().st_size
 
     def complete_event(self, event: EngineEvent) -> EngineEvent:
-        """Add the usage and the error class that were recorded since the last call to an event."""
+        """Add the newly recorded model, usage and error class to an event."""
         for payload in self._read_payloads():
             if payload.get("type") == "token_count":
                 self._limits = read_object(payload.get("rate_limits"))
-                usage = read_object(read_object(payload.get("info")).get("total_token_usage"))
+                usage = read_object(payload, "info", "total_token_usage")
                 event = replace(event, tokens=max(event.tokens, count_tokens(usage)))
                 if not self._is_model_limit():
                     event = replace(event, usage_windows=self._list_windows())
+            elif payload.get("type") == "turn_context" and isinstance(payload.get("model"), str):
+                event = replace(event, model=payload["model"])
             elif payload.get("type") == "task_complete" and event.error:
                 details = read_object(payload.get("error")).get("codex_error_info")
                 event = replace(event, error_kind=_classify_error(details) or event.error_kind)
@@ -86,7 +88,8 @@ class Rollout:
                 if line.endswith(b"\n"):  # Otherwise Codex is still writing it.
                     self._offset += len(line)
                     record = parse_object(line.decode(errors="replace"))
-                    payloads.append(read_object(record.get("payload")))
+                    # Only the payload of an event has a type of its own.
+                    payloads.append({"type": record.get("type")} | read_object(record, "payload"))
         return payloads
 
 

@@ -40,8 +40,10 @@ def _parse_integer(digits: str) -> float:
     return int(digits) if len(digits) < 100 else float(digits)
 
 
-def read_object(value: object) -> Json:
-    """Return a value if it is a JSON object, or else an empty one."""
+def read_object(value: object, *path: str) -> Json:
+    """Return a value, or the one at a path of keys in it, if it is a JSON object, or else `{}`."""
+    for key in path:
+        value = read_object(value).get(key)
     return value if isinstance(value, dict) else {}
 
 

@@ -17,8 +17,8 @@ from peer.sandbox.launch import Launch
 from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.engines.claude import ClaudeEngine
-from peer.worker.engines.event_fields import Json, read_number
-from peer.worker.terminal.interface import SessionFile, get_object
+from peer.worker.engines.event_fields import Json, read_number, read_object
+from peer.worker.terminal.interface import SessionFile
 from soma_protocol.records import replace
 
 _STATUS_FILE = "claude-status.json"  # In the task's directory.
@@ -96,7 +96,7 @@ class ClaudeInterface:
             if (session := str(status.get("session_id") or self._session)) != self._session:
                 self._session = session  # The user has run /clear.
                 self._file = None
-            self._record_cost(read_number(get_object(status, "cost").get("total_cost_usd")))
+            self._record_cost(read_number(read_object(status, "cost").get("total_cost_usd")))
 
     def _record_cost(self, dollars: float) -> None:
         known = self._costs_by_session.get(self._session, 0)
@@ -104,7 +104,7 @@ class ClaudeInterface:
 
     def _parse_record(self, record: Json) -> EngineEvent | None:
         kind = record.get("type")
-        message = get_object(record, "message")
+        message = read_object(record, "message")
         if kind == "cost-state":
             self._record_cost(read_number(record.get("totalCostUSD")))
         if kind == "system" and record.get("subtype") == "turn_duration":
@@ -115,7 +115,7 @@ class ClaudeInterface:
             if prompt.startswith(("<command-", "<local-command-")):
                 return None
             return EngineEvent(text=f"< {prompt}", transcript=(TranscriptEntry("note", prompt),))
-        usage = get_object(message, "usage")
+        usage = read_object(message, "usage")
         tokens = sum(read_number(usage.get(name)) for name in _TOKEN_FIELDS)
         # Each block of a message repeats its usage.
         self._tokens_by_message[str(message.get("id"))] = int(tokens)

@@ -25,10 +25,10 @@ from peer.tasks.transcript import (
     summarize_call,
 )
 from peer.worker.engines.base import EngineEvent, Turn
-from peer.worker.engines.codex import CodexEngine, read_user_config
+from peer.worker.engines.codex import CodexEngine, locate_codex_home, read_user_config
 from peer.worker.engines.codex_rollout import Rollout, count_tokens
-from peer.worker.engines.event_fields import Json
-from peer.worker.terminal.interface import SessionFile, get_object
+from peer.worker.engines.event_fields import Json, read_object
+from peer.worker.terminal.interface import SessionFile
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -45,7 +45,7 @@ class CodexInterface:
 
     def __init__(self, task_folder: str) -> None:
         self._home = Path(task_folder, _HOME)
-        self._user_home = Path(os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex"))
+        self._user_home = Path(locate_codex_home())
         self._directory = ""
         self._file: SessionFile | None = None
         self._rollout: Rollout | None = None  # For the class of an error and the usage windows.
@@ -55,8 +55,9 @@ class CodexInterface:
     def has_session(self, turn: Turn) -> bool:
         """Return whether the session's rollout file has a message of the user."""
         file = self._find_session_file(turn.session)
-        payloads = (get_object(record, "payload") for record in file.read_records()) if file else ()
-        return any(get_object(payload, "item").get("type") == "UserMessage" for payload in payloads)
+        records = file.read_records() if file else ()
+        items = (read_object(record, "payload", "item") for record in records)
+        return any(item.get("type") == "UserMessage" for item in items)
 
     @contextmanager
     def launch(self, turn: Turn) -> Iterator[Launch]:
@@ -105,18 +106,18 @@ class CodexInterface:
         for path in sorted(self._list_recent_paths() - self._known_paths):
             if (header := next(SessionFile(path).read_records(), None)) is not None:
                 self._known_paths.add(path)
-                directory = str(get_object(header, "payload").get("cwd"))
+                directory = str(read_object(header, "payload").get("cwd"))
                 if os.path.realpath(directory) == self._directory:
                     self._file = SessionFile(path)
         if (file := self._file) is None:
             return
         for record in file.read_records():
-            payload = get_object(record, "payload")
+            payload = read_object(record, "payload")
             if record.get("type") == "session_meta":
                 session = str(payload.get("id") or "")
                 self._rollout = Rollout(str(self._user_home), session, resumed=False)
                 yield EngineEvent(session=session)
-            elif usage := get_object(payload, "info", "total_token_usage"):
+            elif usage := read_object(payload, "info", "total_token_usage"):
                 self._tokens_by_path[file.path] = count_tokens(usage)
                 yield EngineEvent(tokens=sum(self._tokens_by_path.values()))
             elif (event := _parse_payload(payload)) is not None:
@@ -138,7 +139,7 @@ def _parse_payload(payload: Json) -> EngineEvent | None:
     call_id = str(payload.get("call_id"))
     match payload.get("type"):
         case "item_completed":
-            return _parse_message(get_object(payload, "item"))
+            return _parse_message(read_object(payload, "item"))
         case "function_call" | "custom_tool_call":
             arguments = payload.get("arguments") or payload.get("input") or ""
             with suppress(TypeError, ValueError):
@@ -150,7 +151,7 @@ def _parse_payload(payload: Json) -> EngineEvent | None:
             result = TranscriptEntry("result", format_tool_output(payload.get("output")), call_id)
             return EngineEvent(transcript=(result,), calls=-1)
         case "task_complete" | "turn_aborted":
-            error = str(get_object(payload, "error").get("message") or "")
+            error = str(read_object(payload, "error").get("message") or "")
             answer = str(payload.get("last_agent_message") or "")
             return EngineEvent(ended=True, text=error, error=error, answer=answer)
     return None

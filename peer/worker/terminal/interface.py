@@ -9,7 +9,7 @@ from typing import Protocol
 
 from peer.sandbox.launch import Launch
 from peer.worker.engines.base import EngineEvent, Turn
-from peer.worker.engines.event_fields import Json, parse_object, read_object
+from peer.worker.engines.event_fields import Json, parse_object
 
 
 class Interface(Protocol):
@@ -53,10 +53,3 @@ class SessionFile:
             while (line := file.readline()).endswith(b"\n"):
                 self._offset += len(line)
                 yield parse_object(line.decode(errors="replace"))
-
-
-def get_object(record: Json, *names: str) -> Json:
-    """Return a nested object of a record, or an empty one if the record has another shape."""
-    for name in names:
-        record = read_object(record.get(name))
-    return record
