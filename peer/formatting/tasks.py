@@ -133,7 +133,7 @@ def _describe_waiting(task: Task, start_time: str) -> str:
     if not start_time:
         return sanitize_line(task.reason or "") or "is waiting"
     if task.reason:
-        return f"{sanitize_line(task.reason)}; next try at {start_time}"
+        return f"{sanitize_line(task.reason).rstrip('.')}; next try at {start_time}"
     return f"starts at {start_time}"
 
 

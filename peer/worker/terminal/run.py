@@ -53,9 +53,7 @@ _CONTINUE = (
     " your last step did. Call the tool read_notes, because you may have missed a note. Then"
     " continue the task with the user's latest instructions."
 )
-_FILES_CHANGED = (
-    "Work on this task may have started in a terminal. Check its files before you start."
-)
+_FILES_CHANGED = "This task may have started in a terminal. Check its files before you begin."
 _USER_RESULT = "The user finished this task in a terminal."
 _CLOSED = "its tmux session was closed"
 # Returned by a background turn that was stopped because the user is waiting to step in.
