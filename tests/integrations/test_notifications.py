@@ -85,7 +85,7 @@ def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
     reviewed = submit.add_task(core, "echo a", options=TaskOptions(review=True))
     run_slot(core, 0, lambda *_: AttemptOutcome(result="a"))
     submit.add_task(core, "empty the cellar", options=TaskOptions(risky=True))
-    start_cooldown(core, "claude", "401", 0, "claude /login")
+    start_cooldown(core, "claude", "API Error: 401", 0, "claude /login")
     failed = [submit.add_task(core, f"echo {number}") for number in range(15)]
     fail_ready_tasks(core)
 
