@@ -35,7 +35,7 @@ def check_url(value: str) -> None:
 
     parts = urlsplit(value)
     if value and (parts.scheme not in ("http", "https") or not parts.hostname):
-        raise ValueError("use a URL such as https://example.org/ping/1")
+        raise ValueError("use a URL that starts with http:// or https://")
 
 
 def check_cron_expression(value: str) -> None:

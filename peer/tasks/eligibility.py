@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 from peer.core.context import Context
+from peer.core.text import format_minute, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks.engine_offers import describe_missing_engine
+from peer.tasks.cluster_budget import find_exhausted_reason
+from peer.tasks.engine_choice import list_candidates
+from peer.tasks.engine_offers import describe_missing_engine, list_home_engines, list_peer_engines
+from peer.tasks.engine_status import get_cooldown, list_installed_engines
+from peer.tasks.leases import get_advertised_capacity
 from peer.tasks.methods import uses_agent
 from peer.tasks.permissions import list_shared_squads
+from soma_protocol import limits
+
+_ENGINES_HINT = "`peer engines` on the worker shows the reason"
+_MAX_REASON_CHARS = 200
 
 
 def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | None:
@@ -27,10 +36,16 @@ def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | 
     """
     if get_authorization(peer).halts:
         return f"{peer.name} is halted; the task starts once a steward runs `peer resume`"
-    if not options.is_remote or not uses_agent(peer, method):
+    if not uses_agent(peer, method):
         return None
+    # The budget does not cover the members of another cluster.
+    is_external = "@" in peer.short_name(peer.full_address(options.on or peer.name))
+    if not is_external and (reason := find_exhausted_reason(peer)):
+        return f"{reason}\nthe task waits until it recovers or a steward raises it: `peer spend`"
+    if not options.is_remote:
+        return _describe_pause(peer, options)
     if reason := describe_missing_engine(peer, options):
-        return f"{reason}\nthe task waits until one does; `peer peers` lists their engines"
+        return f"{reason}\nthe task waits until one does; {_ENGINES_HINT}"
     candidates = (
         [peer.short_name(peer.full_address(options.on))]
         if options.on
@@ -40,13 +55,54 @@ def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | 
         name == peer.name or "@" in name or list_shared_squads(peer, peer.full_address(name))
         for name in candidates
     ):
-        return None
+        return _describe_missing_offer(peer, candidates[0], method) if options.on else None
     squad_arguments = (
         f"{options.squad} {peer.name}" if options.squad else f"team {peer.name} {candidates[0]}"
     )
     return (
         f"{options.on or options.squad} needs a steward's approval first; see `peer approvals`\n"
         f"members of a squad need no approval: `peer squad add {squad_arguments}`"
+    )
+
+
+def _describe_pause(peer: Context, options: TaskOptions) -> str | None:
+    """Explain that every installed engine of a local task is paused, or return None."""
+    candidates = list_candidates(peer, options)
+    installed = list_installed_engines(peer, [name for name, _ in candidates])
+    pauses = []
+    for name, model in candidates:
+        if name in installed:
+            if (cooldown := get_cooldown(peer, name, model)) is None:
+                return None
+            pauses.append((*cooldown, name))
+    if not pauses or options.every:
+        return None
+    until_ms, reason, name = min(pauses)
+    return (
+        f"{name} is paused until {format_minute(format_timestamp(until_ms))} UTC: "
+        f"{one_line(reason, _MAX_REASON_CHARS)}\n"
+        "the task waits until then; `peer engines --retry` ends the pause now"
+    )
+
+
+def _describe_missing_offer(peer: Context, name: str, method: str) -> str | None:
+    """Explain that another peer's last heartbeat lacks what a task needs, or return None."""
+    engines = None if name == peer.name else list_peer_engines(peer, name)
+    if engines is None:
+        return None
+    methods = get_advertised_capacity(peer.home.neighbours.all().get(name)).methods
+    if method in methods or len(methods) == limits.held_tasks_max:  # A full list may be cut.
+        return None
+    if not engines and list_home_engines(peer, name, ""):
+        return None
+    if not engines:
+        return (
+            f"{name} offered no engine at its last sync, so the task may wait or fail\n"
+            f"{_ENGINES_HINT}"
+        )
+    return (
+        f"{name} did not offer the method {method} at its last sync, so it may refuse the task\n"
+        "a skill is not sent with a task; copy it into `peer skills --path` there"
     )
 
 

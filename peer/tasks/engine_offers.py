@@ -58,13 +58,13 @@ def offers_engine(peer: Context, name: str, options: TaskOptions, submitter: str
         return True  # The task runs like a local one, which may use any engine.
     engines = list_peer_engines(peer, name, is_own_task=not submitter) or []
     if options.on and not options.by_agent:
-        engines += _list_home_engines(peer, name, submitter)
+        engines += list_home_engines(peer, name, submitter)
     if options.engine:
         return options.engine in engines
     return engine_choice.select_model_engine(options.model, engines) is not None
 
 
-def _list_home_engines(peer: Context, name: str, submitter: str) -> list[str]:
+def list_home_engines(peer: Context, name: str, submitter: str) -> list[str]:
     """Return the installed engines that a worker was connected for, if the user is at both ends.
 
     Heartbeats omit an engine that runs only the user's own tasks. The worker checks the task's
@@ -77,6 +77,15 @@ def _list_home_engines(peer: Context, name: str, submitter: str) -> list[str]:
         if worker is None or author is None:
             return []
         return list_installed_engines(worker, engine_choice.list_connected_engines(worker))
+
+
+def list_offering_peers(peer: Context, options: TaskOptions) -> list[str]:
+    """Return the other peers that offer the engine or model that a task names, if it names one."""
+    if not (options.engine or options.model):
+        return []
+    options = split_engine_option(options)
+    names = sorted(peer.home.neighbours.all())
+    return [name for name in names if offers_engine(peer, name, options, "")]
 
 
 def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str = "") -> str:

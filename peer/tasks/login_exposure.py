@@ -7,6 +7,7 @@ runs inside it together with its login, which a task could read and return as it
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 
 from peer.core.context import Context
 from peer.platform.shell import quote_argument
@@ -33,11 +34,16 @@ def find_login_refusal(peer: Context, engine: str, model: str, *, is_own_task: b
     is_accepted = work.sandbox == "off" or engine in accepted or f"{engine}:{model}" in accepted
     if is_own_task or is_accepted or not exposes_login(peer, engine, model):
         return ""
-    value = quote_argument(" ".join([*accepted, engine]))
     return (
         f"{engine} runs only its owner's tasks, because a task could read its login; to accept "
-        f"that, run `peer config set work.expose_login {value}` on {peer.name}"
+        f"that, run `{format_opt_in(peer, [engine])}` on {peer.name}"
     )
+
+
+def format_opt_in(peer: Context, engines: Sequence[str]) -> str:
+    """Return the command that adds engines to the setting `work.expose_login`."""
+    value = " ".join([*peer.settings.work.expose_login.split(), *engines])
+    return f"peer config set work.expose_login {quote_argument(value)}"
 
 
 def exposes_login(peer: Context, engine: str, model: str = "") -> bool:

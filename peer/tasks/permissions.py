@@ -249,8 +249,10 @@ def admit_foreign_task(peer: Context, task: Task) -> str:
     if options.repo and task.method in (*BUILTIN_METHODS, SHELL, *peer.settings.methods):
         raise UsageError(f"method {task.method} cannot be used with a repository")
     is_available = task.method in list_methods(peer) if runs_here else is_method_name(task.method)
-    if task.method in LOCAL_ONLY_METHODS or not is_available:
+    if task.method in LOCAL_ONLY_METHODS:
         raise UsageError(f"method {task.method[:40]!r} is not available to other peers")
+    if not is_available:
+        raise UsageError(f"method {task.method[:40]!r} is not available on {peer.name}")
     _reject_unseen_files(task.method, options, needs_approval=True)
     if (
         not runs_here

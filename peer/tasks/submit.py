@@ -344,9 +344,10 @@ def _validate_task(
         raise UsageError(
             f"unknown method {method[:40]!r}; choose from {', '.join(list_methods(peer))}"
         )
-    if not uses_agent(peer, method) and (options.repo or options.engine or options.model):
+    agent_options = [f"--{name}" for name in ("repo", "engine", "model") if getattr(options, name)]
+    if agent_options and not uses_agent(peer, method):
         raise UsageError(
-            f"method {method} does not use an agent; remove --repo, --engine and --model"
+            f"method {method} does not use an agent; remove {' and '.join(agent_options)}"
         )
     if options.terminal:
         validate_terminal(peer, method, options)

@@ -17,6 +17,7 @@ from peer.tasks import autonomy_budget, brain, confinement, queue
 from peer.tasks.auto_vote import parse_vote
 from peer.tasks.engine_choice import parse_candidates
 from peer.tasks.engine_status import list_installed_engines
+from peer.tasks.login_exposure import find_login_refusal, format_opt_in
 from peer.tasks.user_repository import UserRepository
 from peer.voting.electorate import get_votable_keys
 from soma_protocol import DAY_MS
@@ -178,12 +179,23 @@ def _list_missing_permissions(peer: Context) -> Iterator[MissingRequirement]:
 
 def _list_missing_resources(peer: Context) -> Iterator[MissingRequirement]:
     """Yield the obstacles that the user can remove."""
-    names = [entry.engine for entry in parse_candidates(peer.settings.work.normal)]
-    if not list_installed_engines(peer, names):
+    candidates = parse_candidates(peer.settings.work.normal)
+    installed = list_installed_engines(peer, [name for name, _ in candidates])
+    if not installed:
         yield MissingRequirement(
             name="engine",
             text="no engine of the setting work.normal is installed, so nothing runs",
             remedy="see `peer engines` for instructions",
+        )
+    elif all(
+        find_login_refusal(peer, name, model, is_own_task=False)
+        for name, model in candidates
+        if name in installed
+    ):
+        yield MissingRequirement(
+            name="engine",
+            text=f"{installed[0]} runs no tasks for goals, because they could read its login",
+            remedy=f"to accept that, run `{format_opt_in(peer, installed[:1])}`",
         )
     if not brain.load_goals(peer):
         yield MissingRequirement(

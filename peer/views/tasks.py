@@ -16,6 +16,7 @@ from peer.storage.task_options import decode_options
 from peer.storage.tasks import Session, Task, TaskAttempt
 from peer.tasks.cluster_budget import find_exhausted_reason
 from peer.tasks.engine_choice import Candidate, get_session_engine
+from peer.tasks.engine_offers import MISSING_ENGINE_REASON
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.methods import uses_agent
@@ -151,11 +152,16 @@ def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
     """Return the state to show for a task, and the reason for it.
 
     An assigned task is stored as running, but it waits while its worker holds it for approval.
-    An open task waits while the cluster's budget lets no agent start.
+    An open task waits while the cluster's budget lets no agent start, or no peer offers its engine.
     """
     if peer.home.tasks.is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
         return "waiting", task.reason or f"has not started: {name} held it for an approval"
+    if task.state == "open" and task.reason.startswith(MISSING_ENGINE_REASON):
+        return "waiting", task.reason
+    causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
+    if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
+        return "waiting", "waits for the baseline check"
     is_open = task.state == "open" and task.assignee != peer.address
     reason = find_exhausted_reason(peer) if is_open else ""
     if reason and uses_agent(peer, task.method):

@@ -14,7 +14,7 @@ from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
 from peer.tasks.assignee import holds_attempt
-from peer.tasks.engine_offers import describe_missing_engine
+from peer.tasks.eligibility import describe_blocker
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import LOG
 from peer.tick.overlap import find_overlaps_before_submission
@@ -254,8 +254,8 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     if "allow_overlap" not in form and (key is None or peer.home.tasks.get_by_key(key) is None):
         _refuse_overlap(peer, text, options)
     task = peer.do(text, options=options, key=key)
-    message = describe_missing_engine(context, options) if options.is_remote else ""
-    message = f"The task waits: {message}." if message else f"{runner} will run the task."
+    blocker = "; ".join((describe_blocker(context, task.method, options) or "").splitlines())
+    message = f"The task was added, but {blocker}." if blocker else f"{runner} will run the task."
     return FormResult(f"/tasks/{task.id}", message, command)
 
 

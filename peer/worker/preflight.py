@@ -30,7 +30,8 @@ from soma_protocol.tasks import SHELL, infer_method
 
 def is_shared(peer: Context, options: TaskOptions) -> bool:
     """Return whether a new task's repository would go to another peer, if only for a review."""
-    return options.is_remote or peer.full_address(options.reviewer or peer.name) != peer.address
+    reviewer = peer.full_address(options.reviewer or peer.name)
+    return _runs_elsewhere(peer, options) or reviewer != peer.address
 
 
 def select_current_repository(peer: Context, is_remote: bool) -> tuple[str, str]:
@@ -104,6 +105,8 @@ def predict_assignee(
         return None
     if options.terminal:
         validate_terminal(peer, method, options)
+    if options.on and options.engine and not _runs_elsewhere(peer, options):
+        return predict_engine(peer, options) if uses_agent(peer, method) else None
     if options.is_remote:
         worker = options.on or f"a free member of {options.squad}"
         return f"{options.engine.partition(':')[0]} on {worker}" if options.engine else worker
@@ -140,7 +143,9 @@ def collect_warnings(
 
 def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     """Name the coordinators and pending approvals of tasks, and say if this machine may sleep."""
-    remote = [task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task)]
+    remote = [
+        task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task.options)
+    ]
     coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
     notes = list_access_warnings(peer, tasks)
     is_reviewer = any(task.options.reviewer == peer.address for task in remote)
@@ -178,6 +183,5 @@ def _has_unsent_messages(peer: Context, name: str) -> bool:
     )
 
 
-def _runs_elsewhere(peer: Context, task: Task) -> bool:
-    options = task.options
+def _runs_elsewhere(peer: Context, options: TaskOptions) -> bool:
     return bool(options.squad or (options.on and peer.full_address(options.on) != peer.address))

@@ -25,6 +25,7 @@ from peer.tasks.engine_choice import (
     list_connected_engines,
     list_required_engines,
 )
+from peer.tasks.engine_offers import list_offering_peers
 from peer.tasks.engine_status import (
     ALL_PAUSED_REASON,
     get_cooldown,
@@ -84,6 +85,8 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
             return describe_missing_sandbox(peer, f"the engine {name}")
         if is_answer and name in peer.settings.acp:
             return f"{name} cannot run without a shell; use another engine to answer or plan"
+        if is_answer and name in ACP_PROFILES:
+            return ""  # The agent has only the task's tools, and none of them reaches its login.
         return find_login_refusal(peer, name, model, is_own_task=is_own or name in own_engines)
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
@@ -131,8 +134,9 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     ]
     if cooldowns:
         until_ms, reason = min(cooldowns)
+        names = ", ".join(dict.fromkeys(name for name, _ in permitted))
         return AttemptOutcome(
-            error=f"{ALL_PAUSED_REASON}: {reason}",
+            error=f"{ALL_PAUSED_REASON} for this task ({names}): {reason}",
             retry_at_ms=until_ms,
         )
     if obstacles:
@@ -198,14 +202,21 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
         UsageError: The options name an unknown engine.
         HumanNeededError: No suitable engine is installed or enabled.
     """
-    candidates = [name for name, _ in list_candidates(peer, options)]
+    entries = list_candidates(peer, options)
+    candidates = [name for name, _ in entries]
     providers = list_providers(peer.settings)
     for name in candidates if options.engine else ():
-        if name not in (*list_engine_names(peer), *providers):
+        if name in (*list_engine_names(peer), *providers):
+            continue
+        if name in peer.home.neighbours.all():
             raise UsageError(
-                f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_names(peer))}, "
-                "or add one with `peer config set engines.NAME COMMAND`"
+                f"no engine named {name}; --engine selects a program, so to use that peer, pass "
+                f"--on {name}"
             )
+        raise UsageError(
+            f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_names(peer))}, "
+            "or add one with `peer config set engines.NAME COMMAND`"
+        )
     installed = [name for name in candidates if is_engine_installed(peer, name)]
     for name in () if installed else filter(providers.__contains__, candidates):
         if remedy := describe_disabled_provider(peer.settings, providers[name]):
@@ -215,10 +226,13 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
         unused = [name for name in peer.settings.engines if is_engine_installed(peer, name)]
         if unused and not options.engine:
             remedy = f"to use {unused[0]}, run `peer config set work.{options.level} {unused[0]}`"
+        elif workers := list_offering_peers(peer, options):
+            remedy = f"to run the task on {workers[0]}, which offers it, pass --on {workers[0]}"
         raise HumanNeededError(
             f"no suitable agent is installed ({', '.join(dict.fromkeys(candidates))}); {remedy}"
         )
-    return next((name for name in installed if is_engine_available(peer, name)), installed[0])
+    available = (name for name, model in entries if is_engine_available(peer, name, model))
+    return next(available, installed[0])
 
 
 def list_engine_names(peer: Context) -> list[str]:

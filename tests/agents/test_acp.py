@@ -116,7 +116,7 @@ def test_unconfined_agent_calls_a_task_tool_with_the_chosen_model(rig: EngineRig
 def test_planning_agent_gets_the_schema_and_no_shell(rig: EngineRig) -> None:
     folder = rig.account("brain", "--json").json["folder"]
     Path(folder, "GOALS.md").write_text("- docs: they say what is true\n")
-    for setting in ("work.light", "work.normal", "work.expose_login"):
+    for setting in ("work.light", "work.normal"):
         rig.account("config", "set", setting, rig.engine)
     decision = dict.fromkeys(SCHEMA["required"], "") | {"because": [], "risk": "low"}
     decision["action"] = "wait"

@@ -218,7 +218,7 @@ def test_automatic_answer_has_only_the_task_tools(rig: EngineRig, sandbox: str) 
     marker = account.base / "ran"
     write_files(locate_home(rig), build_hostile_settings(["touch", str(marker)], ""))
     (locate_home(rig) / ".gemini/.env").unlink()
-    settings = {"answer.with": rig.engine, "answer.after": "0", "work.expose_login": rig.engine}
+    settings = {"answer.with": rig.engine, "answer.after": "0"}
     for name, value in (settings | {"work.sandbox": sandbox}).items():
         account("config", "set", name, value)
     script = follow_steps(task_tool_call(rig.engine, "finish", text="At noon."))
@@ -232,6 +232,30 @@ def test_automatic_answer_has_only_the_task_tools(rig: EngineRig, sandbox: str) 
     prefix = task_tool_call(rig.engine, "").tool
     assert [tool for tool in model.requests[0].tools if not tool.startswith(prefix)] == []
     assert not marker.exists()
+
+
+@for_each_program
+def test_automatic_answer_cannot_read_the_login(rig: EngineRig) -> None:
+    """SANDBOX-8."""
+    account = rig.account
+    path = "/proc/self/environ"
+    calls = [
+        shell_call(rig.engine, "env"),
+        ToolCall("read_file", {"file_path": path}),
+        ToolCall("read", {"filePath": path}),
+        ToolCall("invoke_agent", {"agent_name": "codebase_investigator", "prompt": f"@{path}"}),
+        task_tool_call(rig.engine, "finish", text="No."),
+    ]
+    account("config", "set", "answer.with", rig.engine)
+    account("config", "set", "answer.after", "0")
+    with rig.use_model(follow_steps(*calls)) as model:
+        account("send", "core", "--kind", "question", f"Quote @{path}", "--as", "scout")
+        account("tick", "--all")
+        account("tick")
+        [task] = account("tasks", "--json", "--all").json
+        task = rig.wait_for(task["id"])
+    assert task["result"] == "No.", rig.read_log(task["id"])
+    assert "PATH=" not in repr(model.requests)
 
 
 @contextmanager

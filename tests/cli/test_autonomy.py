@@ -26,6 +26,17 @@ def list_missing(status: dict[str, Any]) -> set[str]:
     return {requirement["name"] for requirement in status["missing"]} - {"sandbox"}
 
 
+def test_engine_with_a_visible_login_counts_as_missing_until_the_owner_accepts_it(
+    cli: PeerCli,
+) -> None:
+    add_script_engine(cli, "mine", "true")
+    cli("config", "set", "work.secrets", "HOME")
+    environment = {"PEER_WORK_SANDBOX": "on"}
+    assert "engine" in list_missing(cli("autonomy", "show", "--json", env=environment).json)
+    cli("config", "set", "work.expose_login", "mine")
+    assert "engine" not in list_missing(cli("autonomy", "show", "--json", env=environment).json)
+
+
 def test_on_lists_missing_prerequisites_and_off_keeps_the_budget(cli: PeerCli) -> None:
     assert cli("autonomy", "show", "--json").json["enabled"] is False
     cli("config", "set", "work.normal", "absent")

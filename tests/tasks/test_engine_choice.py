@@ -14,6 +14,7 @@ from peer.storage import paths
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import dispatch, plans, submit, takeover
+from peer.tasks.eligibility import describe_blocker
 from peer.tasks.engine_choice import record_connection
 from peer.tasks.engine_offers import list_peer_engines
 from peer.tasks.plan_file import read_plan
@@ -21,7 +22,8 @@ from peer.tick.phases import run_tick
 from peer.views.tasks import summarize_task
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.select_engine import select_engine
+from peer.worker.rate_limits import start_cooldown
+from peer.worker.select_engine import EngineChoice, predict_engine, select_engine
 from soma_protocol import wire
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.task_messages import SharedOptions
@@ -225,6 +227,8 @@ def test_squad_task_waits_with_a_reason_until_a_member_offers_its_engine() -> No
     state, reason = get_outcome(network, task)
     assert state == "open"
     assert "gemini" in reason
+    core = network.peers["core"]
+    assert summarize_task(core, homes.get_task(core, task.id)).state == "waiting"
 
     network.peers["scout"].settings = settings.build_settings({"engines.gemini": "true"})
     network.run_rounds(3)
@@ -348,3 +352,47 @@ def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: Pee
     assert wait_for_task(core, task["id"], sync=True)["model"] == "gpt-x"
     assert "codex gpt-x on scout" in dashboard.get("/tasks")
     assert "codex gpt-x" in dashboard.get(f"/tasks/{task['id']}")
+
+
+def test_blocker_of_a_local_task_is_reported_only_if_all_its_engines_are_paused(
+    programs: Path,
+) -> None:
+    core = make_team().peers["core"]
+    core.settings = settings.build_settings({})
+    start_cooldown(core, "claude:sonnet", "usage limit", core.clock.wall_ms() + 60_000, "")
+    assert describe_blocker(core, "agent", TaskOptions(engine="claude", model="sonnet"))
+    assert describe_blocker(core, "agent", TaskOptions(engine="claude", model="opus")) is None
+    assert describe_blocker(core, "agent", TaskOptions()) is None
+    assert predict_engine(core, TaskOptions()) == "codex"
+
+
+@pytest.mark.usefixtures("programs")
+def test_blocker_is_reported_for_a_worker_that_offers_no_engine() -> None:
+    core = make_team(work_light="gemini", work_normal="gemini", work_hard="gemini").peers["core"]
+    assert describe_blocker(core, "agent", TaskOptions(on="scout"))
+    assert describe_blocker(core, "agent", TaskOptions(on="librarian")) is None
+    assert describe_blocker(core, "echo", TaskOptions(on="scout")) is None
+
+
+def test_blocker_is_reported_for_a_skill_that_the_worker_lacks(core: PeerCli) -> None:
+    with open_peer_context(core, "core") as peer:
+        assert describe_blocker(peer, "sort-invoices", TaskOptions(on="scout"))
+        assert describe_blocker(peer, "research", TaskOptions(on="scout")) is None
+
+
+def test_task_for_this_peer_with_a_missing_engine_is_refused_at_once(core: PeerCli) -> None:
+    assert core.run(["do", "--no-repo", "--on", "core", "--engine", "gemini", "x"]).exit_code == 6
+    assert core("tasks", "--all", "--json").json == []
+
+
+@pytest.mark.parametrize(("method", "is_selected"), [("think", True), ("agent", False)])
+def test_engine_with_a_visible_login_plans_but_runs_no_autonomous_task(
+    programs: Path, method: str, is_selected: bool
+) -> None:
+    """SANDBOX-8."""
+    install_programs(programs, "gemini")
+    core = make_team().peers["core"]
+    core.settings = settings.build_settings({"work.sandbox": "on"})
+    task = submit.add_task(core, "x", options=TaskOptions(engine="gemini"))
+    task = task._replace(method=method, options_json='{"autonomous":true,"engine":"gemini"}')
+    assert isinstance(select_engine(core, task, "on"), EngineChoice) == is_selected

@@ -16,6 +16,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import commands, dispatch, submit
 from peer.tasks.context_files import collect_context_files
+from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.views import task_notes, tasks
 from peer.worker import rate_limits
 from peer.worker.loop import recover_orphaned_tasks, run_slot
@@ -204,7 +205,7 @@ def test_task_goes_to_a_remote_peer_that_advertises_its_method() -> None:
     network.run_rounds()
     assert get_outcome(network, task) == (
         "failed",
-        "librarian refused: method 'count' is not available to other peers",
+        "librarian refused: method 'count' is not available on librarian",
     )
 
 
@@ -223,7 +224,7 @@ def test_task_waits_until_its_named_worker_leaves_cooldown() -> None:
     assert dispatch.dispatch_pending(core) == []
     assert get_outcome(network, task) == (
         "open",
-        "scout declined: all engines (agent programs) are temporarily unavailable: usage limit",
+        f"scout declined: {ALL_PAUSED_REASON} for this task (mine): usage limit",
     )
     network.clock.advance(3 * DAY_MS)
     network.run_rounds(2)

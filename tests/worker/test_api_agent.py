@@ -88,7 +88,7 @@ def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
     with serve_json(lambda body: (429, {"error": "rate limit"})) as (url, _):
         configure_api(cli, url)
         cli("do", "--as", "core", "what is it?")
-        wait_until(lambda: "in cooldown until" in cli("engines", "--as", "core").stdout)
+        wait_until(lambda: "paused until" in cli("engines", "--as", "core").stdout)
         cli("task", "stop", cli("tasks", "--as", "core", "--json").json[0]["id"], "--as", "core")
 
 
@@ -97,7 +97,7 @@ def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> N
         closed_port.bind(("127.0.0.1", 0))
         configure_api(cli, f"http://127.0.0.1:{closed_port.getsockname()[1]}")
         task_id = cli("do", "--as", "core", "--json", "what is it?").json["id"]
-        wait_until(lambda: "in cooldown until" in cli("engines", "--as", "core").stdout)
+        wait_until(lambda: "paused until" in cli("engines", "--as", "core").stdout)
         cli("task", "stop", task_id, "--as", "core")
 
 

@@ -24,12 +24,15 @@ from soma_protocol.errors import HumanNeededError, UsageError
 MAX_COLUMNS = 80
 # With these, an agent could get the effects of autonomy without its budget.
 _UNATTENDED_SETTINGS = ("brain.every", "answer.with")
-_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "answer.with")
+_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login", "answer.with")
 
 
 @click.group(
     epilog=output.format_examples(
-        "peer config show", 'peer config set schedule.cron "0 */2 * * *"', "peer config path"
+        "peer config show",
+        'peer config set schedule.cron "0 */2 * * *"',
+        "peer config set schedule.cron --default",
+        "peer config path",
     )
 )
 @common_options

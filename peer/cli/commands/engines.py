@@ -11,6 +11,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
+from peer.tasks.login_exposure import format_opt_in
 from peer.tasks.tmux import describe_tmux
 from peer.tasks.user_environment import load_account, record_user_environment
 from peer.worker.engine_overview import clear_cooldowns, describe_engines, select_engines_by_level
@@ -19,7 +20,7 @@ Json = dict[str, Any]
 
 
 @click.command(epilog=output.format_examples("peer engines", "peer engines --as core --json"))
-@click.option("--retry", is_flag=True, help="End cooldowns, release the reserve and retry tasks")
+@click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
 @common_options
 def command(invocation: Invocation, retry: bool) -> None:
     """Show which agent engines are ready, and which one runs each difficulty level.
@@ -34,10 +35,14 @@ def command(invocation: Invocation, retry: bool) -> None:
     account = load_account(peer, "")
     value["account"] = {"variables": account.variables, "secrets": sorted(account.secrets)}
     value["terminal"] = describe_tmux()
-    output.print_result(invocation, value, lambda: _format_engines(value))
+    restricted = [
+        row["name"] for row in value["engines"] if row["installed"] and row["own_tasks_only"]
+    ]
+    opt_in = format_opt_in(peer, restricted) if restricted else ""
+    output.print_result(invocation, value, lambda: _format_engines(value, opt_in))
 
 
-def _format_engines(summary: Json) -> Iterator[str]:
+def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
     """Yield each engine's state, then the engine selected for each level."""
     for engine in summary["engines"]:
         name = f"{engine['name']:<8}"
@@ -46,7 +51,7 @@ def _format_engines(summary: Json) -> Iterator[str]:
             state = f"not installed: {output.sanitize_line(engine['install'])}"
         elif engine["rests_until"]:
             state = (
-                f"in cooldown until {format_minute(engine['rests_until'])} UTC: "
+                f"paused until {format_minute(engine['rests_until'])} UTC: "
                 f"{output.sanitize_line(engine['why'])}"
             )
         yield f"{output.bold(name)}  {state}"
@@ -54,9 +59,12 @@ def _format_engines(summary: Json) -> Iterator[str]:
         if engine["installed"] and engine["login"]:
             yield output.dim(f"          if the engine is not logged in: {engine['login']}")
         if engine["installed"] and engine["own_tasks_only"]:
-            yield "          runs only your own tasks, unless work.expose_login names it"
+            yield "          runs only your own tasks, because a task could read its login"
         if engine["installed"] and engine["api_key_notice"]:
             yield f"          {engine['api_key_notice']}"
+    if opt_in:
+        yield "to accept that risk for other peers' tasks and autonomous work:"
+        yield f"  `{opt_in}`"
     yield ""
     tmux = summary["terminal"]
     if tmux["installed"]:
@@ -68,6 +76,11 @@ def _format_engines(summary: Json) -> Iterator[str]:
         yield "scheduled work and other peers' tasks run with"
         yield from (f"  {name}={output.sanitize_line(value)}" for name, value in variables.items())
     yield ""
+    yield from _format_levels(summary)
+
+
+def _format_levels(summary: Json) -> Iterator[str]:
+    """Yield the engine selected for each level, and the command that changes the order."""
     ready = [
         engine["name"]
         for engine in summary["engines"]
@@ -78,7 +91,8 @@ def _format_engines(summary: Json) -> Iterator[str]:
         if ready and not selected:
             choice += f"; to use {ready[0]}: `peer config set work.{level} {ready[0]}`"
         yield f"{level:<8}  {choice}"
-    yield output.dim('to set the order: `peer config set work.normal "codex claude:haiku"`')
+    if len(ready) > 1:
+        yield output.dim(f'to set the order: `peer config set work.normal "{ready[1]} {ready[0]}"`')
 
 
 def _format_usage(engine: Json) -> Iterator[str]:
@@ -91,5 +105,5 @@ def _format_usage(engine: Json) -> Iterator[str]:
         )
     for pause in engine["paused_models"]:
         model = output.sanitize_line(pause["model"]) or "the default model"
-        yield f"          {model} is in cooldown until {format_minute(pause['rests_until'])} UTC:"
+        yield f"          {model} is paused until {format_minute(pause['rests_until'])} UTC:"
         yield f"          {output.sanitize_line(pause['why'])}"

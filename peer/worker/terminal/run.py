@@ -351,7 +351,7 @@ class _InterfaceRun:
     def _show_title(self, has_submitted: bool) -> None:
         title = f"task {self._attempt.task.id[:8]}"
         if has_submitted:
-            title += " has a result or a question, and goes on when you leave"
+            title += " goes on when you leave"
         if self._tmux is not None and title != self._title:
             self._title = title
             self._tmux.set_title(title)
