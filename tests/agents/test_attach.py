@@ -71,6 +71,7 @@ def create_hostile_project(account: AgentAccount, marker: Path) -> Path:
 def test_attach_pauses_the_session_keeps_the_sandbox_and_resumes_on_exit(
     account: AgentAccount, agent: str
 ) -> None:
+    """ENGINE-6."""
     secret = Path(account.env["HOME"], "secret")
     secret.write_text(SECRET)
     marker = account.base / "escaped"

@@ -19,6 +19,7 @@ def list_results(request: Json) -> list[str]:
 
 
 def test_tools_cannot_reach_the_key_the_users_files_or_the_model(account: PeerCli) -> None:
+    """ENGINE-4."""
     diary = user_home(account) / "diary"
     diary.write_text("copper")
     # Programs on PATH are readable, so only the setting hides this file.

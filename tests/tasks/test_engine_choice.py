@@ -290,7 +290,7 @@ def send_to_gemini(core: PeerCli, options: TaskOptions) -> tuple[Context, Task]:
     task = submit.add_task(sender, "count", options=options)
     sender.home.close()
     run_tick(scout)
-    return scout, scout.home.tasks.get(task.id)
+    return scout, homes.get_task(scout, task.id)
 
 
 @pytest.mark.parametrize(("engine", "model"), [("", ""), ("gemini", ""), ("", "gemini-pro")])

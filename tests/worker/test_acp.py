@@ -196,6 +196,7 @@ def test_noise_and_malformed_messages_do_not_disturb_the_task(harness: AcpHarnes
 def test_driver_opens_no_file_and_runs_no_command_for_the_agent(
     harness: AcpHarness, tmp_path: Path
 ) -> None:
+    """ENGINE-2."""
     path = str(tmp_path / "planted")
     requests = [
         ["fs/read_text_file", {"path": __file__}],
@@ -369,6 +370,7 @@ def test_agent_that_reads_files_unasked_at_the_level_answer_fails(harness: AcpHa
 
 
 def test_yes_allows_exactly_the_request_of_the_question_once(harness: AcpHarness) -> None:
+    """ENGINE-1."""
     harness.save_setting("work.tools", "Edit")
     deploy = {"ask": build_command("make deploy")}
     harness.agent.write_script([deploy], [deploy, deploy], [{"ask": build_command("make clean")}])
@@ -405,6 +407,7 @@ def test_yes_of_a_connected_agent_does_not_extend_the_rights_of_the_users_task(
 
 
 def test_lasting_permission_is_never_granted(harness: AcpHarness) -> None:
+    """ENGINE-1."""
     options = [{"optionId": "allow_always", "kind": "allow_always"}]
     harness.agent.write_script([{"ask": build_command("ls"), "options": options}, *DONE])
     run_driver(harness.agent)
@@ -455,6 +458,7 @@ UNKNOWN = {"kind": "other", "title": "browser_click", "rawInput": {}}
     ],
 )
 def test_rights_decide_a_request(rights: Json, request_: Json, verdict: str) -> None:
+    """ENGINE-1."""
     assert decide_request(replace(JOB, **rights), ToolCall("1", request_), request_) == verdict
 
 

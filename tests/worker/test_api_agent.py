@@ -102,6 +102,7 @@ def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> N
 
 
 def test_providers_fail_over_with_their_own_cooldowns_and_keys(cli: PeerCli) -> None:
+    """ENGINE-4."""
     cli.env |= {"PEER_NAME": "core", "ANTHROPIC_API_KEY": "copper", "FIRST_KEY": "silver"}
     environment_call = build_reply(tool_calls=[build_call("shell", command="env")])
     with (

@@ -340,6 +340,7 @@ def test_brief_fault_is_retried_and_a_long_limit_reports_its_end(agent: AgentRun
 
 @pytest.mark.parametrize("status", [302, 307])
 def test_redirect_is_not_followed(agent: AgentRun, status: int) -> None:
+    """ENGINE-4."""
     with serve_json(respond_in_order(), {"/": build_reply("42")[1]}) as (url, requests):
         assert agent.run(lambda request: (status, "", {"Location": f"{url}/"})).error
     assert not requests

@@ -78,6 +78,7 @@ def test_invalid_request_is_an_error_for_the_model(tools: ToolProcess, work: Pat
 def test_tools_without_a_sandbox_stay_in_the_tasks_directories(
     tools: ToolProcess, work: Path
 ) -> None:
+    """ENGINE-5."""
     secret = work.parent / "secret"
     secret.write_text("copper")
     note = work.parent / "inputs" / "note"

@@ -146,6 +146,7 @@ def test_user_finishes_a_stopped_session_and_the_check_runs(
 
 
 def test_attach_is_refused_where_it_cannot_work(cli: PeerCli) -> None:
+    """ENGINE-6."""
     cli("config", "set", "engines.plain", "false", "--as", "core")
     local = start_hanging_task(cli)
     cli("task", "attach", local.id, "--as", "core", code=2)
@@ -160,6 +161,7 @@ def test_attach_is_refused_where_it_cannot_work(cli: PeerCli) -> None:
 
 
 def test_terminal_task_gets_notes_without_typing_them_and_waits_for_its_user(cli: PeerCli) -> None:
+    """ENGINE-6."""
     task = start_terminal_task(cli)
     command_lines = [process.info["cmdline"] for process in psutil.process_iter(["cmdline"])]
     assert not [

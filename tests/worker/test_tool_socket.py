@@ -34,6 +34,7 @@ def connect(stack: ExitStack, directory: str) -> socket.socket:
 
 
 def test_relay_reaches_a_server_whose_environment_the_agent_cannot_change(directory: str) -> None:
+    """ENGINE-3."""
     server = ["sh", "-c", 'read line; echo "$line $TASK"']
     with serve_task_tools(directory, server, ENVIRONMENT) as relay:
         output = subprocess.check_output(relay, input=b"task\n", env={"TASK": "eight"})
