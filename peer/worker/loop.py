@@ -236,10 +236,13 @@ def recover_orphaned_tasks(peer: Context) -> None:
 
 
 def recover_task(peer: Context, task: Task) -> None:
-    """Finish a dead worker's task if its submitted result needs no more work; else requeue it."""
+    """Apply a dead worker's question, or a result that needs no more work; else requeue."""
     feedback.publish_verdicts(peer, task)
     if task.result is not None and not task.options.needs_postprocessing:
         queue.finish_attempt(peer, task, task.result, task.metadata_json)
+    elif task.question is not None and not (task.coordinator or task.options.is_remote):
+        # The agent must not continue without the answer. Its files stay in its directory.
+        queue.pause_for_answer(peer, task, task.question, task.metadata_json)
     else:
         queue.interrupt_attempt(peer, task, "interrupted")
 

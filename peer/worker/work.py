@@ -82,7 +82,7 @@ def _run_until_saved(attempt: Attempt, work: Work) -> AttemptOutcome:
                 workspace.mark_unsaved(attempt.folder)
         except (OSError, SomaError) as error:
             return _describe_error(error)
-        outcome = outcome or work(attempt)
+        outcome = outcome or _find_kept_submission(attempt) or work(attempt)
         try:
             return _save_work(attempt, outcome)
         except ChangeRefusedError as error:
@@ -94,6 +94,18 @@ def _run_until_saved(attempt: Attempt, work: Work) -> AttemptOutcome:
             return outcome if outcome.error else AttemptOutcome(error=one_line(str(error), 300))
         _store_result(attempt, None, "{}")
     return AttemptOutcome(error=refusal, is_permanent=True)
+
+
+def _find_kept_submission(attempt: Attempt) -> AttemptOutcome | None:
+    """Return the question or result of a task whose user has attached but has left already."""
+    if attempt.task.question is None and attempt.task.result is None:
+        return None
+    task = attempt.peer.home.tasks.get_by_row_id(attempt.task.row_id)
+    if is_attached(attempt.peer, task) or (task.question is None and task.result is None):
+        return None
+    return AttemptOutcome(
+        result=task.result or "", question=task.question or "", metadata=task.metadata_json
+    )
 
 
 def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import psutil
 import pytest
 
 from peer.platform.processes import is_process_running
@@ -13,6 +12,7 @@ from tests.sandbox.support import Json, install_program, join_squad, run_task, u
 from tests.sandbox.targets import CURL, SECRET, serve_http
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.terminal_tasks import kill_worker
 
 LOGIN = "login-8150"
 
@@ -73,15 +73,7 @@ def test_stopping_the_task_of_a_killed_worker_ends_its_agent_and_deletes_its_log
         until=lambda task: Path(task["folder"] or "", "work/report").exists(),
     )
     login_home = Path(Path(task["folder"], "work/report").read_text().strip())
-    processes = [
-        process
-        for process in psutil.process_iter(["environ"])
-        if task["id"] in (process.info["environ"] or {}).get("PEER_TASK", "")
-    ]
-    [worker] = {process.parent() for process in processes} - set(processes)
-    assert worker is not None
-    worker.kill()
-    wait_until(lambda: not is_process_running(worker.pid))
+    processes = kill_worker(task["id"])
     assert login_home.exists()
     account("task", "cancel", task["id"])
     wait_until(lambda: not any(is_process_running(process.pid) for process in processes))

@@ -9,9 +9,11 @@ from typing import Any
 
 import psutil
 
+from peer.platform.processes import is_process_running
 from peer.tasks.tmux import TmuxSession
 from tests.agents.terminal import TIMEOUT_S, Terminal, open_terminal
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
 
 _EXIT_MARKER = "exit status "
 
@@ -67,3 +69,21 @@ def kill_attach_process(terminal: Terminal) -> None:
     """Kill `peer task attach` with SIGKILL."""
     [process] = psutil.Process(terminal.pid).children()
     process.kill()
+
+
+def kill_worker(task_id: str) -> list[psutil.Process]:
+    """Kill only the worker of a running task with SIGKILL, and return the task's processes."""
+    processes = [
+        process
+        for process in psutil.process_iter(["environ", "ppid"])
+        if task_id in (process.info["environ"] or {}).get("PEER_TASK", "")
+    ]
+    parent_ids = {process.info["ppid"] for process in processes}
+    [worker] = [
+        process
+        for process in psutil.process_iter(["cmdline"])
+        if process.pid in parent_ids and "work" in (process.info["cmdline"] or ())
+    ]
+    worker.kill()
+    wait_until(lambda: not is_process_running(worker.pid))
+    return processes

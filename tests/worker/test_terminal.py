@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import psutil
 import pytest
 
 from peer import Peer
+from peer.core import lock
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
+from peer.tasks.environment import ATTEMPT_LOCK
 from peer.worker.loop import run_worker
 from peer.worker.methods import make_task_runner
 from peer.worker.terminal.keyboard import REMINDER
@@ -20,7 +22,12 @@ from tests.agents.terminal import Terminal
 from tests.sandbox.support import stop_workers
 from tests.support.interactive_claude import install_interactive_claude
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.terminal_tasks import RunningTask, kill_attach_process, wait_for_exit
+from tests.support.terminal_tasks import (
+    RunningTask,
+    kill_attach_process,
+    kill_worker,
+    wait_for_exit,
+)
 
 pytestmark = pytest.mark.timeout(300)
 CLAUDE = ("--no-repo", "--engine", "claude")
@@ -114,6 +121,35 @@ def test_question_stays_after_a_look_and_is_answered_by_a_prompt(cli: PeerCli) -
         enter(terminal, "blue")
         enter(terminal, "quit")
         assert task.wait_for_state("done")["result"] == "resumed"
+
+
+def test_question_stays_when_the_worker_is_killed_during_a_look(cli: PeerCli) -> None:
+    task = RunningTask(cli, *CLAUDE, "ASK")
+    task.wait_for_state("needs_input")
+    with task.attach() as terminal:
+        terminal.wait_for_text("interface of")
+        kill_worker(task.id)
+        wait_for_exit(terminal)
+    cli("tick", "--all")
+    shown = task.wait_for_state("needs_input")
+    assert (shown["question"], len(shown["attempts"])) == ("Which colour?", 2)
+
+
+def test_agent_does_not_run_without_its_answer_if_the_user_leaves_before_it_opens(
+    cli: PeerCli,
+) -> None:
+    task = RunningTask(cli, *CLAUDE, "ASK")
+    task.wait_for_state("needs_input")
+    log = task.read_log()
+    with ExitStack() as gate:  # The worker cannot begin before the attach process has gone.
+        gate.enter_context(lock.wait_for_lock(str(task.folder), ATTEMPT_LOCK, lambda: None))
+        with task.attach() as terminal:
+            task.wait_for_state("running")
+            kill_attach_process(terminal)
+            wait_for_exit(terminal)
+            gate.close()
+            assert task.wait_for_state("needs_input")["question"] == "Which colour?"
+    assert task.read_log() == log
 
 
 def test_result_in_review_returns_to_review_even_if_all_slots_are_busy(cli: PeerCli) -> None:
