@@ -210,6 +210,8 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
         "describe_budget": describe_budget,
     }
     title = f"${columns[-1][1]:.2f} today, ${total['cost']:.2f} in {USAGE_DAYS} days."
+    if total["unpriced_runs"]:
+        title = f"At least {title}"
     return Page("spending.html", "Spending", title, values)
 
 
