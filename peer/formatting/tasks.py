@@ -359,7 +359,9 @@ def _format_attempt(attempt: Row) -> str:
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
         parts.append(format_dollars(round(attempt["cost"] * 1_000_000)))
-    if attempt["outcome"] not in (None, "done"):
+    if attempt["outcome"] == "declined" and attempt["started"]:  # A crash or a usage limit.
+        parts.append("interrupted")
+    elif attempt["outcome"] not in (None, "done"):
         parts.append(attempt["outcome"].replace("_", " "))
     reason = f": {attempt['reason']}" if attempt["reason"] else ""
     return f"  attempt {attempt['attempt']:<2} {sanitize_line(', '.join(parts) + reason)}"

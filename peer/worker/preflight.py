@@ -18,6 +18,7 @@ from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
 from peer.tasks.dispatch import is_outdated
 from peer.tasks.eligibility import describe_blocker, describe_reviewer_problem
+from peer.tasks.home_peers import open_home_peer
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.plan_file import Plan
 from peer.tasks.squads import find_squad_coordinator
@@ -153,6 +154,8 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     if coordinators:
         may_sleep = not is_reviewer and all(task.coordinator or task.is_finished for task in tasks)
         suffix = ", so this machine may sleep" if may_sleep and not is_unfunded else ""
+        if local := [name for name in coordinators if _is_in_this_home(peer, name)]:
+            suffix = f" on this machine, so keep it awake; next: `peer tick --as {local[0]}`"
         if any(_has_unsent_messages(peer, name) for name in coordinators):
             suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
         notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
@@ -171,6 +174,11 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
         ]:
             notes.append(f"these peers get no tasks until you upgrade them: {', '.join(outdated)}")
     return notes
+
+
+def _is_in_this_home(peer: Context, name: str) -> bool:
+    with open_home_peer(peer, peer.full_address(name)) as other:
+        return other is not None
 
 
 def _has_unsent_messages(peer: Context, name: str) -> bool:

@@ -73,7 +73,11 @@ def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli
 
 
 def test_submission_says_whether_this_machine_has_to_stay_awake(peer: PeerCli) -> None:
+    assert "may sleep" not in peer("do", "--on", "scout", "noop").stderr, "scout shares the home"
+    scout = next(Path(peer.env["PEER_HOME"], "peers").glob("scout.*"))
+    moved = scout.rename(peer.base.parent / "moved")
     assert "may sleep" in peer("do", "--on", "scout", "noop").stderr
+    moved.rename(scout)
     halt_workers(peer)  # A halted peer sends nothing, so it must not sleep yet.
 
     def submit(*arguments: str) -> tuple[str, bool]:
