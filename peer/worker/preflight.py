@@ -110,7 +110,8 @@ def predict_assignee(
         return predict_engine(peer, options) if uses_agent(peer, method) else None
     if options.is_remote:
         worker = options.on or f"a free member of {options.squad}"
-        return f"{options.engine.partition(':')[0]} on {worker}" if options.engine else worker
+        engine = options.engine.partition(":")[0]
+        return worker if engine in ("", worker) else f"{engine} on {worker}"
     return predict_engine(peer, options) if uses_agent(peer, method) else None
 
 

@@ -116,6 +116,18 @@ def test_failure_after_output_about_rate_limits_counts(worker: StubWorker) -> No
     assert worker.run_task(engine="mine").failed_attempts == 1
 
 
+@pytest.mark.parametrize(
+    ("output", "state"),
+    [("Rate limit exceeded.", "waiting"), ("Rate limit exceeded is now handled.", "done")],
+)
+def test_output_with_status_zero_is_a_limit_only_if_it_is_nothing_but_the_phrase(
+    worker: StubWorker, output: str, state: str
+) -> None:
+    worker.install("mine", f"echo '{output}'")
+    task = worker.run_task(engine="mine")
+    assert (task.state, task.failed_attempts) == (state, 0)
+
+
 def test_codex_limit_is_read_from_its_rollout(worker: StubWorker) -> None:
     window = {"used_percent": 100.0, "window_minutes": 300, "resets_at": get_reset_s(worker)}
     rollout = print_events(

@@ -135,10 +135,12 @@ def classify_message(message: str) -> ErrorKind:
 def is_engine_notice(output: str) -> bool:
     """Return whether a program's whole output is a notice of a usage limit or a failed login.
 
-    The output could also be an answer, so a phrase alone is not enough. It must open a single line
-    that addresses the user or says when to come back.
+    The output could also be an answer, so it is not enough that it contains a phrase. The phrase
+    must be all of it, or open a single line that addresses the user or says when to come back.
     """
     text = re.sub(r"^\W+", "", output)
+    if len(text) <= _MAX_NOTICE_CHARS and _USAGE_LIMIT.fullmatch(text.rstrip(".!")):
+        return True
     if "\n" in text or len(text) > _MAX_NOTICE_CHARS or not _NOTICE_CUE.search(text):
         return False
     match = _USAGE_LIMIT.search(text) or _LOGIN.search(text)
