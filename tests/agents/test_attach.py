@@ -154,7 +154,7 @@ def test_terminal_task_is_steered_by_note_and_keys_and_ends_after_the_user_detac
         with task.attach() as terminal:
             terminal.wait_for_text("Noted.")
             terminal.submit("Wrap up.")
-            terminal.wait_for_text("has a result")
+            terminal.wait_for_text("goes on when you leave")
             assert task.run("show")["state"] == "running"
             terminal.press("C-\\")
             assert wait_for_exit(terminal) == 0

@@ -210,7 +210,7 @@ def test_terminal_task_gets_notes_without_typing_them_and_waits_for_its_user(cli
     assert "danger" not in typed
     with task.attach() as terminal:
         enter(terminal, "finish")
-        terminal.wait_for_text("has a result")
+        terminal.wait_for_text("goes on when you leave")
         enter(terminal, "size")
         terminal.wait_for_text("160 columns")
         terminal.press("C-\\")
