@@ -29,6 +29,17 @@ TOOL_SOCKET = "tools.sock"  # In the control directory.
 # srt and Claude Code make this directory writable by default, and all their runs share it.
 _SHARED_TEMPORARY_DIRECTORY = "/tmp/claude"
 _HAS_BUBBLEWRAP = sys.platform == "linux"
+# On Linux, srt starts its listeners on the ports 3128 (0C38) and 1080 (0438) in the background, so
+# a command that connects at once would be refused. State 0A is LISTEN.
+_WAIT_FOR_PROXY = """case "${HTTP_PROXY:-}" in *localhost:3128) (
+  for port in 0C38 0438; do
+    for step in $(seq 100); do
+      grep -qs ":$port 0*:0000 0A " /proc/net/tcp /proc/net/tcp6 && break
+      sleep 0.02
+    done
+  done
+) </dev/null >/dev/null 2>&1 ;; esac
+"""
 
 
 @record
@@ -141,7 +152,7 @@ def _extract_proxy_settings(environment: dict[str, str]) -> dict[str, str]:
 
 
 def export_statements(sandbox: Sandbox) -> str:
-    """Return shell statements that set the policy's variables and open its ports.
+    """Return shell statements that set the policy's variables, await the proxy and open ports.
 
     The sandbox's own proxy variables are kept.
     """
@@ -156,7 +167,8 @@ def export_statements(sandbox: Sandbox) -> str:
     direct_hosts = ",".join(host for host in LOOPBACK_HOSTS if host not in proxied_hosts)
     variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
     exports = [f"export {name}={quote_argument(value)}\n" for name, value in variables.items()]
-    return "".join(exports) + build_listener_script(sandbox.control, sandbox.ports)
+    wait = _WAIT_FOR_PROXY if _HAS_BUBBLEWRAP else ""
+    return "".join(exports) + wait + build_listener_script(sandbox.control, sandbox.ports)
 
 
 def in_directory(directory: str) -> list[str]:

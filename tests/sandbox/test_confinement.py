@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.context import open_peer
-from peer.platform.programs import find_program
+from peer.platform.programs import find_program, require_program
 from peer.sandbox import launch, probe
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
@@ -319,6 +319,14 @@ def test_sandbox_uses_the_configured_proxy_but_hides_its_password(account: PeerC
         output = run_shell(account, f"curl -s http://packages.example.org/; {leak}")
     assert "local service" in output
     assert SECRET not in output
+
+
+def test_command_waits_for_a_proxy_listener_that_starts_slowly(account: PeerCli) -> None:
+    delay = 'case "$1" in TCP-LISTEN:3128*) sleep 1 ;; esac'
+    install_program(account, "socat", f'#!/bin/sh\n{delay}\nexec {require_program("socat")} "$@"\n')
+    account("config", "set", "work.hosts", "127.0.0.1")
+    with serve_http() as port:
+        assert "local service" in run_shell(account, f"curl -sS http://127.0.0.1:{port}/")
 
 
 def test_agent_cannot_expose_files_to_the_sandbox_through_its_path_variable(
