@@ -439,7 +439,7 @@ def wrong_state_error(task: Task, event: Event) -> UsageError:
 def is_question_handled(peer: Context, task: Task) -> bool:
     """Return whether the question that a task answers is erased, deleted or left to a reader.
 
-    Whoever reads a direct question is expected to answer it. A published one reaches every inbox
+    The reader of a direct question is expected to answer it. A published one reaches every inbox
     and is read in passing, so only a reply takes it away from the agent.
     """
     try:
