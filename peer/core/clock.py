@@ -11,6 +11,7 @@ import os
 import time
 from typing import Protocol
 
+from peer.platform.system import read_boot_id
 from soma_protocol.records import record
 
 
@@ -69,13 +70,9 @@ class SystemClock:
         return self._boot_id
 
     def _read_boot_id(self) -> str:
-        try:
-            with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
-                return file.read().strip()
-        except OSError:
-            # Without a kernel boot id, use the boot time rounded to minutes. A falsely detected
-            # reboot only restarts the timeouts once.
-            return f"booted-{(self.wall_ms() - self.monotonic_ms()) // 60_000}"
+        # Without a kernel boot id, use the boot time rounded to minutes. A falsely detected reboot
+        # only restarts the timeouts once.
+        return read_boot_id() or f"booted-{(self.wall_ms() - self.monotonic_ms()) // 60_000}"
 
 
 class SystemEntropy:

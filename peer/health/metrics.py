@@ -17,6 +17,7 @@ from peer.core import version
 from peer.core.context import Context
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health import liveness
+from peer.platform.files import set_file_mode, sync_file
 from peer.storage import outages, statistics
 from peer.storage.paths import get_identity_dir_name
 
@@ -93,11 +94,10 @@ def write_textfile(peer: Context, path: str) -> str:
     try:
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644)
         with os.fdopen(descriptor, "wb") as file:
-            if os.name == "posix":
-                os.fchmod(file.fileno(), 0o644)  # node-exporter runs as another user.
+            set_file_mode(file.fileno(), 0o644)  # node-exporter runs as another user.
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         os.replace(temporary, path)
     except OSError:
         with suppress(OSError):

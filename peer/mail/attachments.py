@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from peer.core.context import Context
 from peer.governance.secret_screening import refuse_secrets
+from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.storage.blobs import CHUNK_BYTES
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, UsageError
@@ -161,7 +162,7 @@ def _enforce_size_limit(chunks: Iterable[bytes], name: str) -> Iterator[bytes]:
 def _read_chunks(path: str) -> Iterator[bytes]:
     try:
         # Without O_NONBLOCK, opening a FIFO would block until it has a writer.
-        flags = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_BINARY", 0)
+        flags = os.O_RDONLY | O_NONBLOCK | O_BINARY
         with open(os.open(path, flags), "rb", buffering=0) as file:
             before = os.fstat(file.fileno())
             if not stat.S_ISREG(before.st_mode):

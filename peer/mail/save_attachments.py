@@ -16,6 +16,7 @@ from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
 from peer.core.text import JsonModel
 from peer.delivery.download import download_attachment
+from peer.platform.files import O_BINARY
 from peer.storage.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.encryption import decrypt_parts
@@ -142,7 +143,7 @@ def _write_file(folder: str, file: _AttachedFile, chunks: Iterable[bytes]) -> Sa
 
 def _create_unique_file(folder: str, name: str) -> tuple[str, int]:
     """Create a new file, numbering its name if it exists; return its path and descriptor."""
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0)
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_BINARY
     for path in (os.path.join(folder, candidate) for candidate in _generate_names(name)):
         try:
             return path, os.open(path, flags, 0o600)

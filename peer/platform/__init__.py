@@ -5,6 +5,10 @@
     processes   starting, signalling and finding process trees
     locks       exclusive file locks
     terminal    terminal detection and width
+    files       open flags, permission bits and durable writes
+    deletion    deleting an untrusted directory tree
+    system      the current user, the data directory and the boot id
+    web         listening sockets and the browser
     drives      the file system type of a path
 
 All other packages use these modules instead of `shlex`, `fcntl`, `psutil` or `isatty`, so that

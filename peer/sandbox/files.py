@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import PurePath
 from typing import IO
 
+from peer.platform.files import O_BINARY, O_DIRECTORY, O_NOFOLLOW, SAFE_OPEN_FLAGS
 from soma_protocol.errors import UsageError
 
 _COPY_CHUNK_BYTES = 1 << 20
@@ -102,7 +103,7 @@ def write_untrusted_file(root: str, path: str, content: bytes, mode: int) -> Non
 
 
 def _create_by_descriptor(root: str, components: Sequence[str], mode: int) -> int:
-    directory_flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+    directory_flags = os.O_RDONLY | O_DIRECTORY | O_NOFOLLOW
     directory = os.open(root, directory_flags)
     try:
         for name in components[:-1]:
@@ -124,7 +125,7 @@ def _create_and_compare(root: str, components: Sequence[str]) -> int:
     if os.path.normcase(os.path.realpath(path)) != os.path.normcase(path):
         raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
     os.makedirs(os.path.dirname(path), exist_ok=True)
-    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | getattr(os, "O_BINARY", 0))
+    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | O_BINARY)
 
 
 def _split_below(root: str, path: str) -> Sequence[str]:
@@ -141,9 +142,9 @@ def _split_below(root: str, path: str) -> Sequence[str]:
 
 
 def _open_by_descriptor(root: str, components: Sequence[str]) -> int:
-    directory_flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+    directory_flags = os.O_RDONLY | O_DIRECTORY | O_NOFOLLOW
     # O_NONBLOCK keeps a FIFO from blocking the call. It has no effect on a regular file.
-    file_flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
+    file_flags = os.O_RDONLY | SAFE_OPEN_FLAGS
     directory = os.open(root, directory_flags)
     try:
         for name in components[:-1]:
@@ -163,4 +164,4 @@ def _open_and_compare(root: str, components: Sequence[str]) -> int:
     path = os.path.join(os.path.realpath(root), *components)
     if os.path.normcase(os.path.realpath(path, strict=True)) != os.path.normcase(path):
         raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
-    return os.open(path, os.O_RDONLY | getattr(os, "O_BINARY", 0))
+    return os.open(path, os.O_RDONLY | O_BINARY)

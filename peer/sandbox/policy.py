@@ -19,9 +19,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
 from peer.core.providers import list_key_sources
+from peer.platform.deletion import delete_tree
 from peer.platform.shell import split_command
+from peer.platform.system import get_user_id
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.environment import allowed_environment
@@ -270,7 +271,7 @@ def _temporary_directory(prefix: str) -> Iterator[str]:
     root = os.path.realpath(_TEMPORARY_ROOT or tempfile.gettempdir())
     for stale in glob.glob(os.path.join(glob.escape(root), f"{prefix}*")):
         with suppress(OSError):
-            if os.name != "posix" or os.lstat(stale).st_uid == os.geteuid():
+            if get_user_id() in (None, os.lstat(stale).st_uid):
                 delete_tree(stale)
     path = tempfile.mkdtemp(prefix=prefix, dir=root)
     try:

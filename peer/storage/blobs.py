@@ -18,8 +18,9 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from peer.platform.files import CAN_RENAME_OPEN_FILES, start_writeback, sync_file, sync_folder
 from peer.platform.locks import try_lock
-from peer.storage.paths import make_private_folder, open_private, sync_folder
+from peer.storage.paths import make_private_folder, open_private
 from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
@@ -122,12 +123,12 @@ class FolderBlobStore:
         hasher = _BackgroundHasher()
         size = 0
         try:
-            with open(_open_for_writing(temporary, os.O_TRUNC), "wb", buffering=0) as file:
+            with open(open_private(temporary, os.O_WRONLY | os.O_TRUNC), "wb", buffering=0) as file:
                 for chunk in chunks:
                     _write_all(file.fileno(), chunk)
                     hasher.update(chunk)
                     size += len(chunk)
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
             os.replace(temporary, self._get_path(hasher.hexdigest()))
             sync_folder(self._folder)
         except OSError as error:
@@ -210,7 +211,7 @@ class _PartialFile:
     def _open_locked(self) -> io.FileIO:
         """Open and lock the file, so that two processes never append to it."""
         while True:
-            file = io.FileIO(_open_for_writing(self._path, os.O_APPEND), "ab")
+            file = io.FileIO(open_private(self._path, os.O_WRONLY | os.O_APPEND), "ab")
             if not try_lock(file.fileno()):
                 file.close()
                 raise HomeError(
@@ -236,11 +237,11 @@ class _PartialFile:
         try:
             with self._file:
                 if is_intact:
-                    os.fsync(self._file.fileno())
+                    sync_file(self._file.fileno())
                 # Rename while holding the lock, which Windows does not allow.
-                if os.name == "posix":
+                if CAN_RENAME_OPEN_FILES:
                     self._commit_or_discard(is_intact)
-            if os.name != "posix":
+            if not CAN_RENAME_OPEN_FILES:
                 self._commit_or_discard(is_intact)
         except OSError as error:
             raise wrap_disk_error(self._folder, error) from error
@@ -335,16 +336,8 @@ def wrap_disk_error(folder: str, error: OSError) -> HomeError:
     return HomeError(f"{folder}: {error.strerror}; free up disk space or check the folder's owner")
 
 
-def _open_for_writing(path: str, flag: int) -> int:
-    return open_private(path, os.O_WRONLY | flag | getattr(os, "O_BINARY", 0))
-
-
 def _write_all(descriptor: int, data: bytes) -> None:
     remaining = memoryview(data)
     while remaining:
         remaining = remaining[os.write(descriptor, remaining) :]
-    if len(data) >= CHUNK_BYTES and hasattr(os, "posix_fadvise"):
-        # Start writeback now, while more is read and hashed, so that the final fsync has little to
-        # do. The hint's effect on later reads does not matter here.
-        end = os.lseek(descriptor, 0, os.SEEK_CUR)
-        os.posix_fadvise(descriptor, end - len(data), len(data), os.POSIX_FADV_DONTNEED)
+    start_writeback(descriptor, len(data))  # The final flush then has little to do.

@@ -111,6 +111,8 @@ class Database:
                 self._connection.execute(_SMALL_PAGES)
             self._connection.execute("PRAGMA secure_delete = ON")  # Overwrite erased content.
             self._connection.execute(_CACHE)
+            # Without this, commits and checkpoints on macOS stay in the disk's cache.
+            self._connection.execute("PRAGMA fullfsync = ON")
             self._connection.execute("PRAGMA journal_mode = WAL")
             self._connection.execute("PRAGMA synchronous = FULL")
             self._durable = True

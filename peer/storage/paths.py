@@ -13,11 +13,19 @@ from __future__ import annotations
 import errno
 import os
 import stat
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Literal
 
+from peer.platform.files import (
+    HAS_PERMISSION_BITS,
+    O_BINARY,
+    predict_write_errno,
+    set_file_mode,
+    sync_file,
+    sync_folder,
+)
+from peer.platform.system import get_user_data_directory, get_user_id, get_user_name
 from soma_protocol import canonical, names
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, UsageError
 from soma_protocol.records import field_names, record, replace
@@ -36,6 +44,11 @@ def make_private_folder(path: str) -> None:
     missing = []
     ancestor = os.path.abspath(path)
     while not os.path.isdir(ancestor):
+        if ancestor == os.path.dirname(ancestor):
+            raise HomeError(
+                f"cannot create {path} because the drive {ancestor} is not available",
+                "connect the drive, or choose another home with --home or PEER_HOME",
+            )
         missing.append(ancestor)
         ancestor = os.path.dirname(ancestor)
     try:
@@ -51,9 +64,9 @@ def make_private_folder(path: str) -> None:
 
 def open_private(path: str, flags: int) -> int:
     """Open a file, creating it with mode 0600 if needed, and return its descriptor."""
-    descriptor = os.open(path, flags | os.O_CREAT, 0o600)
-    if os.name == "posix" and os.fstat(descriptor).st_mode & 0o600 != 0o600:
-        os.fchmod(descriptor, 0o600)  # The umask removed some of the owner's permissions.
+    descriptor = os.open(path, flags | os.O_CREAT | O_BINARY, 0o600)
+    if os.fstat(descriptor).st_mode & 0o600 != 0o600:
+        set_file_mode(descriptor, 0o600)  # The umask removed some of the owner's permissions.
     return descriptor
 
 
@@ -83,7 +96,7 @@ def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
         with os.fdopen(descriptor, "wb+") as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         os.replace(temporary, path)
         sync_folder(os.path.dirname(path))
     except OSError as error:
@@ -113,7 +126,7 @@ def read_private(path: str) -> bytes:
         raise HomeError(
             f"cannot read {path} ({error.strerror})", "check the path's owner and permissions"
         ) from error
-    if os.name == "posix" and stat.S_IMODE(mode) & 0o077:
+    if HAS_PERMISSION_BITS and stat.S_IMODE(mode) & 0o077:
         raise HomeError(
             f"other users can read {path}",
             f"run `chmod 600 {path}`, and replace the key if it may have been copied",
@@ -158,17 +171,6 @@ def replace_durably(source: str, path: str) -> None:
     sync_folder(os.path.dirname(path))
 
 
-def sync_folder(path: str) -> None:
-    """Flush a directory's entries to disk, so that they survive a power loss."""
-    if os.name != "posix":
-        return
-    descriptor = os.open(path or os.curdir, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def _unlink_if_exists(path: str) -> None:
     with suppress(FileNotFoundError):
         os.unlink(path)
@@ -182,14 +184,8 @@ def make_write_error(path: str, error: OSError) -> HomeError:
 
 def diagnose_unwritable_disk(path: str) -> str | None:
     """Return an explanation if the disk of a path is read-only or full, and None otherwise."""
-    try:
-        disk = os.statvfs(path)
-    except (AttributeError, OSError):  # Windows has no `statvfs`.
-        return None
-    if disk.f_flag & os.ST_RDONLY:
-        return _FIXES_BY_ERRNO[errno.EROFS]
-    is_full = disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0)
-    return _FIXES_BY_ERRNO[errno.ENOSPC] if is_full else None
+    code = predict_write_errno(path)
+    return None if code is None else _FIXES_BY_ERRNO[code]
 
 
 IdentityRole = Literal["peers", "stewards"]
@@ -260,14 +256,7 @@ def get_default_home() -> str:
     Raises:
         UsageError: The user's directory is unknown.
     """
-    if sys.platform == "win32":
-        return os.path.join(os.environ.get("LOCALAPPDATA") or expand_user_path("~"), "soma-network")
-    if sys.platform == "darwin":
-        return expand_user_path("~/Library/Application Support/soma-network")
-    data_dir = expand_user_path(os.environ.get("XDG_DATA_HOME", ""))
-    if not os.path.isabs(data_dir):  # The XDG specification says to ignore a relative path.
-        data_dir = expand_user_path("~/.local/share")
-    return os.path.join(data_dir, "soma-network")
+    return os.path.join(expand_user_path(get_user_data_directory()), "soma-network")
 
 
 def check_owner(home: str) -> None:
@@ -279,7 +268,7 @@ def check_owner(home: str) -> None:
     Raises:
         HomeError: The process runs as root and the home belongs to another user.
     """
-    if os.name != "posix" or os.geteuid() != 0:
+    if get_user_id() != 0:
         return
     for role in ("peers", "stewards"):
         try:
@@ -290,22 +279,12 @@ def check_owner(home: str) -> None:
             # Deferred, because every command runs this check.
             from peer.platform.shell import quote_argument
 
-            user = _get_user_name(owner)
+            user = get_user_name(owner)
             raise HomeError(
                 f"{home} belongs to {user}, who could not modify files written by root",
                 f"put `sudo -u {quote_argument(user)}` before the command and `--home "
                 f"{quote_argument(home)}` after it",
             )
-
-
-def _get_user_name(uid: int) -> str:
-    """Return a user's name, or `#UID`, in the form that sudo accepts."""
-    import pwd
-
-    try:
-        return pwd.getpwuid(uid).pw_name
-    except KeyError:
-        return f"#{uid}"
 
 
 def get_identity_dir_name(address: str, network: str) -> str:

@@ -27,10 +27,10 @@ from contextlib import suppress
 from typing import Literal
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
 from peer.core.text import one_line
 from peer.mail.attachments import AttachmentSource, make_file_source, store_attachments
 from peer.mail.save_attachments import sanitize_filename
+from peer.platform.deletion import delete_tree
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task

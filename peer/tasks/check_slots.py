@@ -16,7 +16,7 @@ from pathlib import Path
 
 from peer.core import lock
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks.process import kill_leftover_processes

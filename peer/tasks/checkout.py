@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree, is_real_directory
+from peer.platform.deletion import delete_tree, is_real_directory
 from peer.storage.merge_queues import MergeQueue
 from peer.tasks.expand import expand_checkout
 from peer.tasks.git import Git, join_paths

@@ -13,6 +13,7 @@ from peer.core.context import Context
 from peer.core.labels import parse_label
 from peer.core.untrusted import quote_untrusted
 from peer.core.validation import validate_text
+from peer.platform.files import sync_file
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks import (
@@ -352,7 +353,7 @@ def drain_pending_tasks(
         with open(path, "xb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
     except OSError as error:
         raise HomeError(f"cannot write {path} ({error.strerror}); no task was cancelled") from error
     cancelled = []

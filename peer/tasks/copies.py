@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree, is_real_directory
+from peer.platform.deletion import delete_tree, is_real_directory
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder

@@ -92,7 +92,11 @@ class Git:
         It inherits only allowlisted variables, because git may enter a directory with untrusted
         files. An empty entry in `LD_LIBRARY_PATH`, for example, would load libraries from there.
         """
-        settings = _SETTINGS | {"core.fsync": "committed", "fetch.unpackLimit": "1"}
+        settings = _SETTINGS | {
+            "core.fsync": "committed",
+            "core.fsyncMethod": "fsync",  # The default on macOS does not flush the disk's cache.
+            "fetch.unpackLimit": "1",
+        }
         isolation = {"GIT_CONFIG_GLOBAL": os.devnull, "GIT_CONFIG_NOSYSTEM": "1"}
         environment = _build_environment(allowed_environment(os.environ, ()), settings)
         return cls(directory, environment | isolation | variables)

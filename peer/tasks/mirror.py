@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from peer.core import lock
-from peer.core.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from peer.storage.paths import make_private_folder, write_private
 from peer.tasks.git import Git, split_paths
 from peer.tasks.git_rules import GitRules, install_rules

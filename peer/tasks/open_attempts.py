@@ -14,7 +14,7 @@ from pathlib import Path
 
 from peer.core import lock
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from peer.storage.paths import make_private_folder
 from peer.tasks.environment import ATTEMPT_LOCK, OPEN_ATTEMPTS, list_open_attempts
 from peer.tasks.paths import AGENT_LOGIN, get_task_dir

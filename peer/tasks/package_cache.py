@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree, make_accessible
+from peer.platform.deletion import delete_tree, make_accessible
 from peer.platform.shell import quote_argument
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder

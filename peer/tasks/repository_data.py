@@ -12,7 +12,7 @@ import os
 from contextlib import suppress
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from peer.storage.merge_queues import MergeQueue
 from soma_protocol import DAY_MS
 

@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from peer.storage.tasks import Task
 from peer.tasks import workspace
 from peer.tasks.adoption import check_old_folder, has_old_tasks, lacks_merge_queue

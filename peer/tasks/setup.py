@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree, make_accessible
+from peer.platform.deletion import delete_tree, make_accessible
 from peer.platform.shell import quote_argument
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.merge_queues import MergeQueue

@@ -18,7 +18,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from peer.core.deletion import delete_tree, is_real_directory
+from peer.platform.deletion import delete_tree, is_real_directory
 from peer.platform.shell import join_command
 from peer.tasks.bundles import store_pack
 from peer.tasks.external_content import TreeEntry, list_external_content

@@ -10,7 +10,7 @@ import os
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from peer.core.deletion import is_real_directory
+from peer.platform.deletion import is_real_directory
 from peer.tasks.git import NO_FILTER, Git, GitError, join_paths, split_paths
 from soma_protocol.errors import SomaError, UsageError
 

@@ -24,7 +24,7 @@ from contextlib import suppress
 from typing import Any
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree, is_real_directory, make_accessible
+from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks import Task

@@ -15,7 +15,7 @@ import os
 from collections import OrderedDict
 from contextlib import closing, suppress
 from functools import partial
-from socket import SO_REUSEADDR, SOL_SOCKET, socket
+from socket import socket
 from threading import Lock
 from urllib.parse import parse_qsl, urlencode
 
@@ -39,6 +39,7 @@ from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.text import JsonModel
 from peer.daemon.upgrade import is_installation_replaced
+from peer.platform.web import allow_port_reuse
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
 from peer.web import actions, auth, events, json_api, pages, review
@@ -322,8 +323,7 @@ def open_listening_socket(port: int) -> socket:
         UsageError: The port is in use.
     """
     listener = socket()
-    if os.name == "posix":  # On Windows, this option would let other programs bind the same port.
-        listener.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1)
+    allow_port_reuse(listener)
     try:
         listener.bind((ADDRESS, port))
     except OSError as error:

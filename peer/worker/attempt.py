@@ -13,9 +13,9 @@ from typing import IO
 from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
+from peer.platform.deletion import delete_tree
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, open_sandbox
 from peer.storage.paths import get_home_root, list_identities, make_private_folder

@@ -19,7 +19,7 @@ from typing import Any
 
 from peer.core import lock
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task

@@ -30,15 +30,24 @@ from soma_protocol.errors import (
     SpecialFileError,
 )
 from soma_registry.interface import Rank, is_listed, select_names
+from soma_registry.platform import (
+    DISK_FULL_ERRNOS,
+    O_DIRECTORY,
+    O_NOFOLLOW,
+    O_PATH,
+    SAFE_OPEN_FLAGS,
+    SUPPORTS_EFFECTIVE_IDS,
+    UNSUPPORTED_ERRNOS,
+    is_folder,
+    is_in_use,
+    is_sharing_violation,
+    open_directory,
+    set_file_mode,
+)
 
 # With O_NOFOLLOW a link gives ELOOP, or ENOTDIR if a folder was expected. A socket gives ENXIO.
 SPECIAL_FILE_ERRNOS = {errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENXIO}
 DENIED_ERRNOS = {errno.EACCES, errno.EPERM, errno.EROFS}
-DISK_FULL_ERRNOS = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
-UNSUPPORTED_ERRNOS = {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS}
-
-_IN_USE_WINERRORS = (32, 33)  # sharing violation, lock violation
-_SHARING_WINERRORS = (5, *_IN_USE_WINERRORS)  # Error 5 can also mean a lack of permission.
 
 
 def translate_os_error(error: OSError, path: str) -> ShareError:
@@ -56,7 +65,7 @@ def translate_os_error(error: OSError, path: str) -> ShareError:
         return ShareFullError(
             problem, "free up space on the drive, and the next tick will retry", path=path
         )
-    if code in DENIED_ERRNOS and getattr(error, "winerror", None) not in _IN_USE_WINERRORS:
+    if code in DENIED_ERRNOS and not is_in_use(error):
         return ShareDeniedError(
             problem,
             "ask the folder's owner for access, or close the program that has it open",
@@ -76,11 +85,6 @@ def translating_os_errors(path: str) -> Iterator[None]:
         raise translate_os_error(error, path) from error
 
 
-def is_sharing_violation(error: OSError) -> bool:
-    """Return whether a Windows error means that another process may have the file open."""
-    return getattr(error, "winerror", None) in _SHARING_WINERRORS
-
-
 def may_be_in_use(error: OSError) -> bool:
     """Return whether a rename or delete may have failed because the file is open elsewhere.
 
@@ -90,17 +94,6 @@ def may_be_in_use(error: OSError) -> bool:
 
 
 _CHUNK_BYTES = 1024 * 1024
-_JUNCTION_TAG = 0xA0000003  # IO_REPARSE_TAG_MOUNT_POINT: a link that lstat reports as a folder.
-
-DIRECTORY_OPEN_FLAGS = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0) | getattr(os, "O_CLOEXEC", 0)
-SAFE_OPEN_FLAGS = (
-    getattr(os, "O_NOFOLLOW", 0)
-    | getattr(os, "O_NONBLOCK", 0)  # Opening a FIFO must not wait for a writer.
-    | getattr(os, "O_NOCTTY", 0)
-    | getattr(os, "O_CLOEXEC", 0)
-    | getattr(os, "O_BINARY", 0)
-    | getattr(os, "O_NOINHERIT", 0)
-)
 _READ_FLAGS = os.O_RDONLY | SAFE_OPEN_FLAGS
 
 
@@ -111,26 +104,21 @@ class DirectoryHandle(NamedTuple):
     prefix: str
 
 
-def is_folder(status: os.stat_result) -> bool:
-    """Return whether an lstat result is a real directory, and not a link or junction."""
-    return stat.S_ISDIR(status.st_mode) and getattr(status, "st_reparse_tag", 0) != _JUNCTION_TAG
-
-
 def is_writable(directory: DirectoryHandle) -> bool:
     """Return whether this process may create, rename and delete entries in a directory."""
     return os.access(
         directory.prefix or ".",
         os.W_OK | os.X_OK,
         dir_fd=directory.fd,
-        effective_ids=os.access in os.supports_effective_ids,
+        effective_ids=SUPPORTS_EFFECTIVE_IDS,
     )
 
 
 def open_folder(directory: DirectoryHandle) -> int | None:
     """Open a directory for listing, syncing and chmod, or return None if the OS cannot."""
     if directory.fd is not None:
-        return os.open(".", DIRECTORY_OPEN_FLAGS, dir_fd=directory.fd)
-    return os.open(directory.prefix, DIRECTORY_OPEN_FLAGS) if hasattr(os, "O_DIRECTORY") else None
+        return os.open(".", os.O_RDONLY | O_DIRECTORY, dir_fd=directory.fd)
+    return open_directory(directory.prefix)
 
 
 def read_file_at(directory: DirectoryHandle, name: str, path: str, bytes_max: int) -> bytes:
@@ -252,27 +240,18 @@ def add_folder_permissions(directory: DirectoryHandle, mode: int) -> None:
         if current_mode & mode != mode:
             # Another user owns the folder, or the drive has no modes.
             with suppress(PermissionError):
-                os.fchmod(fd, current_mode | mode)
+                set_file_mode(fd, current_mode | mode)
     finally:
         os.close(fd)
 
 
 def make_world_readable(fd: int) -> None:
     """Set an open file's mode to 0644, if the drive supports modes (SHARE-12)."""
-    if hasattr(os, "fchmod"):
-        try:
-            os.fchmod(fd, 0o644)
-        except OSError as error:
-            if error.errno not in UNSUPPORTED_ERRNOS | DENIED_ERRNOS:
-                raise
-
-
-def start_writeback(fd: int, size: int) -> None:
-    """Hint to the kernel to start flushing the last `size` bytes written, if that is a lot."""
-    if size >= _CHUNK_BYTES and hasattr(os, "posix_fadvise"):
-        with suppress(OSError):
-            end = os.lseek(fd, 0, os.SEEK_CUR)
-            os.posix_fadvise(fd, end - size, size, os.POSIX_FADV_DONTNEED)
+    try:
+        set_file_mode(fd, 0o644)
+    except OSError as error:
+        if error.errno not in UNSUPPORTED_ERRNOS | DENIED_ERRNOS:
+            raise
 
 
 def _not_regular_error(path: str) -> SpecialFileError:
@@ -317,16 +296,8 @@ def read_unchecked(root: DirectoryHandle, path: str, bytes_max: int) -> bytes | 
         os.close(descriptor)
 
 
-SUPPORTS_DIR_FD = (
-    os.open in os.supports_dir_fd and os.scandir in os.supports_fd and hasattr(os, "O_NOFOLLOW")
-)
-
-_ROOT_FLAGS = (
-    getattr(os, "O_PATH", os.O_RDONLY)  # This needs only search permission.
-    | getattr(os, "O_DIRECTORY", 0)
-    | getattr(os, "O_CLOEXEC", 0)
-)
-_SUBDIRECTORY_FLAGS = _ROOT_FLAGS | getattr(os, "O_NOFOLLOW", 0)
+_ROOT_FLAGS = os.O_RDONLY | O_PATH | O_DIRECTORY  # O_PATH needs only search permission.
+_SUBDIRECTORY_FLAGS = _ROOT_FLAGS | O_NOFOLLOW
 
 
 class PathResolver:

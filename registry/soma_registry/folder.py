@@ -27,15 +27,10 @@ from typing import TypeVar
 from soma_protocol.errors import OversizedError, ShareError, ShareUnavailableError
 from soma_registry.filesystem import (
     DENIED_ERRNOS,
-    SAFE_OPEN_FLAGS,
     SPECIAL_FILE_ERRNOS,
-    SUPPORTS_DIR_FD,
-    UNSUPPORTED_ERRNOS,
     DirectoryHandle,
     PathResolver,
     add_folder_permissions,
-    is_folder,
-    is_sharing_violation,
     is_writable,
     list_visible_names,
     make_world_readable,
@@ -45,7 +40,6 @@ from soma_registry.filesystem import (
     read_range_at,
     read_unchecked,
     scan_names,
-    start_writeback,
     translate_os_error,
     translating_os_errors,
 )
@@ -58,6 +52,16 @@ from soma_registry.interface import (
     content_digest,
     split_path,
 )
+from soma_registry.platform import (
+    SAFE_OPEN_FLAGS,
+    SUPPORTS_DIR_FD,
+    SYNC_ACCESS_MODE,
+    UNSUPPORTED_ERRNOS,
+    is_folder,
+    is_sharing_violation,
+    start_writeback,
+    sync_file,
+)
 
 MAX_REMOVED_ENTRIES = 10_000  # Per call.
 MAX_REMOVE_DEPTH = 32
@@ -66,7 +70,7 @@ _TEMPORARY_NAME_ATTEMPTS = 4
 _RETRY_DELAYS_S = (0.001, 0.004, 0.016)
 
 _WRITE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | SAFE_OPEN_FLAGS
-_SYNC_FLAGS = (os.O_RDWR if os.name == "nt" else os.O_RDONLY) | SAFE_OPEN_FLAGS
+_SYNC_FLAGS = SYNC_ACCESS_MODE | SAFE_OPEN_FLAGS
 
 T = TypeVar("T")
 
@@ -361,7 +365,7 @@ class FolderShare:
 
     def _sync(self, fd: int) -> None:
         try:
-            os.fsync(fd)
+            sync_file(fd)
         except OSError as error:
             if error.errno not in UNSUPPORTED_ERRNOS:
                 raise

@@ -14,15 +14,15 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from soma_protocol.records import record
-from soma_registry.filesystem import UNSUPPORTED_ERRNOS, translating_os_errors
+from soma_registry.filesystem import translating_os_errors
+from soma_registry.platform import O_NOFOLLOW, UNSUPPORTED_ERRNOS, open_directory, sync_file
 
 PROBE_FOLDER = ".probe"
-_IS_POSIX = os.name == "posix"
 _TIMING_SAMPLES = 5
 _EVENT_TIMEOUT_S = 1.0
 _TEST_MTIME_NS = 1_234_567_891_234_567_891  # Not a multiple of any coarser resolution.
 _RESOLUTIONS_NS = (2_000_000_000, 1_000_000_000, 10_000_000, 1_000_000, 1_000, 100, 1)
-_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_NOFOLLOW", 0)
+_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_NOFOLLOW
 
 
 @record
@@ -111,7 +111,7 @@ def _write_file(path: str, data: bytes, sync_results: list[bool]) -> None:
 
 def _try_fsync(descriptor: int) -> bool:
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     except OSError as error:
         if error.errno not in UNSUPPORTED_ERRNOS:
             raise
@@ -120,9 +120,9 @@ def _try_fsync(descriptor: int) -> bool:
 
 
 def _supports_folder_sync(directory: str) -> bool:
-    if not _IS_POSIX:
+    descriptor = open_directory(directory)
+    if descriptor is None:
         return True  # Windows neither allows nor needs syncing a directory.
-    descriptor = os.open(directory, os.O_RDONLY)
     try:
         return _try_fsync(descriptor)
     finally:

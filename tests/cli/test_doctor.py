@@ -297,7 +297,7 @@ def test_doctor_warns_if_metrics_directory_is_missing(cli: PeerCli, location: st
 def test_permission_check_is_skipped_on_non_posix_systems(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fixes, "POSIX", False)
+    monkeypatch.setattr(fixes, "HAS_PERMISSION_BITS", False)
     (cli.get_peer_dir("core") / "key").chmod(0o644)
     (finding,) = fixes.check_identity_permissions("core", str(cli.get_peer_dir("core")))
     assert (finding.level, finding.fix) == ("ok", None)

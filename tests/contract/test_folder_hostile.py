@@ -25,9 +25,9 @@ from soma_protocol.errors import (
     ShareUnavailableError,
     SpecialFileError,
 )
-from soma_registry.filesystem import is_folder
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share, content_digest
+from soma_registry.platform import is_folder
 from tests.contract.rigs import FolderRig
 
 parts = ("peers", "mallory", "inbox", "heartbeat.json")

@@ -182,7 +182,7 @@ def test_drive_check_detects_exclusive_create_support_when_conflict_raises_eperm
 def test_drive_check_assumes_directory_fsync_works_on_non_posix_systems(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(probing, "_IS_POSIX", False)
+    monkeypatch.delattr(os, "O_DIRECTORY", raising=False)
     assert run_probe(tmp_path).syncs_folders
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from peer.storage.tasks import Task
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.repositories import open_mirror, prepare_submission

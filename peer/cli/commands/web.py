@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import sys
-import webbrowser
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 import click
@@ -16,6 +13,7 @@ from peer.cli.options import common_options
 from peer.core import lock
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
+from peer.platform.web import open_browser
 from peer.web import auth, background
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -112,7 +110,7 @@ def command(
                 "or `peer run --web` that serves it, then try again"
             )
         if not no_open and is_terminal(sys.stdout):
-            _open_browser(credential["link"])
+            open_browser(credential["link"])
         if server_socket is not None:
             if is_terminal(sys.stdin):
                 output.print_note("press Ctrl-C to stop the dashboard")
@@ -158,13 +156,3 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
             gateway = a2a_server.Gateway(folder, identity, address, public_url, options.exposed)
             gateway.server = server.create_server(gateway)
             server.run_server(gateway.server, listener)
-
-
-def _open_browser(link: str) -> None:
-    """Open a link in a graphical browser only; a text browser would take over the terminal."""
-    if sys.platform == "win32":
-        # `webbrowser` would also try browsers that it finds in the current directory.
-        with suppress(OSError):
-            os.startfile(link)
-    elif sys.platform == "darwin" or {"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys():
-        webbrowser.open(link)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import importlib
 import os
+import shutil
 import sys
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
@@ -370,9 +371,6 @@ def _probe_drive(identity: Identity, clock: Clock) -> Findings:
 
 
 def _check_free_space(check: str, path: str) -> Findings:
-    if not hasattr(os, "statvfs"):
-        return
-    drive = os.statvfs(path)
-    if drive.f_bavail * drive.f_frsize < MIN_FREE_BYTES:
+    if shutil.disk_usage(path).free < MIN_FREE_BYTES:
         text = f"less than {MIN_FREE_BYTES >> 20} MiB are free at {path}"
         yield finding_warn(check, text, "free some space; undelivered messages wait in the home")

@@ -18,7 +18,9 @@ from peer.core.clock import Clock
 from peer.delivery.card import publish_card
 from peer.health.doctor import textfile
 from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
+from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
+from peer.platform.system import get_user_id
 from peer.storage import Home
 from peer.storage.paths import Identity, is_nats_url
 from soma_protocol import limits
@@ -33,7 +35,6 @@ from soma_protocol.peer_documents import verify_card
 from soma_registry import layout, peer_folder
 from soma_registry.interface import Share
 
-POSIX = os.name == "posix"
 MAX_SCANNED_PATHS = 20_000
 MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # Younger files may still be in use.
 _HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.(?:new|export(?:-wal|-shm)?)\Z").match
@@ -47,7 +48,7 @@ def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Find
         home: The home directory.
         metrics_paths: The metrics files or directories that other accounts may read.
     """
-    if not POSIX:
+    if not HAS_PERMISSION_BITS:
         return
     for path in (home, *(os.path.join(home, role) for role in _ROLE_FOLDERS)):
         if not os.path.isdir(path) or (path != home and os.path.islink(path)):
@@ -57,7 +58,7 @@ def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Find
         mode = stat.S_IMODE(status.st_mode)
         if not mode & 0o077 & ~allowed_bits:
             continue
-        if status.st_uid != os.geteuid():
+        if status.st_uid != get_user_id():
             yield finding_warn(
                 "home", f"{path} is owned by another user", "run the command as the file's owner"
             )
@@ -82,14 +83,14 @@ def check_identity_permissions(
         metrics_paths: The metrics files or directories that other accounts may read.
     """
     check = f"{name}: permissions"
-    if not POSIX:
+    if not HAS_PERMISSION_BITS:
         yield finding_ok(
             check,
             "not checked on this platform; the home inherits the permissions of its parent folder",
         )
         return
     paths = list(_walk_paths(folder))
-    if foreign := [path for path in paths if os.lstat(path).st_uid != os.geteuid()]:
+    if foreign := [path for path in paths if os.lstat(path).st_uid != get_user_id()]:
         yield finding_bad(
             check, f"{foreign[0]} is owned by another user", _format_chown_command(folder)
         )
@@ -230,7 +231,7 @@ def check_heartbeat(share: Share, identity: Identity, home: Home) -> Findings:
 def check_share_root(identity: Identity) -> Findings:
     """Warn if the shared folder is world-writable without the sticky bit."""
     mode = _get_mode(identity.share)
-    if POSIX and mode & 0o002 and not mode & stat.S_ISVTX:
+    if HAS_PERMISSION_BITS and mode & 0o002 and not mode & stat.S_ISVTX:
         yield finding_warn(
             f"{identity.name}: folder",
             f"any user can move or delete whole folders in {identity.share}",
@@ -330,7 +331,7 @@ def _is_unwritable_folder(path: str) -> bool:
 
 
 def _format_chown_command(path: str) -> str:
-    return f"`sudo chown -R {os.geteuid()} {quote_argument(path)}`"
+    return f"`sudo chown -R {get_user_id()} {quote_argument(path)}`"
 
 
 def _folder_exists(share: Share, path: str) -> bool:

@@ -24,7 +24,9 @@ from typing import NamedTuple
 from peer.core.shared_folder import fetch_marker
 from peer.governance.verify_documents import verify_network_marker
 from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_warn
+from peer.platform.files import HAS_PERMISSION_BITS, O_DIRECTORY, SAFE_OPEN_FLAGS, set_file_mode
 from peer.platform.shell import quote_argument
+from peer.platform.system import get_user_id
 from peer.storage.paths import Identity, is_nats_url
 from soma_protocol.errors import ShareDeniedError, ShareError
 from soma_registry import layout
@@ -97,7 +99,7 @@ _LAYOUT = {
 def check_share_permissions(identity: Identity) -> Findings:
     """Report the paths in an identity's shared folder that other accounts cannot use."""
     root = identity.share
-    if os.name != "posix" or is_nats_url(root):
+    if not HAS_PERMISSION_BITS or is_nats_url(root):
         return
     try:
         with suppress(ShareDeniedError):  # The marker's own mode may be the defect.
@@ -174,7 +176,7 @@ def _describe_defects(root: str, defects: Sequence[_Defect], *, is_shared: bool)
         )
     text = f"wrong permissions for sharing with other accounts in {root}: {names}"
     report = finding_bad if is_shared and any(map(_blocks_reading, defects)) else finding_warn
-    if owner == os.geteuid():
+    if owner == get_user_id():
         return report(check, text, f"`{commands}`", partial(_repair_defects, root, defects))
     return report(check, text, f"the owner (user id {owner}) runs `{commands}`")
 
@@ -203,15 +205,15 @@ def _repair_defects(root: str, defects: Sequence[_Defect]) -> None:
 def _repair_defect(root: str, defect: _Defect) -> None:
     path = os.path.join(root, *defect.parts)
     with ExitStack() as descriptors:
-        descriptor = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = os.open(root, os.O_RDONLY | O_DIRECTORY)
         descriptors.callback(os.close, descriptor)
         for name in defect.parts:
-            flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+            flags = os.O_RDONLY | SAFE_OPEN_FLAGS
             descriptor = os.open(name, flags, dir_fd=descriptor)
             descriptors.callback(os.close, descriptor)
         status = os.fstat(descriptor)
-        if status.st_uid != os.geteuid() or not _matches_type(status, defect.rule):
+        if status.st_uid != get_user_id() or not _matches_type(status, defect.rule):
             raise OSError(f"{path} was replaced after the check; run `peer doctor` again")
-        os.fchmod(descriptor, stat.S_IMODE(status.st_mode) | defect.rule.mode)
+        set_file_mode(descriptor, stat.S_IMODE(status.st_mode) | defect.rule.mode)
         if defect.rule.mode & ~os.fstat(descriptor).st_mode:
             raise OSError(f"the drive ignores the mode of {path}; check its mount options")

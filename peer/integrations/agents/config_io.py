@@ -17,7 +17,8 @@ import stat
 from contextlib import suppress
 
 from peer.integrations.agents.config_documents import ConfigFileError, count_common_prefix
-from peer.storage.paths import make_write_error, open_private, sync_folder
+from peer.platform.files import sync_file, sync_folder
+from peer.storage.paths import make_write_error, open_private
 
 # These errors mean that the file cannot be renamed over. It may still be writable.
 _RENAME_ERRNOS = (errno.EBUSY, errno.EXDEV, errno.EACCES, errno.EPERM, errno.EROFS)
@@ -120,7 +121,7 @@ def _replace_by_rename(target: str, expected: str | None, text: str, mode: int) 
         with os.fdopen(open_private(temporary, os.O_WRONLY | os.O_EXCL), "wb") as file:
             file.write(_encode_text(text))
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         if expected is None:
             os.chmod(temporary, mode)
         else:
@@ -154,7 +155,7 @@ def _overwrite_in_place(target: str, expected: str | None, text: str) -> bool:
         file.write(_encode_text(text))
         file.truncate()
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     return True
 
 

@@ -106,7 +106,11 @@ def _find_peer_folder(home: str, address: str) -> str:
 def _open_database(folder: str) -> sqlite3.Connection:
     path = os.path.join(folder, "home.db")
     os.stat(path)  # SQLite would create a missing file.
-    return sqlite3.connect(path, timeout=1, isolation_level=None)
+    database = sqlite3.connect(path, timeout=1, isolation_level=None)
+    database.execute(
+        "PRAGMA fullfsync = ON"
+    )  # Even a reader checkpoints if it is the last to close.
+    return database
 
 
 def _is_cleared(database: sqlite3.Connection, home: str, folder: str) -> bool:

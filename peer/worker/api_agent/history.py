@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import Any, Literal, NamedTuple
 
+from peer.platform.files import sync_file
 from soma_protocol.records import record, replace
 
 Json = dict[str, Any]
@@ -126,7 +127,7 @@ class SessionLog:
         with open(descriptor, "ab") as file:
             file.write(json.dumps(entry).encode() + b"\n")
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         self._apply_entry(entry)
 
     def _apply_entry(self, entry: Json) -> None:

@@ -15,6 +15,8 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.platform.files import O_DIRECTORY, O_NOFOLLOW, is_folder
+
 
 def delete_tree(path: str) -> None:
     """Delete a file, link or directory if it exists. Its parent directory must be trusted.
@@ -33,9 +35,9 @@ def delete_tree(path: str) -> None:
 
 
 def is_real_directory(path: str) -> bool:
-    """Return whether a path is a directory and not a link to one."""
+    """Return whether a path is a directory and not a link or junction to one."""
     try:
-        return stat.S_ISDIR(os.lstat(path).st_mode)
+        return is_folder(os.lstat(path))
     except FileNotFoundError:
         return False
 
@@ -51,7 +53,7 @@ def make_accessible(path: str, parent: int | None = None) -> None:
         return
     if sys.platform == "linux":
         # Linux has no lchmod, and fchmod rejects an O_PATH descriptor.
-        descriptor = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+        descriptor = os.open(path, os.O_PATH | O_DIRECTORY | O_NOFOLLOW, dir_fd=parent)
         try:
             os.chmod(f"/proc/self/fd/{descriptor}", stat.S_IRWXU)
         finally:
@@ -75,7 +77,7 @@ def _empty_directory(path: str) -> None:
                 pending = _unlink_files(current)
                 continue
             expected, pending = ancestors.pop()
-            current = os.open(os.pardir, os.O_RDONLY | os.O_DIRECTORY, dir_fd=previous)
+            current = os.open(os.pardir, os.O_RDONLY | O_DIRECTORY, dir_fd=previous)
             os.close(previous)
             if not os.path.samestat(os.fstat(current), expected):
                 raise OSError(errno.EBUSY, "a directory was moved during its deletion", path)
@@ -86,7 +88,7 @@ def _empty_directory(path: str) -> None:
 
 def _open_directory(name: str, parent: int | None) -> int:
     make_accessible(name, parent)
-    return os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+    return os.open(name, os.O_RDONLY | O_DIRECTORY | O_NOFOLLOW, dir_fd=parent)
 
 
 def _unlink_files(directory: int) -> list[str]:

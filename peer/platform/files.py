@@ -1,0 +1,64 @@
+"""Open, flush and protect local files.
+
+Every durable write goes through `sync_file` and `sync_folder`. The operations that the shared
+folder needs too are defined in `soma_registry.platform` and exported here.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+
+from soma_registry.platform import (
+    O_BINARY,
+    O_DIRECTORY,
+    O_NOFOLLOW,
+    O_NONBLOCK,
+    SAFE_OPEN_FLAGS,
+    is_folder,
+    open_directory,
+    set_file_mode,
+    start_writeback,
+    sync_file,
+)
+
+__all__ = [
+    "O_BINARY",
+    "O_DIRECTORY",
+    "O_NOFOLLOW",
+    "O_NONBLOCK",
+    "SAFE_OPEN_FLAGS",
+    "is_folder",
+    "set_file_mode",
+    "start_writeback",
+    "sync_file",
+]
+
+HAS_PERMISSION_BITS = sys.platform != "win32"
+CAN_RENAME_OPEN_FILES = sys.platform != "win32"
+
+
+def sync_folder(path: str) -> None:
+    """Flush a directory's entries to disk, except on Windows, which cannot open a directory."""
+    descriptor = open_directory(path or os.curdir)
+    if descriptor is None:
+        return
+    try:
+        sync_file(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def predict_write_errno(path: str) -> int | None:
+    """Return EROFS or ENOSPC if the disk of a path is known to be read-only or full, else None."""
+    if sys.platform != "win32":
+        try:
+            disk = os.statvfs(path)
+        except OSError:
+            return None
+        if disk.f_flag & os.ST_RDONLY:
+            return errno.EROFS
+        if disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0):
+            return errno.ENOSPC
+    return None

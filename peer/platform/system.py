@@ -1,0 +1,46 @@
+"""Identify the current user, the user's data directory and the current boot."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+
+
+def get_user_id() -> int | None:
+    """Return the effective user id, or None on Windows, where files have no numeric owner."""
+    if sys.platform == "win32":
+        return None
+    else:
+        return os.geteuid()
+
+
+def get_user_name(user_id: int) -> str:
+    """Return a user's name, or `#UID`, in the form that sudo accepts."""
+    if sys.platform != "win32":
+        import pwd
+
+        with suppress(KeyError):
+            return pwd.getpwuid(user_id).pw_name
+    return f"#{user_id}"
+
+
+def get_user_data_directory() -> str:
+    """Return the directory for the user's application data. It may start with `~`."""
+    if sys.platform == "win32":
+        return os.environ.get("LOCALAPPDATA") or "~"
+    elif sys.platform == "darwin":
+        return "~/Library/Application Support"
+    else:
+        directory = os.environ.get("XDG_DATA_HOME", "")
+        # The XDG specification says to ignore a relative path.
+        return directory if directory.startswith(("/", "~")) else "~/.local/share"
+
+
+def read_boot_id() -> str | None:
+    """Return the kernel's identifier of the current boot, or None if it publishes none."""
+    try:
+        with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+            return file.read().strip()
+    except OSError:
+        return None
