@@ -3,7 +3,9 @@
 In the stream `lab`, `peers/ada/card.json` is the subject `lab.peers.ada.card%2Ejson`. A record
 without a `Soma` header is a file. That header marks a `folder`, a large file in `parts`, or, with
 any other value, a special file. Parts are stored below their file under their hashes. The record
-that lists them is written last, so a reader sees one complete version.
+that lists them is written last, so a reader sees one complete version. A writer uses the largest
+of `PART_SIZES_BYTES` that the server and the stream accept. These are powers of two, so a reader
+can tell which one it was from the file's size and the number of parts.
 
 `soma_registry.interface` notes where this backend deviates from a rule.
 """
@@ -18,6 +20,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from hashlib import sha256
+from itertools import chain
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
@@ -43,7 +46,9 @@ from soma_registry.interface import (
 from soma_registry.nats_connection import NatsRequest, get_connection
 
 MAX_INLINE_BYTES = 65_536  # Larger files are split into parts.
-PART_BYTES = 524_288  # Servers accept 1 MiB by default.
+PART_SIZES_BYTES = (524_288, 262_144, 131_072, 65_536, 32_768)  # Servers accept 1 MiB by default.
+# This holds the smallest part, and the list of such parts for an attachment of 64 MiB.
+MIN_RECORD_LIMIT_BYTES = 33 * 1024
 MAX_CONCURRENT_READS = 64
 _MAX_READ_ATTEMPTS = 5
 _SIZE_HEADER = struct.Struct(">Q")  # The total size, at the start of a list of parts.
@@ -51,6 +56,7 @@ _PART_HASH_BYTES = 16
 _KIND_HEADER = re.compile(rb"\r\nSoma: *([^\r]*)")
 
 _NO_MESSAGE_CODE = 10037
+_MESSAGE_TOO_LARGE_CODE = 10054
 _NO_STREAM_CODE = 10059
 _TOO_FEW_SERVERS_CODES = (10005, 10074)  # Too few servers for three replicas.
 # A resource, storage, byte or message limit was exceeded.
@@ -64,6 +70,7 @@ class _Node(NamedTuple):
     data: bytes
     size: int | None
     parts: tuple[str, ...] = ()
+    part_bytes: int = 0
 
 
 @contextmanager
@@ -109,9 +116,15 @@ class NatsShare:
         return share
 
     def info(self) -> dict[str, Any]:
-        """Return JetStream's information on the stream, plus `servers` as (host, port) pairs."""
+        """Return JetStream's information on the stream, with two more fields.
+
+        `servers` has (host, port) pairs. `small_limits` has the size limits that are too small for
+        some files, in bytes by the name of their setting.
+        """
+        limits = self._fetch_record_limits().items()
         return _check_response(self._call_stream_api("INFO", {})) | {
-            "servers": self._connection.servers
+            "servers": self._connection.servers,
+            "small_limits": {name: size for name, size in limits if size < MIN_RECORD_LIMIT_BYTES},
         }
 
     def read(self, path: str, bytes_max: int) -> bytes:
@@ -164,12 +177,14 @@ class NatsShare:
         """Write a file atomically, as several records if it is large; see `Share.write_chunks`."""
         subject = self._file_subject(path)
         old_parts = self._fetch_replaced_parts(path)
+        part_bytes, parts = self._split_file(parts)
         size = 0
         written = list[str]()
         inline_data = b""
         try:
-            for part in _rechunk_parts(parts):
-                if len(part) <= MAX_INLINE_BYTES and not written:
+            for part in parts:
+                is_whole_file = not written and len(part) < part_bytes
+                if is_whole_file and len(part) <= MAX_INLINE_BYTES:
                     inline_data = part
                     break
                 written.append(sha256(part).hexdigest()[: 2 * _PART_HASH_BYTES])
@@ -216,6 +231,25 @@ class NatsShare:
                 self._publish(self._file_subject(folder), b"", "folder")
             elif node.kind != "folder":
                 raise _not_a_folder_error(path)
+
+    def _split_file(self, chunks: Iterable[bytes]) -> tuple[int, Iterator[bytes]]:
+        """Return the largest part size that the servers accept, and a file's parts of that size."""
+        part_bytes = min(PART_SIZES_BYTES)
+        chunks = _rechunk_parts(chunks, part_bytes)
+        first = next(chunks, b"")
+        if len(first) == part_bytes:  # Smaller files save the request for the limits.
+            limit = min(self._fetch_record_limits().values())
+            part_bytes = next((size for size in PART_SIZES_BYTES if size <= limit), part_bytes)
+        return part_bytes, _rechunk_parts(chain([first], chunks), part_bytes)
+
+    @_rejecting_malformed_responses()
+    def _fetch_record_limits(self) -> dict[str, int]:
+        """Return the connected server's and the stream's size limits in bytes, by setting."""
+        config = _check_response(self._call_stream_api("INFO", {}))["config"]
+        limits = {"max_payload": self._connection.get_max_payload_bytes()}
+        if config.get("max_msg_size", 0) > 0:
+            limits["max_msg_size"] = config["max_msg_size"]
+        return limits
 
     def _file_subject(self, path: str) -> str:
         return build_subject(self.stream, split_path(path))
@@ -271,18 +305,21 @@ class NatsShare:
                 )
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
-            first = offset // PART_BYTES
-            last = -(-min(offset + bytes_max, node.size) // PART_BYTES)
+            first = offset // node.part_bytes
+            last = -(-min(offset + bytes_max, node.size) // node.part_bytes)
             subject = self._file_subject(path)
-            part_nodes = list(
-                self._fetch_nodes(f"{subject}.{part_hash}" for part_hash in node.parts[first:last])
-            )
-            data = b"".join(part.data for part in part_nodes if part)
-            if None not in part_nodes:
-                return data[offset - first * PART_BYTES :][:bytes_max]
+            contents = []
+            for part in self._fetch_nodes(f"{subject}.{name}" for name in node.parts[first:last]):
+                if part is None or len(part.data) > node.part_bytes:
+                    break
+                contents.append(part.data)
+            else:
+                return b"".join(contents)[offset - first * node.part_bytes :][:bytes_max]
             node = self._fetch_node(path)  # The file was replaced in the meantime.
         raise SpecialFileError(
-            "parts of the file are missing", "ask the file's owner to write it again", path=path
+            "parts of the file are missing or damaged",
+            "ask the file's owner to write it again",
+            path=path,
         )
 
     def _fetch_nodes(self, subjects: Iterable[str]) -> Iterator[_Node | None]:
@@ -400,8 +437,9 @@ def _parse_node(response: dict[str, Any]) -> _Node | None:
             parts[offset : offset + 2 * _PART_HASH_BYTES]
             for offset in range(0, len(parts), 2 * _PART_HASH_BYTES)
         ]
-        if len(names) == -(-size // PART_BYTES):
-            return _Node(kind, data, size, tuple(names))
+        for part_bytes in PART_SIZES_BYTES:
+            if len(names) == -(-size // part_bytes):
+                return _Node(kind, data, size, tuple(names), part_bytes)
     return _Node(kind, data, None)
 
 
@@ -416,6 +454,11 @@ def _check_response(response: dict[str, Any]) -> dict[str, Any]:
             f"the NATS stream is full ({description})",
             "ask the server's administrator to free up space",
         )
+    if _error_code(response) == _MESSAGE_TOO_LARGE_CODE:
+        raise ShareFullError(
+            "the NATS stream's max_msg_size is too small",
+            "ask the server's administrator to raise it",
+        )
     if _error_code(response) == _NO_STREAM_CODE:
         raise ShareUnavailableError(
             "the NATS stream does not exist", "check the stream name in the URL"
@@ -429,13 +472,13 @@ def _not_a_folder_error(path: str) -> SpecialFileError:
     )
 
 
-def _rechunk_parts(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """Regroup bytes into parts of `PART_BYTES`, of which only the last may be shorter."""
-    buffer = b""
+def _rechunk_parts(parts: Iterable[bytes], part_bytes: int) -> Iterator[bytes]:
+    """Regroup bytes into parts of `part_bytes`, of which only the last may be shorter."""
+    buffer = bytearray()
     for part in parts:
         buffer += part
-        while len(buffer) >= PART_BYTES:
-            yield buffer[:PART_BYTES]
-            buffer = buffer[PART_BYTES:]
+        while len(buffer) >= part_bytes:
+            yield bytes(buffer[:part_bytes])
+            del buffer[:part_bytes]
     if buffer:
-        yield buffer
+        yield bytes(buffer)

@@ -22,7 +22,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
-from soma_protocol.errors import ShareDeniedError, ShareUnavailableError, UsageError
+from soma_protocol.errors import ShareDeniedError, ShareFullError, ShareUnavailableError, UsageError
 
 if TYPE_CHECKING:
     from nats.aio.client import Client
@@ -70,8 +70,13 @@ class NatsConnection:
         Raises:
             ShareUnavailableError: A request was not answered in time.
             ShareDeniedError: The servers rejected the credentials or denied a request.
+            ShareFullError: A request is larger than the server's `max_payload`.
         """
         return self._run_blocking(self._request_all(requests))
+
+    def get_max_payload_bytes(self) -> int:
+        """Return the size of the largest request that the connected server accepts."""
+        return self._run_blocking(self._get_client()).max_payload
 
     def set_subscriptions(self, subjects: Set[str], on_change: Callable[[], None]) -> None:
         """Subscribe to exactly these subjects, and call `on_change` for each message on them."""
@@ -111,6 +116,11 @@ class NatsConnection:
                     f"{request.subject}",
                     "ask the server's administrator for permission",
                 ) from None
+            except errors.MaxPayloadError as error:
+                raise ShareFullError(
+                    f"the NATS server's max_payload of {client.max_payload} bytes is too small",
+                    "ask the server's administrator to raise it",
+                ) from error
             except (errors.Error, OSError, ValueError, AttributeError) as error:
                 # This includes malformed responses.
                 if now() > deadline:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import random
 import shutil
 import socket
 import struct
 import threading
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,7 +19,7 @@ import pytest
 from peer.demo.nats_servers import LocalNatsServers
 from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import ShareError, ShareFullError, SpecialFileError
 from soma_registry.nats import NatsShare, StreamWatcher
 from soma_registry.nats_connection import NatsRequest, get_connection
 from tests.support import homes
@@ -233,6 +234,72 @@ def test_existing_nats_stream_is_used_and_doctor_reports_its_risks(tmp_path: Pat
     remedies = [str(check["remedy"]) for check in kay("doctor", "--json").json["checks"]]
     assert any("`nats stream edit made`" in remedy for remedy in remedies)
     assert any("--max-msgs-per-subject 1" in remedy for remedy in remedies)
+
+
+@contextmanager
+def limited_stream(folder: Path, setting: str, limit_bytes: int) -> Iterator[str]:
+    """Run a server with a small `max_payload` or `max_msg_size`, and yield its stream's URL."""
+    is_server_limit = setting == "max_payload"
+    server_config = f"{setting}: {limit_bytes}" if is_server_limit else ""
+    with running_servers(folder, extra_config=server_config) as servers:
+        url = servers.share_url("team")
+        config = NatsShare.create(url).info()["config"]
+        if not is_server_limit:
+            update = json.dumps(config | {setting: limit_bytes}).encode()
+            get_connection(url).request_all([NatsRequest("$JS.API.STREAM.UPDATE.team", update)])
+        yield url
+
+
+def test_attachment_larger_than_max_payload_arrives_with_the_next_message(tmp_path: Path) -> None:
+    kay = PeerCli(tmp_path)
+    bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
+    (tmp_path / "plan").write_bytes(random.Random(1).randbytes(900_000))
+    with limited_stream(tmp_path, "max_payload", 262_144) as url:
+        kay("init", url, "--as", "kay", *INIT_OPTIONS)
+        bob(*kay("invite", "bob").stdout.split()[1:], "--every", "never")
+        bob("send", "kay", "large", "--attach", "plan")
+        bob("send", "kay", "short")
+        kay("tick")
+        assert {message["text"] for message in kay("inbox", "--json").json} == {"large", "short"}
+
+
+@pytest.mark.parametrize("setting", ["max_payload", "max_msg_size"])
+@pytest.mark.parametrize("limit_bytes", [33_792, 65_536, 300_000])
+def test_files_of_any_size_fit_a_small_nats_limit(
+    tmp_path: Path, setting: str, limit_bytes: int
+) -> None:
+    with limited_stream(tmp_path, setting, limit_bytes) as url:
+        share = NatsShare(url)
+        for size in (2**power + extra for power in range(15, 20) for extra in (-1, 0, 1)):
+            data = random.Random(size).randbytes(size)
+            share.write("file", data)
+            assert share.read("file", size) == data
+            assert share.read_range("file", size - 9, 20) == data[-9:]
+        share.write("file", b"")
+        assert share.info()["state"]["messages"] == 1
+
+
+@pytest.mark.parametrize("setting", ["max_payload", "max_msg_size"])
+def test_write_and_doctor_name_a_nats_limit_that_is_too_small(tmp_path: Path, setting: str) -> None:
+    kay = PeerCli(tmp_path)
+    with limited_stream(tmp_path, setting, 16_384) as url:
+        kay("init", url, "--as", "kay", *INIT_OPTIONS)
+        with pytest.raises(ShareFullError, match=setting):
+            NatsShare(url).write("file", bytes(100_000))
+        checks = kay("doctor", "--json", code=1).json["checks"]
+        assert {check["level"] for check in checks if setting in check["text"]} == {"bad"}
+
+
+def test_nats_file_in_parts_of_512_kib_is_read_unless_its_size_is_understated() -> None:
+    url = get_shared_server().share_url("parts")
+    share = NatsShare.create(url)
+    part = random.Random(1).randbytes(524_288)
+    for name, size in (("honest", 2 * len(part)), ("hostile", 65_536)):
+        listing = NatsRequest(f"parts.{name}", size.to_bytes(8) + bytes(32), "parts")
+        get_connection(url).request_all([NatsRequest(f"parts.{name}.{'0' * 32}", part), listing])
+    assert share.read("honest", 1 << 20) == 2 * part
+    with pytest.raises(SpecialFileError):
+        share.read("hostile", 1 << 20)
 
 
 @pytest.mark.parametrize("hosts", ["127.0.0.1:port", "127.0.0.1:99999", "a..b", "[::1", ","])

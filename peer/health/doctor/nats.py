@@ -7,7 +7,7 @@ from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 
 from peer.core.shared_folder import get_stream_info
-from peer.health.doctor.findings import Findings, finding_ok, finding_warn
+from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
 from peer.storage.paths import Identity
 
 MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored on port 8222.
@@ -16,7 +16,7 @@ MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored
 def check_nats_stream(identity: Identity) -> Findings:
     """Check that the NATS stream that serves as the shared folder is set up not to lose data.
 
-    This covers its retention, replication and sync settings.
+    This covers its size limits and its retention, replication and sync settings.
     """
     check = f"{identity.name}: stream"
     info = get_stream_info(identity.share)
@@ -24,6 +24,7 @@ def check_nats_stream(identity: Identity) -> Findings:
     servers = info["servers"]
     name = config["name"]
     replicas = config["num_replicas"]
+    yield from _check_record_limits(check, name, info["small_limits"])
     may_lose_data = (
         config["retention"] != "limits" or config["storage"] != "file" or config["max_age"] > 0
     )
@@ -72,6 +73,20 @@ def check_nats_stream(identity: Identity) -> Findings:
                 "writes"
             )
             yield finding_warn(check, text, remedy)
+
+
+def _check_record_limits(check: str, stream: str, small_limits: dict[str, int]) -> Findings:
+    remedies = {
+        "max_payload": "set `max_payload: 1MB` in the configuration of every server",
+        "max_msg_size": f"`nats stream edit {stream} --max-msg-size=-1`",
+    }
+    for setting, limit_bytes in small_limits.items():
+        yield finding_bad(
+            check,
+            f"the NATS setting {setting} is {limit_bytes} bytes, which is too small for large "
+            "messages and attachments",
+            remedies[setting],
+        )
 
 
 def _query_sync_always(host: str, port: int) -> bool | None:
