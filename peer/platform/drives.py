@@ -1,35 +1,44 @@
-"""Detect the file system type of a path, to tell network drives from local disks."""
+"""Detect the file system type of a path, to tell network and cloud drives from local disks.
+
+Types are the operating system's names in lowercase, and two more: `REMOTE` for a network drive on
+Windows, which reports the server's disk format and not the protocol, and `CLOUD` for a local folder
+that a sync client manages.
+"""
 
 from __future__ import annotations
 
+import ntpath
 import os
+import sys
 
-# Prefixes of the type names that the operating system reports.
-_NETWORK_TYPES = ("nfs", "cifs", "smb", "9p", "afs", "ceph", "gluster", "fuse.sshfs", "fuse.rclone")
+REMOTE = "remote"
+CLOUD = "cloud"
+
+# Prefixes of type names. macFUSE does not say which program is behind a mount.
+_NETWORK_TYPES = (
+    *(REMOTE, CLOUD, "nfs", "cifs", "smb", "9p", "afs", "ceph", "gluster"),
+    *("fuse.sshfs", "fuse.rclone", "afpfs", "webdav", "macfuse", "osxfuse"),
+)
+_ICLOUD_DRIVE = "Library/Mobile Documents/com~apple~CloudDocs"
+_CLOUD_FOLDERS = ("Library/Mobile Documents", "Library/CloudStorage", "iCloudDrive")
+_ONEDRIVE_VARIABLES = ("OneDrive", "OneDriveConsumer", "OneDriveCommercial")
+# Dropbox and Google Drive keep these directories at the top of their folders.
+_CLOUD_MARKERS = (".dropbox.cache", ".shortcut-targets-by-id", ".tmp.driveupload")
+_MACOS_DATA_VOLUME = "/system/volumes/data/"
+_DRIVE_REMOTE = 4  # A result of GetDriveTypeW.
 
 
 def get_filesystem_type(path: str) -> str:
     """Return the type of the file system that holds a path, such as "ext4", or "" if unknown."""
-    import psutil
-
-    try:
-        partitions = psutil.disk_partitions(all=True)
-    except OSError:
-        return ""
     real_path = os.path.realpath(path)
-    longest_mount_point = ""
-    filesystem_type = ""
-    for partition in partitions:
-        mount_point = partition.mountpoint
-        # Of two mounts at the same path, the later one hides the earlier.
-        if _has_prefix(real_path, mount_point) and len(mount_point) >= len(longest_mount_point):
-            longest_mount_point = mount_point
-            filesystem_type = partition.fstype
+    filesystem_type = _get_volume_type(real_path)
+    if not is_network_filesystem(filesystem_type) and _is_in_cloud_folder(real_path):
+        return CLOUD
     return filesystem_type
 
 
 def is_network_filesystem(filesystem_type: str) -> bool:
-    """Return whether a file system type, such as "nfs4", belongs to a network drive."""
+    """Return whether a file system type, such as "nfs4", belongs to a network or cloud drive."""
     return filesystem_type.startswith(_NETWORK_TYPES)
 
 
@@ -38,5 +47,70 @@ def is_inside(path: str, folder: str) -> bool:
     return _has_prefix(os.path.realpath(path), os.path.realpath(folder))
 
 
+def _get_volume_type(path: str) -> str:
+    if sys.platform == "win32":
+        import ctypes
+
+        kernel = ctypes.windll.kernel32
+        root = ntpath.splitdrive(path)[0] + "\\"
+        # GetDriveTypeW recognises a UNC path only while its server is reachable.
+        if _is_unc_path(root) or kernel.GetDriveTypeW(root) == _DRIVE_REMOTE:
+            return REMOTE
+        # psutil would query every drive letter, and wait for those that are disconnected.
+        name = ctypes.create_unicode_buffer(64)
+        kernel.GetVolumeInformationW(root, None, 0, None, None, None, name, len(name))
+        return str(name.value).lower()
+    else:
+        return _get_mount_type(path)
+
+
+def _is_unc_path(path: str) -> bool:
+    if path.startswith(("\\\\?\\", "\\\\.\\")):
+        return path[4:8].upper() == "UNC\\"
+    return path.startswith("\\\\")
+
+
+def _get_mount_type(path: str) -> str:
+    import psutil
+
+    try:
+        partitions = psutil.disk_partitions(all=True)
+    except OSError:
+        return ""
+    mounts = [mount for mount in partitions if _has_prefix(path, mount.mountpoint)]
+    # Of two mounts at the same path, the later one hides the earlier.
+    mounts.sort(key=lambda mount: len(_normalize_path(mount.mountpoint)))
+    return mounts[-1].fstype.lower() if mounts else ""
+
+
+def _is_in_cloud_folder(path: str) -> bool:
+    user_folder = os.path.realpath(os.path.expanduser("~"))
+    folders = [os.path.join(user_folder, folder) for folder in _CLOUD_FOLDERS]
+    folders += filter(None, map(os.environ.get, _ONEDRIVE_VARIABLES))
+    if any(_has_prefix(path, folder) for folder in folders):
+        return True
+    # iCloud Drive links to these two folders while it synchronises them.
+    for name in ("Desktop", "Documents"):
+        link = os.path.join(user_folder, _ICLOUD_DRIVE, name)
+        if _has_prefix(path, os.path.join(user_folder, name)) and os.path.islink(link):
+            return True
+    while not any(os.path.isdir(os.path.join(path, marker)) for marker in _CLOUD_MARKERS):
+        if path == os.path.dirname(path):
+            return False
+        path = os.path.dirname(path)
+    return True
+
+
 def _has_prefix(path: str, folder: str) -> bool:
-    return path == folder or path.startswith(folder.rstrip(os.sep) + os.sep)
+    return _normalize_path(path).startswith(_normalize_path(folder))
+
+
+def _normalize_path(path: str) -> str:
+    """Return a form of an absolute path for comparisons, which ends with a separator."""
+    path = os.path.normcase(path).rstrip(os.sep) + os.sep
+    if sys.platform == "darwin":
+        # Volumes ignore case by default, and the data volume's content also appears at the root.
+        path = path.lower()
+        if path.startswith(_MACOS_DATA_VOLUME):
+            path = "/" + path.removeprefix(_MACOS_DATA_VOLUME)
+    return path

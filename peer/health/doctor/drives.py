@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from typing import Literal
 
+from peer.platform.drives import CLOUD, is_network_filesystem
 from soma_protocol.records import record
 from soma_registry.probe import DriveCapabilities
 
@@ -28,7 +29,10 @@ class DriveKind:
 
 
 _LOCAL = DriveKind("a local disk", "", "native")
+_NETWORK = DriveKind("a network drive", "changes may appear late")
 _KINDS = {
+    CLOUD: DriveKind("a cloud folder", "files arrive late, and must be kept available offline"),
+    "fat": DriveKind("a FAT drive", "recent writes may be lost in a power failure", "native"),
     "cifs": DriveKind("an SMB share", "a replaced file may be stale for 30 s"),
     "smb": DriveKind("an SMB share", "a replaced file may be stale for 30 s"),
     "nfs": DriveKind("an NFS mount", "replaced files and cached lookups may be stale"),
@@ -58,7 +62,9 @@ def classify_drive(filesystem: str, root: str) -> DriveKind:
     if os.path.isdir(os.path.join(root, ".stfolder")):
         return _SYNCTHING
     prefixes = [prefix for prefix in _KINDS if filesystem.startswith(prefix)]
-    return _KINDS[max(prefixes, key=len)] if prefixes else _LOCAL
+    if prefixes:
+        return _KINDS[max(prefixes, key=len)]
+    return _NETWORK if is_network_filesystem(filesystem) else _LOCAL
 
 
 def select_watch_mode(kind: DriveKind, probe: DriveCapabilities) -> WatchMode:
