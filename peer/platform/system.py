@@ -1,10 +1,12 @@
-"""Identify the current user, the user's data directory and the current boot."""
+"""Describe the surroundings of this process: its user, data directory, signals and boot."""
 
 from __future__ import annotations
 
 import os
 import sys
 from contextlib import suppress
+
+LAUNCHD_JOB_VARIABLE = "SOMA_LAUNCHD_JOB"  # Set for scheduled jobs, whose workers inherit it.
 
 
 def get_user_id() -> int | None:
@@ -23,6 +25,13 @@ def get_user_name(user_id: int) -> str:
         with suppress(KeyError):
             return pwd.getpwuid(user_id).pw_name
     return f"#{user_id}"
+
+
+def get_account_name() -> str:
+    """Return the name of the current account, which on Windows includes its domain."""
+    import psutil
+
+    return psutil.Process().username()
 
 
 def get_user_data_directory() -> str:
@@ -44,3 +53,11 @@ def read_boot_id() -> str | None:
             return file.read().strip()
     except OSError:
         return None
+
+
+def list_stop_signals() -> list[int]:
+    """Return the signals with which a user, a terminal or a service manager stops a program."""
+    import signal
+
+    names = ("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK")
+    return [getattr(signal, name) for name in names if hasattr(signal, name)]

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.platform.programs import find_program, restrict_search_path
+from peer.platform.system import get_user_id
 from peer.scheduling.plan import InstallStep, RemoveFile, RunCommand, SchedulerError
 from peer.storage.paths import expand_user_path
 
@@ -46,7 +47,7 @@ class Host:
     @property
     def user_id(self) -> int:
         """The numeric user ID, or 0 on systems that have none."""
-        return os.getuid() if hasattr(os, "getuid") else 0
+        return get_user_id() or 0
 
     def has_tool(self, tool: str) -> bool:
         """Return whether an executable is on the account's PATH."""

@@ -16,7 +16,9 @@ from peer.core import lock, settings, settings_editor
 from peer.core.lock import wait_for_lock
 from peer.core.validation import parse_duration_ms
 from peer.scheduling import select
+from peer.scheduling.access_check import find_access_problem
 from peer.scheduling.host import Host
+from peer.scheduling.launchd import Launchd
 from peer.scheduling.plan import (
     InstallStep,
     RemoveFile,
@@ -107,7 +109,9 @@ def install_schedule(
         on_fallback: Called with the chosen scheduler's name and the problem of each skipped one.
 
     Returns:
-        A JSON summary of the job and the installation steps.
+        A JSON summary of the job and the installation steps. With launchd, `access_problem` says
+        why a test job could not read the shared folder, or is None. The job is installed either
+        way, so that it starts to work once access is granted.
 
     Raises:
         SchedulerError: No usable scheduler was found, or a step failed.
@@ -126,7 +130,10 @@ def install_schedule(
         for problem in problems:
             on_fallback(selected.name, problem)
     changes = {"changed": bool(steps), "dry_run": dry_run, "steps": _steps_to_json(steps)}
-    return _plan_to_json(plan, selected) | changes
+    summary = _plan_to_json(plan, selected) | changes
+    if isinstance(selected, Launchd) and not dry_run:
+        summary["access_problem"] = find_access_problem(selected, plan)
+    return summary
 
 
 def interval_to_cron(every: str) -> str:
@@ -158,6 +165,9 @@ def install_default_schedule(
 
     Returns:
         The installed cron expression and the scheduler's notes for the user.
+
+    Raises:
+        SchedulerError: The job cannot be installed, or cannot read the shared folder.
     """
     cron_setting = {
         setting.name: setting for setting in settings.resolve_settings(folder, os.environ)
@@ -165,6 +175,8 @@ def install_default_schedule(
     if cron is None and cron_setting.origin == "default":
         cron = interval_to_cron(DEFAULT_INTERVAL)
     summary = install_schedule(home, folder, identity, cron)
+    if problem := summary.get("access_problem"):
+        raise SchedulerError(problem)
     return summary["cron"], summary["notes"]
 
 

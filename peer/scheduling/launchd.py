@@ -8,10 +8,14 @@ sleep is caught up once.
 
 from __future__ import annotations
 
+import os
 import plistlib
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import product
 from typing import Any
 
+from peer.platform.system import LAUNCHD_JOB_VARIABLE, get_account_name
 from peer.scheduling.cron_fields import RANGES, CronFields
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
@@ -102,6 +106,32 @@ class Launchd:
         """Return the log location, test command and caveats for a schedule in launchd."""
         return ScheduleAdvice(log=plan.log, test=plan.test_command_line)
 
+    @contextmanager
+    def run_temporary_job(
+        self, plan: SchedulePlan, command: Sequence[str], directory: str
+    ) -> Iterator[None]:
+        """Start a command as a job with a plan's settings, and remove the job after the block.
+
+        Args:
+            plan: The plan whose job is imitated.
+            command: The command to run once.
+            directory: A temporary directory for the property list.
+
+        Raises:
+            SchedulerError: launchd refused the job.
+        """
+        # launchd frees a label only some time after `bootout`, so each run needs its own.
+        label = f"{plan.label}.{os.path.basename(directory)}"
+        path = os.path.join(directory, f"{label}.plist")
+        text = plistlib.dumps(_build_job(label, command, plan.log) | {"RunAtLoad": True}).decode()
+        try:
+            self._host.apply_steps(
+                [WriteFile(path, text), self._build_command("bootstrap", self._domain, path)]
+            )
+            yield
+        finally:
+            self._host.run_tool(["launchctl", "bootout", f"{self._domain}/{label}"])
+
     def _get_plist_path(self, label: str) -> str:
         return f"{self._host.home}/Library/LaunchAgents/{label}.plist"
 
@@ -112,16 +142,26 @@ class Launchd:
         return RunCommand(("launchctl", *arguments), may_fail=may_fail)
 
 
+def _build_job(label: str, command: Sequence[str], log: str) -> dict[str, Any]:
+    """Return the keys that say how a job runs, but not when."""
+    return {
+        "Label": label,
+        "ProgramArguments": list(command),
+        "StandardOutPath": log,
+        "StandardErrorPath": log,
+        # Every other type throttles CPU and disk use, which workers and their builds would inherit.
+        "ProcessType": "Interactive",
+        # Without this, reading a file that a cloud drive has evicted fails with EDEADLK.
+        "MaterializeDatalessFiles": True,
+        # Claude Code looks up its login in the keychain by USER.
+        "EnvironmentVariables": {"USER": get_account_name(), LAUNCHD_JOB_VARIABLE: "1"},
+    }
+
+
 def build_plist(plan: SchedulePlan) -> dict[str, Any]:
     """Return the launchd property list for a plan as a dictionary."""
-    plist: dict[str, Any] = {
-        "Label": plan.label,
-        "ProgramArguments": list(plan.command),
-        "StandardOutPath": plan.log,
-        "StandardErrorPath": plan.log,
-        "ProcessType": "Background",
-        "AbandonProcessGroup": True,  # Workers must outlive the tick that starts them.
-    }
+    plist = _build_job(plan.label, plan.command, plan.log)
+    plist["AbandonProcessGroup"] = True  # Workers must outlive the tick that starts them.
     if plan.is_daemon:
         return plist | {"RunAtLoad": True, "KeepAlive": {"SuccessfulExit": False}}
     times = [entry for fields in plan.expand_cron() for entry in build_calendar_entries(fields)]

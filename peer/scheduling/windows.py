@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from xml.etree import ElementTree
 
+from peer.platform.system import get_account_name
 from peer.scheduling.cron_fields import CronFields
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
@@ -92,12 +93,17 @@ class TaskScheduler:
         if self._host.read_file(path, ENCODING) == text and self._is_registered(plan.label):
             return []
         create = ("schtasks", "/Create", "/TN", plan.label, "/XML", path, "/F")
-        return [WriteFile(path, text, ENCODING), RunCommand(create)]
+        steps = self._plan_daemon_stop(plan.label)
+        steps += [WriteFile(path, text, ENCODING), RunCommand(create)]
+        if plan.is_daemon:  # Its trigger would start it only at the next logon.
+            steps.append(RunCommand(("schtasks", "/Run", "/TN", plan.label)))
+        return steps
 
     def plan_removal(self, label: str) -> list[InstallStep]:
         """Return the steps that remove the named schedule from Task Scheduler."""
         steps: list[InstallStep] = []
         if self._is_registered(label):
+            steps += self._plan_daemon_stop(label)
             steps.append(RunCommand(("schtasks", "/Delete", "/TN", label, "/F")))
         if self._host.read_file(self._get_xml_path(), ENCODING) is not None:
             steps.append(RemoveFile(self._get_xml_path()))
@@ -122,6 +128,12 @@ class TaskScheduler:
             test=subprocess.list2cmdline(plan.test_command),
             notes=("the schedule runs only while you are logged in",),
         )
+
+    def _plan_daemon_stop(self, label: str) -> list[InstallStep]:
+        """Return the step that ends an installed daemon, which would outlive its task."""
+        if "<LogonTrigger>" not in (self._host.read_file(self._get_xml_path(), ENCODING) or ""):
+            return []
+        return [RunCommand(("schtasks", "/End", "/TN", label), may_fail=True)]
 
     def _get_xml_path(self) -> str:
         return f"{self._folder}/schedule.xml"
@@ -190,7 +202,10 @@ def _add_settings(parent: ElementTree.Element, plan: SchedulePlan) -> None:
 
 def _add_triggers(parent: ElementTree.Element, plan: SchedulePlan) -> None:
     if plan.is_daemon:
-        _add_text_element(ElementTree.SubElement(parent, "LogonTrigger"), "Enabled", "true")
+        trigger = ElementTree.SubElement(parent, "LogonTrigger")
+        _add_text_element(trigger, "Enabled", "true")
+        # Only an administrator may create a trigger for the logon of every user.
+        _add_text_element(trigger, "UserId", get_account_name())
         return
     for run, fields in plan_triggers(plan.expand_cron()) or []:
         if fields.days is None and fields.weekdays is None and fields.months is None:

@@ -6,10 +6,12 @@ cooldown, and the task goes to the next engine or waits.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 
 from peer.core.context import Context
 from peer.core.text import format_minute, format_timestamp
+from peer.platform.system import LAUNCHD_JOB_VARIABLE
 from peer.tasks.engine_status import (
     COOLDOWN_KEY_PREFIX,
     clear_cooldown,
@@ -79,6 +81,12 @@ def start_cooldown(
         notice = f"{engine} is not logged in"
         action = f"run `{login_command}`" if login_command else f"log in to {engine}"
         remedy = f"{action}; its tasks then resume automatically"
+        if engine == "claude" and LAUNCHD_JOB_VARIABLE in os.environ:
+            remedy += (
+                ". Under launchd, Claude Code may miss a login that works in a terminal; in that "
+                "case, run `claude setup-token` and store the token as CLAUDE_CODE_OAUTH_TOKEN "
+                "under `env` in ~/.claude/settings.json"
+            )
         # A task shows this reason, also to a submitter on another machine.
         error = f"{notice} on {peer.name} ({action} there): {error}"
     with peer.home.transaction():

@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from peer.core import lock
+from peer.scheduling.host import Host
+from peer.scheduling.install import install_default_schedule
+from peer.scheduling.launchd import Launchd
+from peer.scheduling.plan import SchedulerError
+from peer.storage.paths import read_identity
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
@@ -270,3 +276,61 @@ def test_command_suggested_by_schedule_install_runs_a_tick_in_a_clean_shell(
     assert (process.returncode, process.stderr) == (0, "")
     assert process.stdout.startswith("core  tick ")
     assert heartbeat.read_bytes() != before
+
+
+# Runs a job's module, but refuses to open the shared folder, as privacy protection does.
+DENY_ACCESS_SCRIPT = """
+import errno, runpy, sys
+share = sys.argv[1]
+def deny(event, arguments):
+    if event == "open" and str(arguments[0]).startswith(share):
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+sys.addaudithook(deny)
+sys.argv = sys.argv[-3:]
+runpy.run_module(sys.argv[0], run_name="__main__")
+"""
+INSTALL_WITH_LAUNCHD = ("schedule", "install", "--with", "launchd")
+
+
+def test_launchd_install_fails_until_the_job_itself_may_read_the_shared_folder(
+    peer: PeerCli, tools: FakeSchedulerTools
+) -> None:
+    tools.wrap_launchd_jobs(sys.executable, "-c", DENY_ACCESS_SCRIPT, str(peer.share))
+    result = peer(*INSTALL_WITH_LAUNCHD, code=1)
+    error = " ".join(result.stderr.split())
+    assert "Operation not permitted" in error
+    assert "Privacy & Security" in error
+    assert os.path.realpath(sys.executable) in error
+    tools.wrap_launchd_jobs()
+    job = peer(*INSTALL_WITH_LAUNCHD, "--json").json
+    assert (job["changed"], job["access_problem"]) == (False, None)
+    assert [path.name for path in tools.base.glob("agent.*")] == [f"agent.{job['label']}"]
+    assert not list(peer.get_peer_dir("core").rglob("*.plist"))
+
+
+def test_launchd_install_does_not_blame_privacy_for_a_missing_drive(
+    peer: PeerCli, tmp_path: Path
+) -> None:
+    os.rename(peer.share, tmp_path / "unmounted")
+    problem = peer(*INSTALL_WITH_LAUNCHD, "--json", code=1).json["access_problem"]
+    assert str(peer.share) in problem
+    assert "Privacy" not in problem
+
+
+def test_default_schedule_fails_and_removes_a_test_job_that_never_reports(
+    peer: PeerCli, tools: FakeSchedulerTools, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tools.wrap_launchd_jobs("true")
+    monkeypatch.setattr("peer.scheduling.access_check.sleep_ms", lambda _: None)
+    launchd = Launchd(Host(tools.environment))
+    monkeypatch.setattr("peer.scheduling.select.list_platform_schedulers", lambda *_: [launchd])
+    monkeypatch.setenv("PATH", tools.environment["PATH"])
+    folder = str(peer.get_peer_dir("core"))
+    with pytest.raises(SchedulerError, match="permission dialog"):
+        install_default_schedule(str(peer.home), folder, read_identity(folder), None)
+    assert len(list(tools.base.glob("agent.*"))) == 1
+
+
+def test_launchd_dry_run_starts_no_test_job(peer: PeerCli, tools: FakeSchedulerTools) -> None:
+    peer(*INSTALL_WITH_LAUNCHD, "--dry-run")
+    assert tools.modifying_calls == []

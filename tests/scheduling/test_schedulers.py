@@ -309,3 +309,14 @@ def test_unwritable_unit_file_raises_scheduler_error(
     (tools.base / "account").write_text("no folder")
     with pytest.raises(SchedulerError, match="account"):
         host.apply_steps(scheduler.plan_install(plan))
+
+
+def test_windows_daemon_starts_at_once_and_ends_with_its_task(
+    host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
+) -> None:
+    scheduler = select.get_scheduler("windows", host, plan.folder)
+    for is_daemon in (True, False, True):
+        host.apply_steps(scheduler.plan_install(replace(plan, is_daemon=is_daemon)))
+    host.apply_steps(scheduler.plan_removal(plan.label))
+    verbs = " ".join(call.split()[1] for call in tools.modifying_calls)
+    assert verbs == "/Create /Run /End /Create /Create /Run /End /Delete"

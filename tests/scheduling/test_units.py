@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
+import psutil
 import pytest
 
 from peer.scheduling import crontab, launchd, select, systemd, windows
@@ -82,7 +83,9 @@ def test_launchd_plist_preserves_unusual_arguments_and_has_expected_keys(
         "ProgramArguments": ["/o p/<&>", *UNUSUAL_ARGUMENTS],
         "StandardOutPath": plan.log,
         "StandardErrorPath": plan.log,
-        "ProcessType": "Background",
+        "ProcessType": "Interactive",
+        "MaterializeDatalessFiles": True,
+        "EnvironmentVariables": {"USER": psutil.Process().username(), "SOMA_LAUNCHD_JOB": "1"},
         "StartCalendarInterval": [
             {"Weekday": 1, "Hour": 6, "Minute": 5},
             {"Weekday": 3, "Hour": 6, "Minute": 5},
@@ -175,13 +178,13 @@ SEQUENCES = {
         "ScheduleByMonth",
         "ScheduleByMonthDayOfWeek",
     ],
+    "LogonTrigger": ["Enabled", "UserId"],
     "Exec": ["Command", "Arguments", "WorkingDirectory"],
 }
 CHILDREN = {
     "Task": {"RegistrationInfo", "Triggers", "Settings", "Data", "Principals", "Actions"},
     "RegistrationInfo": {"Description"},
     "Triggers": {"CalendarTrigger", "LogonTrigger"},
-    "LogonTrigger": {"Enabled"},
     "Repetition": {"Interval", "Duration", "StopAtDurationEnd"},
     "ScheduleByDay": {"DaysInterval"},
     "ScheduleByWeek": {"WeeksInterval", "DaysOfWeek"},
@@ -260,3 +263,8 @@ def test_systemd_analyze_accepts_the_generated_units(
         env={"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path), "PATH": os.environ["PATH"]},
     )
     assert (process.returncode, process.stderr) == (0, "")
+
+
+def test_windows_logon_trigger_names_the_current_user(plan: SchedulePlan) -> None:
+    task = _parse_task_xml(replace(plan, is_daemon=True))
+    assert task.findtext(".//{*}LogonTrigger/{*}UserId") == psutil.Process().username()

@@ -7,6 +7,7 @@ reach the real crontab or units of the user who runs it.
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 # These are shell scripts because a test calls them fifty times, and Python starts ten times slower.
@@ -14,6 +15,7 @@ HEAD = """\
 #!/bin/sh
 PATH=/usr/bin:/bin
 cd '{base}' || exit
+python='{python}'
 tool=${{0##*/}}
 echo "$tool $*" >> calls
 fail() {{ echo "$*" >&2; exit 1; }}
@@ -64,11 +66,21 @@ if [ "$1" = bootstrap ]; then
     label=$(sed -n '/<key>Label</{n;s/.*<string>\\(.*\\)<.*/\\1/p;}' "$3")
     [ -n "$label" ] && [ ! -e "agent.$label" ] || fail "Bootstrap failed: 5: Input/output error"
     touch "agent.$label"
+    if grep -q RunAtLoad "$3" && ! grep -q KeepAlive "$3"; then "$python" run_job.py "$3"; fi
 else
     label=${2##*/}
     [ -e "agent.$label" ] || fail "Could not find service"
     [ "$1" != bootout ] || rm "agent.$label"
 fi
+"""
+
+# Starts a job that runs once, as launchd does: in the background, without the caller's variables.
+RUN_JOB = """
+import pathlib, plistlib, subprocess, sys
+job = plistlib.loads(pathlib.Path(sys.argv[1]).read_bytes())
+with open(job["StandardErrorPath"], "ab") as log:
+    command = {prefix!r} + job["ProgramArguments"]
+    subprocess.Popen(command, cwd="/", env=dict(PATH="/usr/bin:/bin"), stdout=log, stderr=log)
 """
 
 SCHTASKS = """
@@ -111,8 +123,13 @@ class FakeSchedulerTools:
         (base / "refuse").mkdir()
         for name, body in SCRIPTS.items():
             script = base / "bin" / name
-            script.write_text(HEAD.format(base=base) + body)
+            script.write_text(HEAD.format(base=base, python=sys.executable) + body)
             script.chmod(0o755)
+        self.wrap_launchd_jobs()
+
+    def wrap_launchd_jobs(self, *prefix: str) -> None:
+        """Put these arguments before the command of every launchd job that runs once."""
+        (self.base / "run_job.py").write_text(RUN_JOB.format(prefix=list(prefix)))
 
     @property
     def environment(self) -> dict[str, str]:

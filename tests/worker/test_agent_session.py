@@ -147,6 +147,18 @@ def test_session_resumes_after_login_cooldown_and_notice_is_resolved(
     assert harness.list_cooldown_notices() == []
 
 
+@pytest.mark.parametrize("is_launchd_job", [False, True])
+def test_login_notice_suggests_a_token_only_under_launchd(
+    harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch, is_launchd_job: bool
+) -> None:
+    if is_launchd_job:
+        monkeypatch.setenv("SOMA_LAUNCHD_JOB", "1")
+    (harness.base / "fault").write_text("Not logged in")
+    harness.add_task()
+    harness.run_worker()
+    assert ("claude setup-token" in str(homes.list_notices(harness.peer))) is is_launchd_job
+
+
 def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
     task = harness.add_task(budget=10_000, review=True)
     harness.run_worker()

@@ -21,6 +21,7 @@ from peer.daemon.upgrade import restart_after_upgrade
 from peer.formatting import output
 from peer.formatting.ticks import format_tick_report, label_identities
 from peer.locator import Identities
+from peer.platform.system import list_stop_signals
 from peer.web.background import run_dashboard_in_background
 from soma_protocol.errors import HomeError
 
@@ -135,10 +136,9 @@ def _options_to_environment(
 
 def _install_signal_handlers(supervisor: Supervisor) -> None:
     """Stop the supervisor on any termination signal that is not being ignored."""
-    for name in ("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK"):
-        number = getattr(signal, name, None)
+    for number in list_stop_signals():
         # nohup ignores SIGHUP, and that must be preserved.
-        if number is not None and signal.getsignal(number) is not signal.SIG_IGN:
+        if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, lambda *_: supervisor.stop())
 
 

@@ -19,6 +19,7 @@ from peer.scheduling.install import (
     preview_schedule,
     remove_schedule,
 )
+from peer.scheduling.plan import SchedulerError
 from peer.storage.paths import Identity
 from peer.tasks.user_environment import record_user_environment
 from soma_protocol.errors import HomeError, SomaError
@@ -77,14 +78,19 @@ def install_job(
         dry_run=dry_run,
         on_fallback=_warn_about_fallback,
     )
+    access_problems = list[str]()
 
     def install_for_peer(folder: str, identity: Identity) -> dict[str, Any]:
         value = action(folder, identity)
         if not dry_run:
             _record_environment(folder, identity)
+        if problem := value.get("access_problem"):
+            access_problems.append(f"{identity.name} is scheduled, but {problem}")
         return value
 
     _run_for_peers(invocation, all_peers, install_for_peer, _format_install, output.print_committed)
+    if access_problems:
+        raise SchedulerError(access_problems[0])
 
 
 @command.command(

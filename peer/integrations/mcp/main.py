@@ -25,6 +25,7 @@ from peer.integrations.mcp import task_tools
 from peer.integrations.mcp.middleware import AdapterMiddleware
 from peer.integrations.mcp.server import build_session_server
 from peer.locator import Locator
+from peer.platform.system import list_stop_signals
 from peer.platform.terminal import is_terminal
 from peer.tasks.environment import TASK_VARIABLE
 
@@ -92,9 +93,8 @@ def _watch_session(locator: Locator, adapter: Adapter | None) -> Iterator[Sessio
 
     watcher.start()
     # Programs end their servers with a signal. Other peers should learn at once that it has gone.
-    for name in ("SIGINT", "SIGTERM", "SIGHUP"):
-        if hasattr(signal, name):
-            signal.signal(getattr(signal, name), end_session)
+    for number in list_stop_signals():
+        signal.signal(number, end_session)
     try:
         yield watcher
     finally:
