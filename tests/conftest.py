@@ -74,6 +74,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=_get_timeout_s, reverse=True)
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip a test that is marked for another operating system."""
+    other_system = "posix" if os.name == "nt" else "windows"
+    if item.get_closest_marker(other_system):
+        pytest.skip(f"needs {other_system}")
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the CPU time of all processes, which does not depend on the machine's load."""
     terminalreporter.write_line(f"CPU time: {sum(os.times()[:4]):.0f} s")
@@ -112,6 +119,9 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
             }:
                 patch.delenv(name)
         patch.setenv("HOME", str(home))
+        if os.name == "nt":
+            for name in ("USERPROFILE", "APPDATA", "LOCALAPPDATA"):
+                patch.setenv(name, str(home))
         # The tests only read the model that `make` downloaded.
         patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
