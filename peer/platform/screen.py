@@ -93,7 +93,8 @@ def open_screen() -> Iterator[Screen]:
 
     def suspend() -> None:
         screen.leave()
-        os.kill(os.getpid(), signal.SIGSTOP)
+        if sys.platform != "win32":
+            os.kill(os.getpid(), signal.SIGSTOP)
         screen.enter()
 
     actions: dict[str, Callable[[], object]] = {

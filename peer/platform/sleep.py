@@ -47,16 +47,16 @@ class SleepInhibitor:
         self._is_requested = True
         if sys.platform == "win32":
             self._is_thread_state_set = _set_thread_state(_ES_CONTINUOUS | _ES_SYSTEM_REQUIRED)
-            return
-        with suppress(OSError):
-            self._process = subprocess.Popen(
-                _build_command(),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                cwd="/",
-                **get_detached_options(),
-            )
+        else:
+            with suppress(OSError):
+                self._process = subprocess.Popen(
+                    _build_command(),
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.DEVNULL,
+                    cwd="/",
+                    **get_detached_options(),
+                )
 
     def release(self) -> None:
         """Withdraw the request, if there is one."""
@@ -80,6 +80,11 @@ def probe_inhibitor() -> str:
     """Make and withdraw a request to stay awake. Return why it failed, or an empty string."""
     if sys.platform == "win32":
         return "" if _set_thread_state(_ES_SYSTEM_REQUIRED) else "Windows refused the request"
+    else:
+        return _probe_command()
+
+
+def _probe_command() -> str:
     try:
         process = subprocess.run(
             _build_command(), input=b"", capture_output=True, check=False, timeout=_PROBE_TIMEOUT_S

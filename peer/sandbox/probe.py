@@ -28,6 +28,7 @@ _LAST_SUCCESS_KEY = "sandbox-probe"
 _NOTICE_KEY = "sandbox"
 _SUCCESS_VALID_MS = HOUR_MS
 # Programs and the packages that provide them.
+_IS_SUPPORTED = sys.platform in ("linux", "darwin")
 _LINUX_PACKAGES = {"bwrap": "bubblewrap", "socat": "socat", "rg": "ripgrep"}
 _MACOS_PACKAGES = {"rg": "ripgrep"}
 _INSTALL_COMMANDS = {
@@ -94,7 +95,7 @@ def update_sandbox_notice(peer: Context, *, is_restricting: bool) -> None:
 
 def find_missing_programs() -> list[SandboxProblem]:
     """Return a problem for each group of programs that the sandbox needs and cannot find."""
-    if sys.platform not in ("linux", "darwin"):
+    if not _IS_SUPPORTED:
         return [SandboxProblem("this operating system has no sandbox", "run the peer in WSL 2")]
     problems = []
     packages = _LINUX_PACKAGES if sys.platform == "linux" else _MACOS_PACKAGES
