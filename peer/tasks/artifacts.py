@@ -14,7 +14,7 @@ Each message carries all that its recipient needs, so only the latest one about 
     replica      coordinator to submitter   tip, the task's commits, result files, transcripts
 
 `commit_transfer` leaves out the history that the recipient has. `commit_verification` decides which
-commits to accept.
+commits to accept. `private_attachments` encrypts every attachment for its recipient.
 """
 
 from __future__ import annotations
@@ -24,11 +24,13 @@ import os
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from hashlib import sha256
 from typing import Literal
 
 from peer.core.context import Context
 from peer.core.text import one_line
-from peer.mail.attachments import AttachmentSource, make_file_source, store_attachments
+from peer.mail.attachments import AttachmentSource, make_file_source
+from peer.mail.encryption import find_encryption_key
 from peer.mail.save_attachments import sanitize_filename
 from peer.platform.deletion import delete_tree
 from peer.storage.merge_queues import MergeQueue
@@ -42,16 +44,22 @@ from peer.storage.transfers import (
     TransferError,
     name_queue_subject,
 )
-from peer.tasks import attempt_logs, bundles, commit_transfer, copies, private_archives, reviews
+from peer.tasks import attempt_logs, bundles, commit_transfer, copies, reviews
 from peer.tasks.commit_transfer import CommitsMissingError as CommitsMissingError  # noqa: PLC0414
 from peer.tasks.commit_verification import import_result, verify_claims
 from peer.tasks.git import infer_object_format
 from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import FILES, RESULT_DIR, get_task_dir
+from peer.tasks.private_attachments import (
+    decrypt_attachments,
+    encrypt_attachments,
+    pack_archive,
+    unpack_archive,
+)
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.repositories import open_mirror
 from soma_protocol import canonical, limits
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
@@ -69,14 +77,17 @@ _EVERY_ATTEMPT = -1  # Such a refusal holds until the next message.
 _Commits = list[tuple[str, CommitRole]]
 
 
-def list_file_names(attachments: Sequence[Attachment], task_id: str) -> tuple[str, ...]:
-    """Return the sanitized names of a task's input or result files among some attachments."""
-    return tuple(_select_files(attachments, task_id))
+def hash_files(peer: Context, item: Item, task_id: str) -> dict[str, str]:
+    """Return the SHA-256 hashes of a task's files in a message, by their sanitized names.
 
-
-def list_file_hashes(attachments: Sequence[Attachment], task_id: str) -> tuple[str, ...]:
-    """Return the signed SHA-256 hashes of the files that `list_file_names` returns."""
-    return tuple(file.sha256 for file in _select_files(attachments, task_id).values())
+    Files that cannot be read or decrypted are left out.
+    """
+    hashes = {}
+    for name, attachment in _select_files(item.head.attachments, task_id).items():
+        with suppress(SomaError):
+            content = decrypt_attachments(peer, item.head.author, [attachment])
+            hashes[name] = sha256(content).hexdigest()
+    return hashes
 
 
 def _select_files(attachments: Sequence[Attachment], task_id: str) -> dict[str, Attachment]:
@@ -130,12 +141,12 @@ def pack_artifacts(
         queue = queue._replace(state=peer.home.merge_queues.find_origin(queue.id) or queue.state)
     sources = _list_file_sources(peer, task, is_input=is_input)
     if is_input and queue is not None:
-        sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue, recipient)]
+        sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
     elif not is_input and len(sources) + (queue is not None) < limits.attachments_max:
         sources += _pack_transcripts(peer, task, recipient, purpose)
-    attachments = [entry.attachment for entry in store_attachments(peer, sources, encrypted=False)]
+    attachments = encrypt_attachments(peer, recipient, sources)
     if queue is None:
-        return tuple(attachments)
+        return attachments
     max_parts = limits.attachments_max - len(attachments)
     if purpose == "result":
         return (*attachments, *_pack_result(peer, task, queue, max_parts))
@@ -158,8 +169,8 @@ def pack_rebase(peer: Context, task: Task, state: MergeQueueState) -> tuple[Atta
     if peer.folder is None:
         return ()
     queue = peer.home.merge_queues.get(state.id)._replace(state=state)
-    sources = [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue, task.coordinator)]
-    attachments = [entry.attachment for entry in store_attachments(peer, sources, encrypted=False)]
+    sources = [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
+    attachments = encrypt_attachments(peer, task.coordinator, sources)
     channel = commit_transfer.name_channel(peer, queue, task.coordinator)
     max_parts = limits.attachments_max - len(attachments)
     with commit_transfer.lock_transfers(peer):
@@ -210,30 +221,20 @@ def _pack_transcripts(
         names = attempt_logs.list_attempt_names(folder)[-attempt_logs.MAX_SENT_ATTEMPTS :]
         names = [name for name in names if name != current or task.state != "running"]
     members = attempt_logs.read_attempt_logs(folder, names)
-    if not any(members.values()):
+    if not any(members.values()) or find_encryption_key(peer, recipient) is None:
         return []
-    name = _TRANSCRIPTS.format(task.id)
-    data = private_archives.encrypt_archive(peer, recipient, name, members)
-    return [] if data is None else [_make_source(name, data)]
+    return [_make_source(_TRANSCRIPTS.format(task.id), pack_archive(members))]
 
 
-def _pack_copies(
-    peer: Context, task: Task, queue: MergeQueue, recipient: str
-) -> list[AttachmentSource]:
+def _pack_copies(peer: Context, task: Task, queue: MergeQueue) -> list[AttachmentSource]:
     if not task.options.send_copies or not queue.state.config.copy:
         return []
     members = {file.name: file.content for file in copies.load_copies(peer, queue, task)}
-    data = private_archives.encrypt_archive(peer, recipient, _COPIES, members)
-    if data is None:
-        raise UsageError(
-            f"no encryption key of {peer.short_name(recipient)} is known, so the `copy` files"
-            " cannot be sent; submit the task without --send-copies"
-        )
-    return [_make_source(_COPIES, data)]
+    return [_make_source(_COPIES, pack_archive(members))]
 
 
 def _pack_attributes(peer: Context, queue: MergeQueue) -> AttachmentSource:
-    # A worker must know every filter, or it would put a secret into the shared folder unencrypted.
+    # A worker must know every filter, or it would commit and send a secret in plain text.
     rules = open_mirror(peer, queue).read_rules()
     attributes = {"global": rules.global_attributes, "info": rules.info_attributes}
     return _make_source(_ATTRIBUTES, json.dumps(attributes).encode())
@@ -257,7 +258,7 @@ def _pack_result(
     if base != task.code.base:
         return ()
     bundle = bundles.build_bundle(mirror.git, [saved], [base])
-    parts = commit_transfer.store_bundle(peer, bundle, max_parts)
+    parts = commit_transfer.store_bundle(peer, task.coordinator, bundle, max_parts)
     channel = commit_transfer.name_channel(peer, queue, task.coordinator)
     with peer.home.transaction():
         peer.home.transfers.flag_commits(channel, [saved], "sent")
@@ -513,7 +514,7 @@ def _unpack_files(peer: Context, task: Task, transfer: PendingTransfer) -> None:
             path = os.path.join(folder, name)
             # An existing input file may come from a peer that only claimed to be the coordinator.
             with open_atomic_private(path) as file:
-                file.writelines(peer.blobs.read_chunks(attachment.sha256))
+                file.write(decrypt_attachments(peer, transfer.sender, [attachment]))
     if is_input:
         return
     with suppress(SomaError):  # A result is still good without its transcript.
@@ -530,8 +531,8 @@ def _unpack_repository(peer: Context, queue: MergeQueue, transfer: PendingTransf
     channel = transfer.channel
     assert channel is not None
     if transfer.purpose == "request":
-        stored = store_attachments(peer, [_pack_attributes(peer, queue)], encrypted=False)
-        commit_transfer.resend_commits(peer, queue, channel, [file.attachment for file in stored])
+        attributes = encrypt_attachments(peer, channel.address, [_pack_attributes(peer, queue)])
+        commit_transfer.resend_commits(peer, queue, channel, attributes)
         return
     if queue.submitter:  # Nobody can change the rules and files of this peer's own user.
         if data := _read_attachment(peer, transfer, _ATTRIBUTES):
@@ -557,7 +558,7 @@ def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) 
     groups = commit_transfer.list_bundle_parts(transfer.attachments)
     if not groups or not transfer.base or transfer.channel is None:
         raise SomaError("the result came without its commits")
-    bundle = bundles.parse_bundle(commit_transfer.read_attachments(peer, groups[0]))
+    bundle = bundles.parse_bundle(decrypt_attachments(peer, transfer.sender, groups[0]))
     commit = import_result(peer, queue, bundle, transfer.base, transfer.sender)
     mirror = open_mirror(peer, queue)
     mirror.keep_commits(transfer.task, commit)
@@ -570,14 +571,14 @@ def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) 
 def _read_attachment(peer: Context, transfer: PendingTransfer, name: str) -> bytes:
     """Return the content of a message's attachment, or nothing if it has none of that name."""
     matches = [attachment for attachment in transfer.attachments if attachment.name == name]
-    return commit_transfer.read_attachments(peer, matches[:1])
+    return decrypt_attachments(peer, transfer.sender, matches[:1])
 
 
 def _read_archive(
     peer: Context, transfer: PendingTransfer, name: str
 ) -> Mapping[str, bytes] | None:
     data = _read_attachment(peer, transfer, name)
-    return private_archives.decrypt_archive(peer, transfer.sender, name, data) if data else None
+    return unpack_archive(data) if data else None
 
 
 def _parse_attributes(data: bytes) -> GitRules:

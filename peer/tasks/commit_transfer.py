@@ -21,8 +21,7 @@ from hashlib import sha256
 
 from peer.core import lock
 from peer.core.context import Context
-from peer.mail.attachments import AttachmentSource, store_attachments
-from peer.storage.blobs import CHUNK_BYTES
+from peer.mail.attachments import AttachmentSource
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
 from peer.storage.transfers import Channel, PendingTransfer, SentBundle
@@ -30,12 +29,17 @@ from peer.tasks import bundles, updates
 from peer.tasks.bundles import Bundle
 from peer.tasks.git_rules import GitRules
 from peer.tasks.mirror import Mirror, StagingRepository, open_staging_repository
+from peer.tasks.private_attachments import (
+    MAX_PLAINTEXT_BYTES,
+    decrypt_attachments,
+    encrypt_attachments,
+)
 from peer.tasks.repositories import open_mirror
 from soma_protocol import HOUR_MS, limits
-from soma_protocol.errors import HomeError, SomaError, UsageError
+from soma_protocol.errors import HomeError, RuleError, SomaError, UsageError
 from soma_protocol.messages import Attachment, Item, TaskCommits
 
-MAX_PART_BYTES = limits.blob_bytes_max
+MAX_PART_BYTES = MAX_PLAINTEXT_BYTES
 
 _BUNDLE_PREFIX = "commits/"  # Followed by a name for the bundle, a slash and the part's number.
 _MIN_REUSED_BYTES = 256 << 10  # Smaller bundles are merged into the next one, to save attachments.
@@ -132,7 +136,7 @@ def pack_commits(
                 "the repository is a shallow or partial clone, and other peers need its whole"
                 " history; run `git fetch --unshallow` there, or use a full clone"
             )
-        new_parts = store_bundle(peer, bundle, max_parts - len(parts))
+        new_parts = store_bundle(peer, channel.address, bundle, max_parts - len(parts))
         is_reusable = not bundle.prerequisites or len(bundle.pack) >= _MIN_REUSED_BYTES
         if all(sent.parts != new_parts for sent in unconfirmed):
             with peer.home.transaction():
@@ -156,8 +160,14 @@ def _confirm_bundles(peer: Context, channel: Channel) -> list[SentBundle]:
     return unconfirmed
 
 
-def store_bundle(peer: Context, bundle: Bundle, max_parts: int) -> tuple[Attachment, ...]:
-    """Store a bundle as attachments, or raise UsageError if it needs more than `max_parts`."""
+def store_bundle(
+    peer: Context, recipient: str, bundle: Bundle, max_parts: int
+) -> tuple[Attachment, ...]:
+    """Store a bundle as attachments that are encrypted for the peer with the address `recipient`.
+
+    Raises:
+        UsageError: The bundle needs more than `max_parts`, or the recipient's key is unknown.
+    """
     data = bundles.encode_bundle(bundle)
     offsets = range(0, len(data), MAX_PART_BYTES)
     if len(offsets) > max_parts:
@@ -170,13 +180,11 @@ def store_bundle(peer: Context, bundle: Bundle, max_parts: int) -> tuple[Attachm
         AttachmentSource(f"{name}/{number}", partial(_iter_part, data, offset))
         for number, offset in enumerate(offsets)
     ]
-    return tuple(entry.attachment for entry in store_attachments(peer, sources, encrypted=False))
+    return encrypt_attachments(peer, recipient, sources)
 
 
 def _iter_part(data: bytes, offset: int) -> Iterator[bytes]:
-    end = min(offset + MAX_PART_BYTES, len(data))
-    for start in range(offset, end, CHUNK_BYTES):
-        yield data[start : min(start + CHUNK_BYTES, end)]
+    yield data[offset : offset + MAX_PART_BYTES]
 
 
 def list_bundle_parts(attachments: Sequence[Attachment]) -> list[list[Attachment]]:
@@ -188,31 +196,33 @@ def list_bundle_parts(attachments: Sequence[Attachment]) -> list[list[Attachment
     return list(groups.values())
 
 
-def read_attachments(peer: Context, attachments: Sequence[Attachment]) -> bytes:
-    """Return the joined contents of received attachments."""
-    return b"".join(chunk for part in attachments for chunk in peer.blobs.read_chunks(part.sha256))
-
-
 def import_bundles(
     peer: Context, queue: MergeQueue, channel: Channel, attachments: Sequence[Attachment]
 ) -> None:
     """Add the commits among a message's attachments to a mirror, without trusting them yet.
 
-    A bundle whose prerequisites are missing is skipped; its commits are requested when needed.
+    A bundle is skipped if its prerequisites are missing, or if it cannot be decrypted, as after
+    the loss of a key. Its commits are requested when needed.
 
     Raises:
         SomaError: A bundle is damaged or too large, or uses objects that its sender must not see.
     """
     mirror = open_mirror(peer, queue)
     for parts in list_bundle_parts(attachments):
-        # The first chunk suffices to recognise a bundle that an earlier message has listed too.
-        bundle = bundles.parse_bundle(next(peer.blobs.read_chunks(parts[0].sha256), b""))
+        try:
+            first_part = decrypt_attachments(peer, channel.address, parts[:1])
+        except RuleError:
+            continue
+        # The first part suffices to recognise a bundle that an earlier message has listed too.
+        bundle = bundles.parse_bundle(first_part)
         shared = filter_stored_commits(mirror, peer.home.transfers.list_commits(channel))
         if not shared.issuperset(bundle.heads):
             mirror.create(bundle.object_format)
             if not bundles.has_history(mirror.git, shared, bundle.prerequisites):
                 continue
-            bundle = bundles.parse_bundle(read_attachments(peer, parts))
+            bundle = bundles.parse_bundle(
+                first_part + decrypt_attachments(peer, channel.address, parts[1:])
+            )
             with open_staging(peer, mirror, GitRules()) as staging:
                 # Old histories have flaws, but the commits that come back to a user are new.
                 bundles.unpack_bundle(staging, bundle, shared, strict=not queue.submitter)
@@ -309,7 +319,9 @@ def resend_commits(
         peer.home.transfers.forget_confirmations(channel)
     if commits := filter_stored_commits(mirror, peer.home.transfers.list_commits(channel)):
         bundle = bundles.build_bundle(mirror.git, commits, ())
-        parts = store_bundle(peer, bundle, limits.attachments_max - len(attributes))
+        parts = store_bundle(
+            peer, channel.address, bundle, limits.attachments_max - len(attributes)
+        )
         with peer.home.transaction():
             peer.home.transfers.add_bundle(channel, SentBundle(bundle.heads, parts, True))
             body = _build_body(channel, is_response=True)

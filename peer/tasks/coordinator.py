@@ -272,7 +272,7 @@ def _end_attempt(
     is_question = event.action == "question" and bool(event.text.strip())
     reason = "" if is_result or is_question else one_line(event.text, 300) or event.action
     store.end_session(store.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms())
-    metadata = _extract_metadata(task, item, event)
+    metadata = _extract_metadata(peer, task, item, event)
     store.submit_result(task.id, task.attempt, None, metadata)
     artifacts.record_received(peer, store.get_by_row_id(task.row_id), item, "result")
     if not is_result and not is_question and list_bundle_parts(item.head.attachments):
@@ -292,7 +292,7 @@ def _end_attempt(
         queue.fail_attempt(peer, task, reason, is_permanent=True)
 
 
-def _extract_metadata(task: Task, item: Item, event: TaskEvent) -> str:
+def _extract_metadata(peer: Context, task: Task, item: Item, event: TaskEvent) -> str:
     """Return a result's metadata as JSON, with the author and ID of its signed message."""
     made = wire.dump(event.made)
     metadata: dict[str, object] = {
@@ -302,7 +302,6 @@ def _extract_metadata(task: Task, item: Item, event: TaskEvent) -> str:
     }
     metadata |= updates.select_path_lists(made)
     metadata |= {"by": item.head.author, "message": item.id}
-    attachments = item.head.attachments
-    if files := artifacts.list_file_names(attachments, task.id):
-        metadata |= {"files": files, "sha256": artifacts.list_file_hashes(attachments, task.id)}
+    if hashes := artifacts.hash_files(peer, item, task.id):
+        metadata |= {"files": tuple(hashes), "sha256": tuple(hashes.values())}
     return integration.encode_metadata(metadata)

@@ -10,7 +10,7 @@ from peer.sandbox.files import copy_untrusted_file
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
 from peer.tasks.paths import RESULT_DIR, WORKSPACE, get_task_dir
-from soma_protocol import limits
+from peer.tasks.private_attachments import MAX_PLAINTEXT_BYTES
 from soma_protocol.errors import UsageError
 
 _PLAIN_WORKSPACE = "work"
@@ -43,9 +43,7 @@ def collect_result_files(peer: Context, task: Task, paths: Sequence[str]) -> lis
         raise UsageError("two of the files have the same name; rename one")
     if not all(name.strip(".") and "\0" not in name for name in names):
         raise UsageError("a path does not end in a file name; name each file")
-    max_bytes = (
-        limits.blob_bytes_max if task.coordinator or task.submitter else _MAX_LOCAL_FILE_BYTES
-    )
+    max_bytes = MAX_PLAINTEXT_BYTES if task.coordinator or task.submitter else _MAX_LOCAL_FILE_BYTES
     source = locate_working_directory(peer, task)
     destination = os.path.join(get_task_dir(peer, task.id), RESULT_DIR)
     make_private_folder(destination)

@@ -12,14 +12,16 @@ from typing import Any
 import pytest
 
 from peer.core.context import Context, open_peer
+from peer.mail.attachments import AttachmentSource
 from peer.storage.paths import select_identity
 from peer.storage.tasks import Task
-from peer.tasks import bundles, private_archives
+from peer.tasks import bundles, private_attachments
 from peer.tasks.artifacts import CommitsMissingError, pack_artifacts, unpack_received
 from peer.tasks.git import Git
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.transcript import read_transcript
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import RuleError, SomaError
+from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.git_repositories import RepositoryPeer, read_objects, run_git, shop
 from tests.support.transfers import (
@@ -312,25 +314,46 @@ def open_member(shop: RepositoryPeer, name: str) -> Context:
     return open_peer(*select_identity(str(shop.cli.home), "peers", name, None))
 
 
-def test_private_archive_opens_only_for_its_author_recipient_and_name(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_attachment_opens_only_for_its_author_recipient_and_name(shop: RepositoryPeer) -> None:
     """XFER-9."""
-    files = {".env": b"copper" * 1_000, "empty": b""}
-    data = private_archives.encrypt_archive(shop.peer, "scout@lab", "copies", files)
-    assert data is not None
-    scout = open_member(shop, "scout")
-    assert private_archives.decrypt_archive(scout, "core@lab", "copies", data) == files
-    for reader, author, name in (
-        (open_member(shop, "librarian"), "core@lab", "copies"),
-        (scout, "librarian@lab", "copies"),
-        (scout, "core@lab", "transcripts/a"),
+    source = AttachmentSource("copies", lambda: [b"copper"])
+    [file] = private_attachments.encrypt_attachments(shop.peer, "scout@lab", [source])
+
+    def decrypt(reader: str, author: str, name: str) -> bytes:
+        peer = open_member(shop, reader)
+        peer.blobs.put(shop.peer.blobs.read_chunks(file.sha256))
+        return private_attachments.decrypt_attachments(peer, author, [replace(file, name=name)])
+
+    assert decrypt("scout", "core@lab", "copies") == b"copper"
+    for arguments in (
+        ("librarian", "core@lab", "copies"),
+        ("scout", "librarian@lab", "copies"),
+        ("scout", "core@lab", "transcripts/a"),
     ):
-        with pytest.raises(SomaError):
-            private_archives.decrypt_archive(reader, author, name, data)
-    monkeypatch.setattr(private_archives, "MAX_ARCHIVE_BYTES", 1_000)
+        with pytest.raises(RuleError):
+            decrypt(*arguments)
+
+
+def test_archive_is_refused_if_it_unpacks_to_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
+    files = {".env": b"copper" * 1_000, "empty": b""}
+    data = private_attachments.pack_archive(files)
+    assert private_attachments.unpack_archive(data) == files
+    monkeypatch.setattr(private_attachments, "MAX_ARCHIVE_BYTES", 1_000)
     with pytest.raises(SomaError, match="too large"):
-        private_archives.decrypt_archive(scout, "core@lab", "copies", data)
+        private_attachments.unpack_archive(data)
+
+
+def test_bundle_that_cannot_be_decrypted_is_requested_again(shop: RepositoryPeer) -> None:
+    """XFER-7, XFER-9."""
+    clone = commit_in_clone(shop.repo, "echo a > a")
+    commit = run_git(clone, "rev-parse", "HEAD")
+    task = homes.store_replica(shop.peer, submit_to_scout(shop), "scout@lab", {}, saved=commit)
+    files = {_BUNDLE: bundle_commits(clone, "HEAD")}
+    receive_attachments(shop.peer, task, "replica", files, encrypt=False)
+    with pytest.raises(CommitsMissingError):
+        unpack_received(shop.peer, task)
+    receive_attachments(shop.peer, task, "replica", files)
+    assert unpack_received(shop.peer, task).code.saved == commit
 
 
 def test_worker_can_add_only_a_bounded_valid_transcript_of_its_own_attempt(
@@ -345,9 +368,9 @@ def test_worker_can_add_only_a_bounded_valid_transcript_of_its_own_attempt(
         "../escape/log": b"forged",
     }
     name = f"transcripts/{task.id}"
-    data = private_archives.encrypt_archive(open_member(shop, "scout"), "core@lab", name, members)
+    data = private_attachments.pack_archive(members)
     for _ in range(2):
-        receive_attachments(shop.peer, task, "result", {name: data or b""})
+        receive_attachments(shop.peer, task, "result", {name: data})
         unpack_received(shop.peer, task)
     log = (shop.get_task_dir(task) / "log").read_bytes()
     assert log.endswith(b"last line\n")

@@ -20,6 +20,8 @@ from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
+from soma_protocol import canonical
+from soma_protocol.encryption import derive_decryption_key, encrypt_file
 from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace
 from tests.support import homes
@@ -67,12 +69,18 @@ def receive_attachments(
     purpose: artifacts.Purpose,
     files: Mapping[str, bytes],
     sender: str = "scout@lab",
+    *,
+    encrypt: bool = True,
 ) -> None:
     """Store attachments as a tick does when a message about a task arrives."""
-    attachments = tuple(
-        Attachment(name=name, **peer.blobs.put([data])._asdict()) for name, data in files.items()
-    )
-    item = compose_automatic(peer, Note(text="task"), attachments=attachments)
+    key = derive_decryption_key(peer.signer).key
+    attachments = []
+    for name, data in files.items():
+        context = {"audience": peer.address, "author": sender, "name": name}
+        encrypted = encrypt_file(data, canonical.encode(context), key, peer.signer)
+        blob = peer.blobs.put([encrypted if encrypt else data])
+        attachments.append(Attachment(name=name, **blob._asdict()))
+    item = compose_automatic(peer, Note(text="task"), attachments=tuple(attachments))
     item = replace(item, head=replace(item.head, author=sender))
     with peer.home.transaction():
         artifacts.record_received(peer, task, item, purpose)

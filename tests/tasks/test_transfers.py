@@ -161,6 +161,31 @@ def test_files_and_transcripts_reach_a_submitter_that_missed_the_earlier_records
     assert [Path(path).read_text().split()[-3] for path in fetched.files] == ["9000"]
 
 
+def test_shared_folder_holds_no_commits_files_or_attributes_in_plain_text(
+    squad: RemoteSquad, tmp_path: Path
+) -> None:
+    """XFER-9: the long output becomes a result file."""
+    (tmp_path / "notes").write_text("copper")
+    (squad.shop.repo / ".git" / "info" / "attributes").write_text("copper -text\n")
+    script = "cp ../inputs/files/notes .; seq 9000; cat notes"
+    squad.run_night(squad.submit(script, files=[str(tmp_path / "notes")]))
+    assert merge_and_read(squad, "notes") == "copper"
+    assert {author for author, _ in squad.uploads} == {"core", "scout", "librarian"}
+    for content in squad.uploads.values():
+        assert b"copper" not in content
+        assert b"git bundle" not in content
+
+
+def test_task_with_a_repository_is_not_sent_without_the_recipients_key(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """XFER-9."""
+    monkeypatch.setattr("peer.mail.encryption.can_encrypt", lambda _: False)
+    with pytest.raises(UsageError):
+        squad.submit("true")
+    assert not list(squad.shop.cli.share.glob("**/blobs/*"))
+
+
 def _is_idle(peer: Context) -> bool:
     return not homes.has_unfinished_tasks(peer)
 
