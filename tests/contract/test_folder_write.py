@@ -23,6 +23,7 @@ from soma_protocol.errors import (
     SpecialFileError,
 )
 from soma_registry.folder import FolderShare
+from soma_registry.platform import O_PATH
 from tests.contract.rigs import FolderRig
 
 
@@ -72,7 +73,7 @@ class Tracer:
         if call == "open":
             path, flags = args[:2]
             name = "folder" if flags & os.O_DIRECTORY else Path(path).name
-            return None if flags & os.O_PATH else f"open {name}"
+            return None if flags & O_PATH else f"open {name}"
         name = self.files.pop(args[0], "") if call == "close" else self.files.get(args[0], "")
         return f"{call} {name}" if name else None
 

@@ -16,6 +16,7 @@ from soma_protocol.errors import HomeError
 MOUNTS = [("/", "ext4"), ("/team drive", "autofs"), ("/team drive", "nfs4")]
 
 
+@pytest.mark.posix
 @pytest.mark.parametrize(
     ("path", "expected_type", "is_network"),
     [

@@ -240,7 +240,7 @@ def _serve_requests(path: str) -> list[str]:
             worker.submit(client, data, files)
         elif pid := os.fork():
             client.sendall(b"%d\n" % pid)
-            running[os.pidfd_open(pid)] = pid, client
+            running[os.pidfd_open(pid)] = pid, client  # type: ignore[attr-defined, unused-ignore]  # Linux only.
         else:
             for inherited in filter(None, (client, worker.client, worker.control, *sockets)):
                 inherited.close()
@@ -310,7 +310,7 @@ def _has_background_work() -> bool:
     if any(thread.name not in _IDLE_THREADS for thread in threading.enumerate()):
         return True
     with suppress(ChildProcessError):
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # type: ignore[attr-defined, unused-ignore]  # Linux only.
         return True
     return False
 
