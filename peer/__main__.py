@@ -29,12 +29,10 @@ def main() -> int:
                 os._exit(0)  # All is committed and flushed, and a shutdown is slow.
             gc.enable()
     from peer.cli import main
+    from peer.platform.programs import restrict_search_path
 
     # Libraries such as webbrowser and matplotlib look up programs by name themselves.
-    if not all(map(os.path.isabs, os.get_exec_path())):
-        from peer.platform.programs import restrict_search_path  # Deferred: most PATHs are safe.
-
-        os.environ.update(restrict_search_path(os.environ))
+    os.environ.update(restrict_search_path({"PATH": os.environ.get("PATH", os.defpath)}))
     try:
         return main()
     finally:

@@ -14,8 +14,15 @@ from threading import Thread
 from typing import IO
 
 from peer.core.clock import Clock
-from peer.platform.processes import KILL, get_detached_options, signal_process_tree
-from peer.platform.programs import require_program, restrict_search_path
+from peer.platform.process_trees import (
+    signal_process_tree,
+    start_process_tree,
+)
+from peer.platform.processes import KILL
+from peer.platform.programs import (
+    resolve_command,
+    restrict_search_path,
+)
 from soma_protocol.records import record
 
 MAX_OUTPUT_BYTES = 16 * 1024
@@ -48,14 +55,13 @@ def run_command(
     """
     deadline_ms = clock.monotonic_ms() + timeout_ms
     try:
-        process = subprocess.Popen(
-            _resolve_command(command, environment),
+        process = start_process_tree(
+            _locate_command(command, folder, environment),
             cwd=folder,
             env=restrict_search_path(environment),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            **get_detached_options(),
         )
     except (OSError, ValueError) as error:  # A NUL character in the command raises ValueError.
         reason = error.strerror if isinstance(error, OSError) else None
@@ -84,14 +90,16 @@ def run_command(
     return CommandResult(bytes(reader.data).decode(errors="replace"), failure)
 
 
-def _resolve_command(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
-    """Replace a bare program name by its absolute path. A path that the user gave is kept."""
+def _locate_command(
+    command: Sequence[str], folder: str | None, environment: Mapping[str, str]
+) -> list[str]:
+    """Resolve a command. A relative path that the user gave starts at the working directory."""
     program, *arguments = command
     if "\0" in program:
         raise ValueError("a program name cannot contain NUL")
-    if not os.path.dirname(program):
-        program = require_program(program, environment.get("PATH"))
-    return [program, *arguments]
+    if os.path.dirname(program):
+        program = os.path.abspath(os.path.join(folder or "", program))
+    return resolve_command([program, *arguments], environment.get("PATH"))
 
 
 def _kill_process_group(process: subprocess.Popen[bytes]) -> None:

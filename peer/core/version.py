@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import os
 import site
-import sys
 from importlib.util import find_spec
 
-from peer.platform.shell import quote_argument
+from peer.platform.programs import get_console_python
+from peer.platform.shell import join_command
 
 VERSION = "0.2.0"
 NAME = f"soma-network {VERSION}"
 PACKAGE_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 # -E ignores PYTHONPATH and -P the current directory, so a project's `protocol.py` or
 # `sitecustomize.py` is never imported. -I would also hide packages from `pip install --user`.
-ISOLATED_PYTHON = (sys.executable, "-E", "-P")
+ISOLATED_PYTHON = (get_console_python(), "-E", "-P")
 
 
 def python_command(module: str) -> tuple[str, ...]:
@@ -36,8 +36,8 @@ def format_install_command(extra: str) -> str:
 
     Environments created by uv have no pip, so the command uses `uv pip` there.
     """
-    python = quote_argument(sys.executable)
-    package = f"'soma-network[{extra}]'"
+    python = get_console_python()
+    package = f"soma-network[{extra}]"
     if find_spec("pip") is None:
-        return f"uv pip install --python {python} {package}"
-    return f"{python} -m pip install {package}"
+        return join_command(["uv", "pip", "install", "--python", python, package])
+    return join_command([python, "-m", "pip", "install", package])

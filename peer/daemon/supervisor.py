@@ -22,7 +22,9 @@ from peer.core import lock
 from peer.core.clock import Clock, sleep_ms
 from peer.core.version import python_command
 from peer.daemon.upgrade import is_installation_replaced
-from peer.platform.processes import get_process_group_options
+from peer.platform.process_trees import (
+    get_process_group_options,
+)
 from soma_protocol.errors import SomaError
 
 EXIT_RESTART = 75  # Exit code with which a daemon requests an immediate restart.

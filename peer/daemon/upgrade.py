@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 from peer.core import version
 from peer.core.clock import sleep_ms
+from peer.platform.process_trees import NO_WINDOW, replace_process
 from soma_protocol.errors import SomaError
 
 MAX_RESTART_ATTEMPTS = 60
@@ -51,13 +52,13 @@ def restart_after_upgrade(should_stop: Callable[[], bool]) -> None:
     probe = [*version.ISOLATED_PYTHON, "-c", _IMPORT_PROBE, version.PACKAGE_ROOT]
     for _ in range(MAX_RESTART_ATTEMPTS):
         is_usable = os.path.exists(sys.executable) and not subprocess.call(
-            probe, stderr=subprocess.DEVNULL
+            probe, stderr=subprocess.DEVNULL, creationflags=NO_WINDOW
         )
         sleep_ms(RESTART_RETRY_MS)  # This also gives the installer time to write its last files.
         if should_stop():
             return
         if is_usable:
-            os.execv(sys.executable, [*version.PEER_COMMAND, *sys.argv[1:]])
+            replace_process([*version.PEER_COMMAND, *sys.argv[1:]])
     raise SomaError(
         "soma-network was removed or fails to start; reinstall it, then start `peer run` again"
     )

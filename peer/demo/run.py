@@ -16,7 +16,7 @@ from peer.demo.fixture import CLUSTER, NEWCOMER, PEERS, STEWARD, DemoNetwork, Of
 from peer.demo.narrator import Narrator, PrintLine
 from peer.demo.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, DemoScript, ItemSent
 from peer.platform.programs import find_program
-from peer.platform.shell import quote_argument
+from peer.platform.shell import join_command, quote_argument
 from soma_protocol.errors import UsageError
 
 
@@ -107,7 +107,7 @@ def get_peer_command() -> str:
     invoked_path = sys.argv[0]
     name = os.path.basename(invoked_path)
     if name not in ("peer", "soma-peer"):
-        return f"{quote_argument(sys.executable)} -m peer"
+        return join_command([sys.executable, "-m", "peer"])
     resolved_path = find_program(name)
     if (
         resolved_path is not None
@@ -115,4 +115,4 @@ def get_peer_command() -> str:
         and os.path.samefile(resolved_path, invoked_path)
     ):
         return name
-    return quote_argument(invoked_path)
+    return join_command([invoked_path])

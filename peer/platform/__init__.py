@@ -2,7 +2,7 @@
 
     programs    finding an executable without searching the current directory
     shell       quoting, splitting and running command lines
-    processes   starting, signalling and finding process trees
+    processes   finding and describing processes; `process_trees` starts and ends them
     locks       exclusive file locks
     terminal    terminal detection and width
     files       open flags, permission bits and durable writes

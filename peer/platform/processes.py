@@ -1,8 +1,4 @@
-"""Start a child as the root of its own process tree, and signal or find that tree later.
-
-On POSIX systems, a tree is a process group. A descendant that leaves its group can still be found
-by an environment variable that it inherited. On Windows, only the child itself is signalled.
-"""
+"""Find, describe and signal single processes. `process_trees` starts and ends whole trees."""
 
 from __future__ import annotations
 
@@ -12,52 +8,14 @@ import signal
 import sys
 from collections.abc import Collection
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
 
 from peer.platform.programs import find_program
-
-if TYPE_CHECKING:
-    import subprocess
 
 TERMINATE = signal.SIGTERM
 KILL = getattr(signal, "SIGKILL", signal.SIGTERM)
 # Programs that only start another command. On Windows, a virtual environment's Python is one too.
 _LAUNCHERS = ("sh", "bash", "dash", "ash", "zsh", "ksh", "fish", "cmd", "powershell", "pwsh")
 _WINDOWS_LAUNCHERS = ("python", "peer")
-
-
-def get_detached_options(inherited_fd: int | None = None) -> dict[str, Any]:
-    """Return the `Popen` options that start a new process tree with no controlling terminal.
-
-    Args:
-        inherited_fd: A descriptor that the child keeps open, on systems that support this.
-    """
-    if inherited_fd is None or sys.platform == "win32":
-        return {"start_new_session": True}
-    return {"start_new_session": True, "pass_fds": (inherited_fd,)}
-
-
-def get_process_group_options() -> dict[str, Any]:
-    """Return the `Popen` options that keep the terminal's Ctrl-C from reaching a child."""
-    if sys.platform == "win32":
-        import subprocess
-
-        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
-    return {"process_group": 0}
-
-
-def signal_process_tree(process: subprocess.Popen[bytes], signal_number: int) -> None:
-    """Signal a child and its descendants, ignoring those that have already exited.
-
-    Args:
-        process: A child that was started with `get_detached_options`.
-        signal_number: `TERMINATE` or `KILL`.
-    """
-    with suppress(OSError):
-        if sys.platform == "win32":
-            process.terminate()
-        else:
-            os.killpg(process.pid, signal_number)
 
 
 def signal_process(pid: int, signal_number: int) -> None:
@@ -74,12 +32,21 @@ def find_processes_by_variable(name: str, value: str) -> list[int]:
     import psutil
 
     pids = []
-    with suppress(OSError):  # A container may hide the process table.
-        for pid in psutil.pids():
-            with suppress(psutil.Error, OSError):
-                if pid != os.getpid() and psutil.Process(pid).environ().get(name) == value:
-                    pids.append(pid)
+    for pid in list_pids():
+        with suppress(psutil.Error, OSError):
+            if pid != os.getpid() and psutil.Process(pid).environ().get(name) == value:
+                pids.append(pid)
     return pids
+
+
+def list_pids() -> list[int]:
+    """Return the PIDs of all processes, or an empty list if a container hides them."""
+    import psutil
+
+    try:
+        return psutil.pids()
+    except (OSError, IndexError):  # psutil does not expect an empty process table.
+        return []
 
 
 def is_process_running(pid: int) -> bool:
@@ -107,7 +74,7 @@ def find_host_pid() -> int:
     with suppress(psutil.Error, OSError):
         process = psutil.Process().parent()
         while process is not None:
-            if process.name().lower().removesuffix(".exe") not in launchers:
+            if re.sub(r"[\d.]*\.exe$", "", process.name().lower()) not in launchers:
                 return int(process.pid)
             process = process.parent()
     return os.getppid()
@@ -186,5 +153,8 @@ def list_open_files(pid: int) -> list[str]:
 
 def _read_process_file(pid: int, name: str) -> str:
     """Return a file of Linux's /proc, or raise OSError if the system or the process has none."""
-    with open(f"/proc/{pid}/{name}", "rb") as file:
-        return os.fsdecode(file.read())
+    if sys.platform == "linux":
+        with open(f"/proc/{pid}/{name}", "rb") as file:
+            return os.fsdecode(file.read())
+    else:  # On Windows, the path would be on the current drive, which may be shared.
+        raise FileNotFoundError(name)

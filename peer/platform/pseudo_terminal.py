@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -16,6 +15,17 @@ if sys.platform != "win32":
 HAS_PSEUDO_TERMINALS = sys.platform != "win32"
 RESIZE = getattr(signal, "SIGWINCH", 0)
 _DEFAULT_SIZE = (24, 80)
+_UNSUPPORTED = "Windows has no pseudo-terminals; use WSL 2"
+
+
+def open_pseudo_terminal() -> tuple[int, int]:
+    """Return the non-blocking controlling end of a new pseudo-terminal, and the program's end."""
+    if sys.platform == "win32":
+        raise OSError(_UNSUPPORTED)
+    else:
+        controller, device = os.openpty()
+        os.set_blocking(controller, False)
+        return controller, device
 
 
 def get_size(descriptor: int) -> tuple[int, int]:
@@ -26,7 +36,10 @@ def get_size(descriptor: int) -> tuple[int, int]:
 
 def set_size(descriptor: int, rows: int, columns: int) -> None:
     """Resize a pseudo-terminal. The caller sends `RESIZE` to the programs that use it."""
-    termios.tcsetwinsize(descriptor, (rows, columns))
+    if sys.platform == "win32":
+        raise OSError(_UNSUPPORTED)
+    else:
+        termios.tcsetwinsize(descriptor, (rows, columns))
 
 
 @contextmanager
@@ -36,22 +49,15 @@ def use_raw_mode(descriptor: int) -> Iterator[None]:
     Unread input is discarded on exit, so that the terminal's replies to a program's queries never
     reach the user's shell.
     """
-    attributes = termios.tcgetattr(descriptor)
-    tty.setraw(descriptor)
-    try:
-        yield
-    finally:
+    if sys.platform == "win32":
+        raise OSError(_UNSUPPORTED)
+    else:
+        attributes = termios.tcgetattr(descriptor)
+        tty.setraw(descriptor)
         try:
-            termios.tcsetattr(descriptor, termios.TCSAFLUSH, attributes)
-        except termios.error as error:  # The terminal has been closed.
-            raise OSError(*error.args) from error
-
-
-@contextmanager
-def shorten_socket_path(path: str) -> Iterator[str]:
-    """Yield another name of a Unix socket, whose address is limited to about 100 bytes."""
-    directory, name = os.path.split(os.path.abspath(path))
-    with tempfile.TemporaryDirectory(prefix="peer-link-", dir="/tmp") as temporary:
-        link = os.path.join(temporary, "d")
-        os.symlink(directory, link)
-        yield os.path.join(link, name)
+            yield
+        finally:
+            try:
+                termios.tcsetattr(descriptor, termios.TCSAFLUSH, attributes)
+            except termios.error as error:  # The terminal has been closed.
+                raise OSError(*error.args) from error

@@ -12,7 +12,11 @@ import subprocess
 import sys
 from contextlib import suppress
 
-from peer.platform.processes import KILL, get_detached_options, signal_process_tree
+from peer.platform.process_trees import (
+    signal_process_tree,
+    start_process_tree,
+)
+from peer.platform.processes import KILL
 from peer.platform.programs import find_program, require_program
 
 _ES_CONTINUOUS = 0x80000000
@@ -49,13 +53,12 @@ class SleepInhibitor:
             self._is_thread_state_set = _set_thread_state(_ES_CONTINUOUS | _ES_SYSTEM_REQUIRED)
         else:
             with suppress(OSError):
-                self._process = subprocess.Popen(
+                self._process = start_process_tree(
                     _build_command(),
                     stdin=subprocess.PIPE,
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL,
                     cwd="/",
-                    **get_detached_options(),
                 )
 
     def release(self) -> None:

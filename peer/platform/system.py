@@ -61,3 +61,11 @@ def list_stop_signals() -> list[int]:
 
     names = ("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK")
     return [getattr(signal, name) for name in names if hasattr(signal, name)]
+
+
+def build_keychain_query(service: str, account: str) -> list[str]:
+    """Return the command that prints a password from the user's keychain, if it is installed."""
+    if sys.platform == "darwin":
+        return ["security", "find-generic-password", "-w", "-s", service, "-a", account]
+    else:
+        return ["secret-tool", "lookup", "service", service, "account", account]

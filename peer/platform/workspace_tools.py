@@ -21,6 +21,10 @@ from contextlib import suppress
 from threading import Thread
 from typing import IO, Any
 
+if sys.platform == "win32":  # Windows has no sandbox, so the installation is always visible.
+    from peer.platform.process_trees import signal_process_tree, start_process_tree
+    from peer.platform.shell import build_shell_command
+
 MAX_OUTPUT_CHARS = 30_000
 MAX_FILE_BYTES = 16 << 20
 FILE_TIMEOUT_S = 60
@@ -86,13 +90,16 @@ class WorkspaceTools:
 
     def shell(self, command: str, timeout_s: int) -> str:
         """Run a command, end the processes that it leaves, and return its output and status."""
-        process = subprocess.Popen(
-            [self._shell_program, "-c", command],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            start_new_session=True,
-        )
+        pipes: dict[str, Any] = {
+            "stdin": subprocess.DEVNULL,
+            "stdout": subprocess.PIPE,
+            "stderr": subprocess.STDOUT,
+        }
+        if sys.platform == "win32":
+            process = start_process_tree(build_shell_command(command), **pipes)
+        else:
+            arguments = [self._shell_program, "-c", command]
+            process = subprocess.Popen(arguments, start_new_session=True, **pipes)
         output = _BoundedOutput()
         reader = Thread(target=output.collect, args=(process.stdout,), daemon=True)
         reader.start()
@@ -103,7 +110,7 @@ class WorkspaceTools:
         finally:
             with suppress(OSError):
                 if sys.platform == "win32":
-                    process.kill()
+                    signal_process_tree(process, signal.SIGTERM)
                 else:
                     os.killpg(process.pid, signal.SIGKILL)
             process.wait()

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any
 
 from peer.platform.programs import find_program, require_program
-from peer.platform.shell import join_command, quote_argument
+from peer.platform.shell import join_posix, quote_posix
 from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.ports import LOOPBACK_HOSTS, build_listener_script
@@ -28,7 +28,7 @@ SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.78"
 TOOL_SOCKET = "tools.sock"  # In the control directory.
 # srt and Claude Code make this directory writable by default, and all their runs share it.
 _SHARED_TEMPORARY_DIRECTORY = "/tmp/claude"
-_HAS_BUBBLEWRAP = sys.platform == "linux"
+HAS_BUBBLEWRAP = sys.platform == "linux"
 # On Linux, srt starts its listeners on the ports 3128 (0C38) and 1080 (0438) in the background, so
 # a command that connects at once would be refused. State 0A is LISTEN.
 _WAIT_FOR_PROXY = """case "${HTTP_PROXY:-}" in *localhost:3128) (
@@ -166,8 +166,8 @@ def export_statements(sandbox: Sandbox) -> str:
     proxied_hosts.update(sandbox.hosts)
     direct_hosts = ",".join(host for host in LOOPBACK_HOSTS if host not in proxied_hosts)
     variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
-    exports = [f"export {name}={quote_argument(value)}\n" for name, value in variables.items()]
-    wait = _WAIT_FOR_PROXY if _HAS_BUBBLEWRAP else ""
+    exports = [f"export {name}={quote_posix(value)}\n" for name, value in variables.items()]
+    wait = _WAIT_FOR_PROXY if HAS_BUBBLEWRAP else ""
     return "".join(exports) + wait + build_listener_script(sandbox.control, sandbox.ports)
 
 
@@ -181,8 +181,8 @@ def _build_script(sandbox: Sandbox, command: Sequence[str]) -> str:
     # status 0 for a command that SIGTERM or SIGINT has ended.
     return (
         f"{export_statements(sandbox)}"
-        f"cd {quote_argument(sandbox.directory)} || exit 126\n"
-        f'{join_command(command)} "$@"\n'
+        f"cd {quote_posix(sandbox.directory)} || exit 126\n"
+        f'{join_posix(command)} "$@"\n'
         "exit $?\n"
     )
 
@@ -200,7 +200,7 @@ def offline_prefix(sandbox: Sandbox, readable: Sequence[str], writable: Sequence
     """
     readable = [*system_directories(), *program_paths(require_program("git")), *readable]
     readable = [path for path in dict.fromkeys(readable) if os.path.exists(path)]
-    if _HAS_BUBBLEWRAP:
+    if HAS_BUBBLEWRAP:
         # Without a network no proxy is needed, and bubblewrap alone starts much faster than srt.
         return _bubblewrap_prefix(sandbox.directory, readable, writable)
     narrowed = replace(

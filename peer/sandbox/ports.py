@@ -15,7 +15,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from threading import BoundedSemaphore, Thread
 
-from peer.platform.shell import quote_argument
+from peer.platform.shell import quote_posix
+from peer.platform.unix_sockets import create_unix_socket
 
 # On macOS a sandbox shares the machine's loopback interface, and can open only all ports or none.
 CAN_FORWARD_PORTS = sys.platform == "linux"
@@ -35,7 +36,7 @@ def build_listener_script(control: str, ports: Sequence[int]) -> str:
     """
     statements = []
     for port in ports:
-        target = quote_argument(f"UNIX-CONNECT:{_locate_socket(control, port)}")
+        target = quote_posix(f"UNIX-CONNECT:{_locate_socket(control, port)}")
         options = f"{port},fork,reuseaddr,backlog={MAX_CONNECTIONS}"
         is_listening = f"grep -q ' 0100007F:{port:04X} 00000000:0000 0A ' /proc/net/tcp"
         # The subshell keeps the listeners out of reach of the command's `wait`. The option -t lets
@@ -63,7 +64,7 @@ def relay_ports(control: str, ports: Sequence[int]) -> Iterator[None]:
     """
     with ExitStack() as stack:
         for port in ports:
-            listener = stack.enter_context(socket.socket(socket.AF_UNIX))
+            listener = stack.enter_context(create_unix_socket())
             listener.bind(_locate_socket(control, port))
             listener.listen(MAX_CONNECTIONS)
             thread = Thread(target=_accept_connections, args=(listener, port), daemon=True)

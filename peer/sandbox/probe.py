@@ -22,13 +22,14 @@ from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
 
+_IS_SUPPORTED = sys.platform in ("linux", "darwin")
+SANDBOX_REMEDY = "run `peer doctor --fix`" if _IS_SUPPORTED else "run the peer in WSL 2"
 _PROBE_TIMEOUT_S = 120
 _INSTALL_TIMEOUT_S = 600
 _LAST_SUCCESS_KEY = "sandbox-probe"
 _NOTICE_KEY = "sandbox"
 _SUCCESS_VALID_MS = HOUR_MS
 # Programs and the packages that provide them.
-_IS_SUPPORTED = sys.platform in ("linux", "darwin")
 _LINUX_PACKAGES = {"bwrap": "bubblewrap", "socat": "socat", "rg": "ripgrep"}
 _MACOS_PACKAGES = {"rg": "ripgrep"}
 _INSTALL_COMMANDS = {
@@ -86,9 +87,7 @@ def update_sandbox_notice(peer: Context, *, is_restricting: bool) -> None:
     with peer.home.transaction(durable=False):
         if is_restricting:
             text = "no sandbox is available, so a task was declined or its agent had no shell"
-            peer.home.notices.open_or_update(
-                _NOTICE_KEY, "warn", text, "run `peer doctor --fix`", now_ms
-            )
+            peer.home.notices.open_or_update(_NOTICE_KEY, "warn", text, SANDBOX_REMEDY, now_ms)
         else:
             peer.home.notices.resolve(_NOTICE_KEY, now_ms)
 
@@ -96,7 +95,7 @@ def update_sandbox_notice(peer: Context, *, is_restricting: bool) -> None:
 def find_missing_programs() -> list[SandboxProblem]:
     """Return a problem for each group of programs that the sandbox needs and cannot find."""
     if not _IS_SUPPORTED:
-        return [SandboxProblem("this operating system has no sandbox", "run the peer in WSL 2")]
+        return [SandboxProblem("this operating system has no sandbox", SANDBOX_REMEDY)]
     problems = []
     packages = _LINUX_PACKAGES if sys.platform == "linux" else _MACOS_PACKAGES
     if missing := [package for program, package in packages.items() if not find_program(program)]:

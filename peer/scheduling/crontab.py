@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
-from peer.platform.shell import join_command, quote_argument
+from peer.platform.shell import join_posix, quote_posix
 from peer.scheduling.cron_fields import CronFields, format_cron_fields
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
@@ -159,7 +159,7 @@ def _build_markers(label: str) -> tuple[str, str]:
 
 
 def _format_command(plan: SchedulePlan) -> str:
-    line = f"{join_command(plan.command)} >>{quote_argument(plan.log)} 2>&1"
+    line = f"{join_posix(plan.command)} >>{quote_posix(plan.log)} 2>&1"
     if any(ord(char) < 32 or ord(char) == 127 for char in line):
         raise UsageError(
             f"{line!r} contains a control character, which a crontab cannot hold; rename that path"

@@ -12,7 +12,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.platform.programs import find_program, restrict_search_path
+from peer.platform.process_trees import NO_WINDOW
+from peer.platform.programs import find_program, resolve_command, restrict_search_path
 from peer.platform.system import get_user_id
 from peer.scheduling.plan import InstallStep, RemoveFile, RunCommand, SchedulerError
 from peer.storage.paths import expand_user_path
@@ -60,7 +61,8 @@ class Host:
             return ToolResult(127, "", f"{argv[0]} is not installed")
         try:
             process = subprocess.run(
-                [tool, *argv[1:]],
+                resolve_command([tool, *argv[1:]]),
+                creationflags=NO_WINDOW,
                 input=b"" if stdin is None else stdin.encode("utf-8", "surrogateescape"),
                 capture_output=True,
                 env=restrict_search_path(self.environment),

@@ -107,6 +107,7 @@ def find_root_commit(root: str, *, timeout_s: float = _GIT_TIMEOUT_S) -> str:
     """Ask git for the first commit of a working tree; return "" if it is not quickly known."""
     import subprocess
 
+    from peer.platform.process_trees import NO_WINDOW
     from peer.platform.programs import find_program
 
     git = find_program("git")
@@ -125,6 +126,7 @@ def find_root_commit(root: str, *, timeout_s: float = _GIT_TIMEOUT_S) -> str:
             env=environment,
             timeout=timeout_s,
             check=True,
+            creationflags=NO_WINDOW,
         )
     except (OSError, subprocess.SubprocessError):
         return ""

@@ -18,7 +18,7 @@ from peer.core import settings
 from peer.core.context import Context, HealthCheck
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
-from peer.platform.shell import quote_argument
+from peer.platform.shell import quote_posix
 from peer.simulation.drive import DriveView
 from peer.simulation.faulty_share import Killed
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 ENGINE = "scripted"  # It is installed on every machine and never executed.
 _SETTINGS = settings.build_settings(
     # Simulated agents run no commands, and a run must not depend on this machine's sandbox.
-    {f"engines.{ENGINE}": quote_argument(sys.executable), "work.sandbox": "off"}
+    {f"engines.{ENGINE}": quote_posix(sys.executable), "work.sandbox": "off"}
     | {f"work.{level}": ENGINE for level in LEVELS}
 )
 StepAction = Callable[[str, str, str, bytes], None]

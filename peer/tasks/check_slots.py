@@ -54,7 +54,7 @@ def open_check_slot(peer: Context, task: Task | None) -> Iterator[CheckSlot]:
     for number in count():
         directory = os.path.join(parent, str(number))
         with lock.try_acquire(parent, f"{number}.lock") as is_locked:
-            if not (is_locked and _clear_slot(directory)):
+            if not (is_locked and _clear_slot(peer, directory)):
                 continue
             name = f"{peer.address}/{task.id if task else '-'}:{peer.entropy.random_bytes(8).hex()}"
             make_private_folder(directory)
@@ -76,13 +76,13 @@ def clean_up_checks(peer: Context) -> None:
     for name in filter(str.isdigit, glob.glob("*", root_dir=parent)):
         with lock.try_acquire(parent, f"{name}.lock") as is_orphaned:
             if is_orphaned:
-                _clear_slot(os.path.join(parent, name))
+                _clear_slot(peer, os.path.join(parent, name))
 
 
-def _clear_slot(directory: str) -> bool:
+def _clear_slot(peer: Context, directory: str) -> bool:
     """End an earlier check's processes, and return whether its directory could be deleted."""
     with suppress(OSError):
-        kill_leftover_processes(Path(directory, _ID_FILE).read_text(encoding="utf-8"))
+        kill_leftover_processes(peer.folder, Path(directory, _ID_FILE).read_text(encoding="utf-8"))
     with suppress(OSError):
         delete_tree(directory)
     return not os.path.lexists(directory)

@@ -17,7 +17,7 @@ from __future__ import annotations
 from typing import Literal
 
 from peer.core.context import Context
-from peer.sandbox.probe import find_sandbox_problem
+from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import permissions
@@ -116,7 +116,7 @@ def describe_missing_sandbox(peer: Context, need: str) -> str:
         peer: The local peer.
         need: The subject of the sentence, such as `a check`.
     """
-    return f"{need} needs a sandbox, and {peer.name} has none; run `peer doctor --fix` there"
+    return f"{need} needs a sandbox, and {peer.name} has none; {SANDBOX_REMEDY} there"
 
 
 def describe_missing_confinement(peer: Context, options: TaskOptions) -> str | None:
@@ -126,4 +126,4 @@ def describe_missing_confinement(peer: Context, options: TaskOptions) -> str | N
     if mode in ("on", "off"):
         return None
     effect = "runs with your full permissions" if mode == "unavailable" else "cannot run commands"
-    return f"warning: no sandbox is available, so this task {effect}; run `peer doctor --fix`"
+    return f"warning: no sandbox is available, so this task {effect}; {SANDBOX_REMEDY}"

@@ -11,6 +11,7 @@ import os
 import stat
 
 from peer.core.clock import SystemClock
+from peer.platform.files import HAS_PERMISSION_BITS
 from peer.sandbox.files import open_untrusted_file
 from peer.tasks.external_content import LfsFile, TreeEntry, format_lfs_pointer
 from peer.tasks.git import BOUNDED_TIMEOUT_S, infer_object_format
@@ -62,7 +63,7 @@ class FileMatcher:
             return None
         with file:
             is_executable = bool(os.fstat(file.fileno()).st_mode & stat.S_IXUSR)
-            if os.name == "posix" and is_executable != (entry.mode == "100755"):
+            if HAS_PERMISSION_BITS and is_executable != (entry.mode == "100755"):
                 return None
             digest = hashlib.new(algorithm, header)
             while chunk := file.read(_CHUNK_BYTES):

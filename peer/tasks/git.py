@@ -23,7 +23,12 @@ from threading import Thread
 from typing import IO
 
 from peer.core.text import one_line
-from peer.platform.processes import KILL, get_detached_options, signal_process_tree
+from peer.platform.process_trees import (
+    NO_WINDOW,
+    signal_process_tree,
+    start_process_tree,
+)
+from peer.platform.processes import KILL
 from peer.platform.programs import absolute_path_entries, find_program
 from peer.sandbox.environment import allowed_environment
 from soma_protocol.errors import SomaError, UsageError
@@ -142,6 +147,7 @@ class Git:
                 capture_output=True,
                 check=False,
                 timeout=COMMAND_TIMEOUT_S,
+                creationflags=NO_WINDOW,
             )
         except subprocess.TimeoutExpired as error:
             # Do not raise GitError, because `query` would report that as an empty answer.
@@ -173,14 +179,13 @@ class Git:
             max_bytes: The limit of the standard output.
             prefix: A command, such as a sandbox, that starts git.
         """
-        process = subprocess.Popen(
+        process = start_process_tree(
             [*prefix, find_git(), *arguments],
             cwd=self._directory,
             env=self._environment,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            **get_detached_options(),
         )
         stdout = bytearray()
         stderr = bytearray()
@@ -281,7 +286,9 @@ def join_paths(paths: Sequence[str]) -> str:
 
 @cache
 def _read_version(path: str) -> tuple[int, ...]:
-    output = subprocess.run([path, "version"], capture_output=True, check=False).stdout
+    output = subprocess.run(
+        [path, "version"], input=b"", capture_output=True, creationflags=NO_WINDOW, check=False
+    ).stdout
     return tuple(int(number) for number in re.findall(rb"\d+", output)[:2])
 
 

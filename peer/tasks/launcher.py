@@ -8,17 +8,22 @@ from __future__ import annotations
 
 import os
 import subprocess
+from contextlib import suppress
 
 from peer.core import lock
 from peer.core.context import Context
 from peer.core.notification_scan import is_scan_due
 from peer.core.settings import AGENT_MARKERS, effective_environment
 from peer.core.version import PEER_COMMAND
-from peer.platform.processes import get_detached_options
-from peer.storage.paths import get_home_root
+from peer.platform.process_trees import (
+    CAN_LEAVE_PROCESS_TREE,
+    start_background_process,
+)
+from peer.storage.paths import get_home_root, write_private
 from peer.tasks.awake import is_awake_worker_needed
 from peer.tasks.environment import (
     ATTEMPT_LOCK,
+    TASK_VARIABLE,
     WAITING_LOCK,
     is_called_by_agent,
     list_open_attempts,
@@ -32,6 +37,7 @@ from peer.tasks.user_environment import remove_agent_values
 from soma_protocol import HOUR_MS
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
+_WORKER_REQUEST = "worker.request"  # In the identity's directory.
 # A daemon may run for weeks, so it must reap its children.
 _started_workers: list[subprocess.Popen[bytes]] = []
 
@@ -48,6 +54,11 @@ def start_worker(peer: Context, attached_task_id: str = "") -> bool:
     """
     if peer.folder is None or not (attached_task_id or _is_worker_needed(peer)):
         return False
+    if os.environ.get(TASK_VARIABLE) and not CAN_LEAVE_PROCESS_TREE:
+        # The new worker would be killed with this task, so the task's worker must start it.
+        with suppress(OSError):
+            write_private(os.path.join(peer.folder, _WORKER_REQUEST), b"")
+        return False
     home = get_home_root(peer.folder)
     environment = dict(effective_environment(os.environ))
     if is_called_by_agent():
@@ -55,7 +66,6 @@ def start_worker(peer: Context, attached_task_id: str = "") -> bool:
     # A worker belongs to the user, even if an agent's `peer do` starts it.
     for name in AGENT_MARKERS:
         environment.pop(name, None)
-    devnull = subprocess.DEVNULL
     # Polling reaps the workers that have exited.
     _started_workers[:] = [worker for worker in _started_workers if worker.poll() is None]
     command = [
@@ -70,19 +80,19 @@ def start_worker(peer: Context, attached_task_id: str = "") -> bool:
         *(["--attached", attached_task_id] if attached_task_id else []),
     ]
     try:
-        process = subprocess.Popen(
-            command,
-            stdin=devnull,
-            stdout=devnull,
-            stderr=devnull,
-            env=environment,
-            cwd=peer.folder,
-            **get_detached_options(),
-        )
+        process = start_background_process(command, peer.folder, environment)
     except OSError:
         return False  # The next tick tries again.
     _started_workers.append(process)
     return True
+
+
+def start_requested_worker(peer: Context) -> None:
+    """Start a worker if a task's process has needed one and could not start it."""
+    if peer.folder is not None:
+        with suppress(OSError):
+            os.unlink(os.path.join(peer.folder, _WORKER_REQUEST))
+            start_worker(peer)
 
 
 def start_parallel_worker(peer: Context) -> None:

@@ -59,7 +59,7 @@ def _clear_orphans(peer: Context, task_id: str) -> None:
     attempt_id, *lines = text.split("\n")
     # A damaged record must not lead to the deletion of anything else.
     directories = [line for line in lines if task_id[:8] in os.path.basename(line)]
-    kill_leftover_processes(attempt_id)
+    kill_leftover_processes(peer.folder, attempt_id)
     _delete_files(peer, task_id, directories)
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from peer.core.context import Context
 from peer.platform.deletion import delete_tree, make_accessible
-from peer.platform.shell import quote_argument
+from peer.platform.shell import quote_posix
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
 from peer.tasks.repository_data import KEEP_UNUSED_MS, PACKAGES, locate_repository_data
@@ -83,7 +83,7 @@ class PackageCache:
         is_expired = not latest.startswith(self._name_generation()[:6])
         if not latest or (is_expired and not self.is_current()):
             return ""
-        source = quote_argument(os.path.join(self.directory, latest, "home"))
+        source = quote_posix(os.path.join(self.directory, latest, "home"))
         # If the generation was removed meanwhile, the copy may be incomplete.
         return (
             f'{{ cp -RPp {source}/. "$HOME" && [ -d {source} ]; }} 2>/dev/null ||'
@@ -99,13 +99,13 @@ class PackageCache:
         """
         make_private_folder(staging)
         staging = os.path.realpath(staging)
-        target = quote_argument(os.path.join(staging, "home"))
+        target = quote_posix(os.path.join(staging, "home"))
         yield (
             f'[ "$status" != 0 ] || (cd "$HOME" && mkdir {target} &&\n'
             f"for name in {' '.join(_CACHED_DIRECTORIES)}; do\n"
             f'  [ -d "$name" ] || continue\n'
             f'  mkdir -p {target}/"$name" && cp -RPp "$name"/. {target}/"$name" || exit\n'
-            f"done && : >{quote_argument(os.path.join(staging, _COMPLETE))})\n"
+            f"done && : >{quote_posix(os.path.join(staging, _COMPLETE))})\n"
         )
         if not os.path.lexists(os.path.join(staging, _COMPLETE)):
             return

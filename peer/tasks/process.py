@@ -1,12 +1,14 @@
 """Run a task's child process, stream its output and kill all of its descendants.
 
-The process inherits a slot lock, so the next worker can tell whether it is still alive. Every
-descendant, even one in another session, has the attempt's ID in its environment and is found by
-that.
+The process is the root of a tree (`peer.platform.process_trees`). Where a tree survives a killed
+worker, it is recorded under the attempt's ID and inherits a slot lock, so the next worker can end
+it and tell whether it is still alive. A descendant that has left the tree is found by the attempt's
+ID in its environment.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -16,14 +18,20 @@ from threading import Thread, Timer
 from typing import IO
 
 from peer.core.clock import sleep_ms
+from peer.platform.process_trees import (
+    delete_group_records,
+    find_recorded_groups,
+    get_process_group,
+    signal_process_group,
+    signal_process_tree,
+    start_process_tree,
+)
 from peer.platform.processes import (
     KILL,
     TERMINATE,
     find_processes_by_variable,
-    get_detached_options,
     is_process_running,
     signal_process,
-    signal_process_tree,
 )
 from peer.tasks.environment import TASK_VARIABLE
 
@@ -33,6 +41,7 @@ _CHUNK_BYTES = 64 * 1024
 _GRACE_S = 5
 _DRAIN_S = 2  # How long after the exit a leftover descendant may keep the output open.
 _STEP_MS = 100
+_GROUP_RECORDS = "process-groups"  # In the identity's directory.
 _STDOUT = 1
 _STDERR = 2
 
@@ -51,8 +60,10 @@ class TaskProcess:
         lock_fd: int | None,
         wrap: Sequence[str] = (),
         on_stderr: Callable[[str], None] | None = None,
+        *,
+        peer_folder: str | None = None,
     ) -> None:
-        """Start the process in a new session.
+        """Start the process as the root of a new tree.
 
         Args:
             command: The program and its arguments.
@@ -62,20 +73,23 @@ class TaskProcess:
             wrap: The `work.wrap` prefix of `command`, which may run the rest as another user.
             on_stderr: Called by `read_lines` with each line of stderr. Without it, stderr is merged
                 into stdout.
+            peer_folder: The directory of the peer that records the process tree, if any.
 
         Raises:
             OSError: The program cannot be started.
         """
-        self._process = subprocess.Popen(
+        self._attempt_id = environment.get(TASK_VARIABLE, "")
+        self._peer_folder = peer_folder
+        self._process = start_process_tree(
             command,
             cwd=folder,
             env=dict(environment),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT if on_stderr is None else subprocess.PIPE,
-            **get_detached_options(lock_fd),
+            lock_fd=lock_fd,
+            record_prefix=locate_group_records(peer_folder, self._attempt_id),
         )
-        self._attempt_id = environment.get(TASK_VARIABLE, "")
         self._wrap = wrap
         self._on_stderr = on_stderr
         self._is_stopping = self._is_stdin_closed = False
@@ -146,10 +160,11 @@ class TaskProcess:
         if chunk:
             self._unfinished_lines[stream] = rest
         for line in lines:
+            text = line.removesuffix(b"\r").decode(errors="replace")
             if stream == _STDOUT:
-                yield line.decode(errors="replace")
+                yield text
             elif self._on_stderr is not None:
-                self._on_stderr(line.decode(errors="replace"))
+                self._on_stderr(text)
         if stream == _STDERR or not lines:
             yield None
 
@@ -160,6 +175,7 @@ class TaskProcess:
 
     def stop(self) -> int:
         """Terminate or kill the process and its descendants, and return its exit code."""
+        is_first_call = not self._is_stopping
         self._is_stopping = True
         if self._process.poll() is None:
             with suppress(subprocess.TimeoutExpired):
@@ -170,7 +186,9 @@ class TaskProcess:
                 self._process.wait(_GRACE_S)
         if self._process.poll() is None:
             self._send_signal(KILL)
-        kill_leftover_processes(self._attempt_id)
+        kill_leftover_processes(self._peer_folder, self._attempt_id)
+        if is_first_call:  # Later, the ID of an empty process group may have been reused.
+            signal_process_tree(self._process, KILL)
         self.write("", last=True)
         with suppress(subprocess.TimeoutExpired):
             return self._process.wait(_GRACE_S)
@@ -185,15 +203,30 @@ class TaskProcess:
         signal_process_tree(self._process, signal_number)
 
 
-def kill_leftover_processes(attempt_id: str) -> None:
-    """Kill all other processes that have an attempt's ID in their environment."""
+def locate_group_records(peer_folder: str | None, attempt_id: str) -> str:
+    """Return the path prefix of an attempt's process group records, or "" if it has none."""
+    if not (peer_folder and attempt_id):
+        return ""
+    name = hashlib.sha256(attempt_id.encode()).hexdigest()[:32]
+    return os.path.join(peer_folder, _GROUP_RECORDS, name)
+
+
+def kill_leftover_processes(peer_folder: str | None, attempt_id: str) -> None:
+    """Kill an attempt's recorded process groups, and all other processes that have its ID."""
     if not attempt_id:
         return
+    records = locate_group_records(peer_folder, attempt_id)
+    group_ids: set[int] = set()
     for signal_number in (TERMINATE, KILL):
         pids = find_processes_by_variable(TASK_VARIABLE, attempt_id)
+        # A group stays listed, because the first signal may end the members that identify it.
+        group_ids.update(find_recorded_groups(records, pids))
+        group_ids = {group for group in group_ids if signal_process_group(group, signal_number)}
         for pid in pids:
-            signal_process(pid, signal_number)
+            if get_process_group(pid) not in group_ids:  # A second signal may abort a clean-up.
+                signal_process(pid, signal_number)
         for _ in range(_GRACE_S * 1000 // _STEP_MS):
-            if not any(map(is_process_running, pids)):
+            if not (any(map(is_process_running, pids)) or find_recorded_groups(records)):
                 break
             sleep_ms(_STEP_MS)
+    delete_group_records(records)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 
 from peer.core.text import one_line
-from peer.platform.programs import find_program
+from peer.platform.programs import find_program, resolve_command
 from peer.tasks.git import COMMAND_TIMEOUT_S
 from peer.tasks.unmerged import UserBranch
 from soma_protocol.errors import SomaError, UsageError
@@ -72,7 +72,7 @@ def _run_gh(command: list[str], stdin: str, directory: str, progress: str) -> st
     """Run `gh` and return the last line of its output. `progress` starts an error message."""
     try:
         process = subprocess.run(
-            command,
+            resolve_command(command),
             cwd=directory,
             input=stdin.encode(errors="replace"),
             capture_output=True,

@@ -9,14 +9,17 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from peer.core.context import Context
 from peer.core.settings import strip_privileged_variables
 from peer.core.text import one_line
-from peer.platform.programs import require_program, restrict_search_path
-from peer.platform.shell import build_shell_command, join_command, split_command
+from peer.platform.programs import (
+    resolve_command,
+    restrict_search_path,
+)
+from peer.platform.shell import build_shell_command, find_posix_shell, join_posix, split_command
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, open_sandbox
@@ -112,7 +115,13 @@ def start_process(
     """
     launch, wrap = resolve_launch(peer, launch, name, lock_fd)
     return TaskProcess(
-        launch.command, launch.directory, launch.environment, lock_fd, wrap, on_stderr
+        launch.command,
+        launch.directory,
+        launch.environment,
+        lock_fd,
+        wrap,
+        on_stderr,
+        peer_folder=peer.folder,
     )
 
 
@@ -121,11 +130,13 @@ def resolve_launch(
 ) -> tuple[Launch, list[str]]:
     """Return the complete command for `start_process`, and the `work.wrap` prefix that it has."""
     environment = restrict_search_path({**launch.environment, TASK_VARIABLE: name})
-    wrap = _resolve_program(split_command(peer.settings.work.wrap), environment)
+    search_path = environment.get("PATH")
+    if wrap := split_command(peer.settings.work.wrap):
+        wrap = resolve_command(wrap, search_path)
     if wrap and lock_fd is not None:
         check_wrap_command(wrap, launch.directory, environment, lock_fd)
     # No argument can contain a NUL character.
-    command = [word.replace("\0", "") for word in _resolve_program(launch.command, environment)]
+    command = [word.replace("\0", "") for word in resolve_command(launch.command, search_path)]
     return Launch([*wrap, *command], launch.directory, environment), wrap
 
 
@@ -216,13 +227,12 @@ def _follow_steps(
 ) -> StepResult:
     timeout_minutes = runner.timeout_minutes
     marker = f"peer-step-{runner.peer.entropy.random_bytes(8).hex()}"
-    script = "".join(_build_script(step, marker) for step in steps)
     last_lines = deque[str](maxlen=MAX_OUTPUT_LINES)
     index = -1
     checked_ms = runner.peer.clock.monotonic_ms()
     deadline_ms = checked_ms + timeout_minutes * _MINUTE_MS
     has_timed_out = False
-    process = start(build_shell_command(script))
+    process = start(build_shell_command(_join_steps(steps, marker)))
     try:
         process.write("", last=True)
         for line in process.read_lines(_POLL_INTERVAL_S):
@@ -254,18 +264,21 @@ def _follow_steps(
     return StepResult(index, status, "\n".join(last_lines)[-MAX_OUTPUT_CHARS:])
 
 
+def _join_steps(steps: Sequence[Step], marker: str) -> str:
+    """Return a script that prints a marker before each step, and ends at the first failure."""
+    if find_posix_shell():
+        return "".join(_build_script(step, marker) for step in steps)
+    step, *later_steps = steps
+    if later_steps or step.before or step.after:
+        raise CheckBlockedError("a repository's commands need `sh`; install Git for Windows")
+    return f"echo {marker}\n{step.command}"
+
+
 def _build_script(step: Step, marker: str) -> str:
     # In a script of several lines, a failure must not be hidden by the success of the last line.
     command = f"set -e\n{step.command}" if "\n" in step.command.strip() else step.command
     return (
         f"echo {marker}\n{step.before}\n"
-        f"{join_command(build_shell_command(command))}\n"
+        f"{join_posix(['sh', '-c', command])}\n"
         f'status=$?\n{step.after}\n[ "$status" = 0 ] || exit "$status"\n'
     )
-
-
-def _resolve_program(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
-    """Replace a command's program by its absolute path; the working directory is not searched."""
-    if not command:
-        return []
-    return [require_program(command[0], environment.get("PATH")), *command[1:]]

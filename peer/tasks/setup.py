@@ -15,7 +15,7 @@ from pathlib import Path, PurePosixPath
 
 from peer.core.context import Context
 from peer.platform.deletion import delete_tree, make_accessible
-from peer.platform.shell import quote_argument
+from peer.platform.shell import quote_posix
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, write_private
@@ -84,7 +84,7 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     make_accessible(listings)
     delete_tree(os.path.join(listings, "after-files"))
     before, after = (
-        _LISTING_SCRIPT.format(prefix=quote_argument(os.path.join(listings, name)))
+        _LISTING_SCRIPT.format(prefix=quote_posix(os.path.join(listings, name)))
         for name in ("before", "after")
     )
     inputs = []

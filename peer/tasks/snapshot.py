@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from peer.platform.deletion import delete_tree, is_real_directory
-from peer.platform.shell import join_command
+from peer.platform.shell import join_posix
 from peer.tasks.bundles import store_pack
 from peer.tasks.external_content import TreeEntry, list_external_content
 from peer.tasks.file_matcher import FileMatcher
@@ -218,7 +218,7 @@ def take_snapshot(
         reader.write_list("submodules", index_changes)
         expanded = [file.entry.path for file in content.lfs_files if files.has_content(file)]
         reader.write_list("expanded", expanded)
-        reader.write_text("exclusions", join_command(map(_format_exclusion, excluded_paths)))
+        reader.write_text("exclusions", join_posix(map(_format_exclusion, excluded_paths)))
         parent_tree = staging.git.resolve_tree(parent)
         output = reader.run(_SCRIPT, directory, "index", SNAPSHOT_PARENT=parent_tree)
     header = _OUTPUT.match(output)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from contextlib import suppress
 from typing import Any
 
@@ -150,8 +149,6 @@ def require_tmux() -> None:
 def _get_install_hint() -> str:
     if not HAS_PSEUDO_TERMINALS:
         return "use WSL, since tmux does not run on Windows"
-    if sys.platform == "darwin":
-        return _PACKAGE_MANAGERS["brew"]
     for manager, command in _PACKAGE_MANAGERS.items():
         if find_program(manager) or find_program(manager, "/usr/bin:/bin:/sbin"):
             return command

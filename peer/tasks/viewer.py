@@ -20,7 +20,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.platform.pseudo_terminal import get_size, shorten_socket_path, use_raw_mode
+from peer.platform.pseudo_terminal import get_size, use_raw_mode
+from peer.platform.unix_sockets import create_unix_socket, shorten_socket_path
 from peer.tasks.screen_filter import ScreenFilter
 from peer.tasks.terminal_state import PANE_SOCKET
 
@@ -42,7 +43,7 @@ _LEAVE_ALTERNATE_SCREEN = b"\x1b[?1049l"
 def listen_for_worker(path: str) -> Iterator[socket.socket]:
     """Listen on a Unix socket, replacing one that a killed viewer has left behind."""
     Path(path).unlink(missing_ok=True)
-    with socket.socket(socket.AF_UNIX) as listener:
+    with create_unix_socket() as listener:
         with shorten_socket_path(path) as address:
             listener.bind(address)
         try:

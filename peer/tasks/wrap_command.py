@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from peer.core.text import one_line
+from peer.platform.process_trees import CAN_INHERIT_LOCKS
 from peer.tasks.environment import TASK_VARIABLE
 from peer.tasks.process import TaskProcess
 
@@ -48,6 +49,8 @@ def check_wrap_command(
     Raises:
         OSError: The wrapper is unusable. The message suggests a fix.
     """
+    if not CAN_INHERIT_LOCKS:
+        raise OSError(0, "work.wrap is not supported on Windows; clear that setting, or use WSL 2")
     command = [*wrap, "sh", "-c", _PROBE_SCRIPT, "sh", environment[TASK_VARIABLE], str(lock_fd)]
     probe = TaskProcess(command, folder, environment, lock_fd, wrap)
     probe.write("", last=True)

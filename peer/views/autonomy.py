@@ -10,6 +10,7 @@ from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_run_policy
 from peer.governance.squads import list_own_squads
+from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import find_tick_runner
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
@@ -215,7 +216,7 @@ def _list_missing_resources(peer: Context) -> Iterator[MissingRequirement]:
         yield MissingRequirement(
             name="sandbox",
             text="there is no sandbox, so tasks for goals cannot run commands",
-            remedy="run `peer doctor --fix`",
+            remedy=SANDBOX_REMEDY,
         )
     if find_tick_runner(peer.folder, peer.identity) is None:
         yield MissingRequirement(

@@ -13,7 +13,9 @@ from contextlib import contextmanager
 from threading import Event, Thread
 
 from peer.core.version import PEER_COMMAND
-from peer.platform.processes import get_detached_options
+from peer.platform.process_trees import (
+    get_detached_options,
+)
 
 RESTART_DELAY_S = 10
 STOP_TIMEOUT_S = 5

@@ -24,6 +24,7 @@ from peer.tasks import confinement, permissions, setup
 from peer.tasks.checks import prepare_additions
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
+from peer.tasks.launcher import start_requested_worker
 from peer.tasks.leases import is_stale_coordinator
 from peer.tasks.methods import Skill, UnusableSkillError, find_skill
 from peer.tasks.open_attempts import record_attempt, record_directory
@@ -238,6 +239,7 @@ class Attempt:
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
         if elapsed_ms >= _HALT_CHECK_INTERVAL_MS:
             self._last_check_ms += elapsed_ms
+            start_requested_worker(self.peer)
             if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
                 # A future retry time declines a remote task, so that it can be reassigned at once.
                 retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.coordinator else 0

@@ -229,7 +229,7 @@ def recover_orphaned_tasks(peer: Context) -> None:
     for slot in sorted({running.slot or 0 for running in peer.home.tasks.list_running()}):
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_orphaned:
             for task in peer.home.tasks.list_running(slot) if is_orphaned else ():
-                kill_leftover_processes(format_attempt_id(peer, task))
+                kill_leftover_processes(peer.folder, format_attempt_id(peer, task))
                 # Reload the task, because its agent may have submitted a result until it was
                 # killed.
                 recover_task(peer, peer.home.tasks.get_by_row_id(task.row_id))

@@ -12,12 +12,11 @@ import os
 import select
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from threading import Thread
 
-from peer.platform.programs import require_program
+from peer.platform.unix_sockets import build_relay_command, create_unix_socket
 from peer.sandbox.launch import TOOL_SOCKET
 
 MAX_CONNECTIONS = 4  # Each one costs a process. Further connections wait for a free place.
@@ -43,12 +42,12 @@ def serve_task_tools(
         OSError: The socket cannot be created, or the relay program is not installed.
     """
     path = os.path.join(directory, TOOL_SOCKET)
-    relay = _build_relay_command(path)
+    relay = build_relay_command(path)
     with suppress(FileNotFoundError):  # The process of an earlier turn may have been killed.
         os.unlink(path)
     # On macOS, closing a listener does not wake the thread that waits for it.
     stop_sender, stop_receiver = socket.socketpair()
-    with socket.socket(socket.AF_UNIX) as listener, stop_sender, stop_receiver:
+    with create_unix_socket() as listener, stop_sender, stop_receiver:
         listener.bind(path)
         listener.listen(MAX_CONNECTIONS)
         listener.setblocking(False)
@@ -62,18 +61,6 @@ def serve_task_tools(
             thread.join()
             with suppress(FileNotFoundError):
                 os.unlink(path)
-
-
-def _build_relay_command(path: str) -> list[str]:
-    """Return a command that connects its stdin and stdout to a socket.
-
-    Our own Python may be hidden from the sandbox. macOS includes `nc`, and the sandbox on Linux
-    itself depends on `socat`.
-    """
-    if sys.platform == "darwin":
-        return ["/usr/bin/nc", "-U", path]
-    # The option -t lets the server answer a client that has finished sending.
-    return [require_program("socat"), "-t", "60", "STDIO", f"UNIX-CONNECT:{path}"]
 
 
 def _serve_connections(

@@ -8,12 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from peer.platform.process_trees import (
+    signal_process_tree,
+    start_process_tree,
+)
 from peer.platform.processes import (
     KILL,
     find_processes_by_variable,
-    get_detached_options,
     is_process_running,
-    signal_process_tree,
     uses_terminal,
 )
 from peer.platform.programs import find_program
@@ -21,11 +23,10 @@ from peer.platform.shell import build_shell_command
 
 
 def test_killing_a_process_tree_also_kills_its_descendants(tmp_path: Path) -> None:
-    with subprocess.Popen(
+    with start_process_tree(
         build_shell_command("sleep 600 & echo $!; wait"),
         env={**os.environ, "TREE": str(tmp_path)},
         stdout=subprocess.PIPE,
-        **get_detached_options(),
     ) as shell:
         assert shell.stdout is not None
         try:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -42,7 +41,7 @@ def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture
 def windows(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the module, but not pathlib or pytest, believe that it runs on Windows."""
-    monkeypatch.setattr(programs, "os", SimpleNamespace(**{**vars(os), "name": "nt"}))
+    monkeypatch.setattr(programs, "_IS_WINDOWS", True)
     monkeypatch.setenv("PATHEXT", ".EXE;;.BAT")
 
 

@@ -248,7 +248,7 @@ def test_git_process_that_commits_task_work_cannot_read_files_outside_the_clone(
     install_program(account, "git", f'#!/bin/sh\n{spy}exec {find_program("git")} "$@"\n')
     for name, value in account.env.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr(launch, "_HAS_BUBBLEWRAP", has_bubblewrap)
+    monkeypatch.setattr(launch, "HAS_BUBBLEWRAP", has_bubblewrap)
     peer = open_peer(*select_identity(str(account.home), "peers", "core", None))
     task = submit.add_task(peer, "Raise the price.", options=TaskOptions(repo=str(repository)))
     run_slot(peer, 0, make_task_runner(0))

@@ -245,7 +245,7 @@ class World:
             mock.patch("peer.platform.sleep.SleepInhibitor.acquire"),
             mock.patch("peer.tasks.awake.is_inhibitor_installed", return_value=False),
             mock.patch.object(queue, "MAX_INTERRUPTIONS", MAX_INTERRUPTIONS),
-            mock.patch.object(launcher, "subprocess", SimpleNamespace(Popen=start, DEVNULL=None)),
+            mock.patch.object(launcher, "start_background_process", start),
         ):
             yield
 

@@ -18,6 +18,7 @@ from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
 from peer.membership.join import JoinResult, join_by_code, join_network
 from peer.platform.shell import quote_argument
+from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import (
     describe_cron,
 )
@@ -196,4 +197,4 @@ def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
         yield "no agent is installed, so it cannot run agent tasks; see `peer engines`"
     if readiness["sandbox_problem"] is not None:
         yield f"the sandbox does not work ({output.sanitize_line(readiness['sandbox_problem'])})"
-        yield "checks and agents' commands need it; next: `peer doctor --fix`"
+        yield f"checks and agents' commands need it; {SANDBOX_REMEDY}"

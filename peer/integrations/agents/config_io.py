@@ -140,7 +140,7 @@ def _copy_metadata(source: str, destination: str) -> None:
     actual = os.stat(destination)
     if (wanted.st_uid, wanted.st_gid) != (actual.st_uid, actual.st_gid):
         try:
-            os.chown(destination, wanted.st_uid, wanted.st_gid)
+            shutil.chown(destination, wanted.st_uid, wanted.st_gid)
         except OSError as error:  # A user namespace reports an unmapped owner as EINVAL.
             raise PermissionError(errno.EPERM, error.strerror) from error
     shutil.copystat(source, destination)

@@ -38,8 +38,16 @@ from peer.integrations.agents.config_io import (
     remove_temporary_file,
     replace_file,
 )
-from peer.platform.processes import KILL, get_detached_options, signal_process_tree
-from peer.platform.programs import require_program, restrict_search_path
+from peer.platform.process_trees import (
+    signal_process_tree,
+    start_process_tree,
+)
+from peer.platform.processes import KILL
+from peer.platform.programs import (
+    get_system_directory,
+    resolve_command,
+    restrict_search_path,
+)
 from peer.platform.shell import join_command
 from peer.storage.paths import make_private_folder, write_private
 from soma_protocol.errors import HomeError
@@ -286,15 +294,14 @@ def _run_program(argv: Sequence[str], environment: Mapping[str, str]) -> str:
     # Pipes would stay open for as long as any background process of the command runs.
     with tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
         try:
-            process = subprocess.Popen(
-                [require_program(argv[0]), *argv[1:]],
+            process = start_process_tree(
+                resolve_command(argv),
                 stdin=subprocess.DEVNULL,
                 stdout=stdout,
                 stderr=stderr,
                 # Agent programs also read and edit the settings of the current project.
-                cwd=os.path.abspath(os.sep),
+                cwd=get_system_directory(),
                 env=restrict_search_path({**os.environ, **environment}),
-                **get_detached_options(),
             )
         except OSError as error:
             raise CommandError(f"cannot run `{command_line}` ({error.strerror})", remedy) from error

@@ -4,6 +4,9 @@ Claude Code, Codex and Gemini CLI read a hook's exit code in the same way: 2 blo
 any other failure is reported and ignored. The shell command therefore translates every failure,
 including a missing interpreter. Before a tool call it exits with 2, because the peer may be halted.
 For other events it exits with 1, because 2 would force the agent to continue its turn.
+
+The command must be in the syntax of the shell that the program uses, because a syntax error does
+not block anything. On Windows that is PowerShell, except that Claude Code prefers Git Bash.
 """
 
 from __future__ import annotations
@@ -15,12 +18,19 @@ from peer.core.version import PEER_COMMAND
 from peer.integrations.agents.config_documents import Json, invalid_file_error
 from peer.integrations.agents.config_files import Placeholders, edit_object
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
-from peer.platform.shell import join_command, quote_argument
+from peer.platform.shell import (
+    HAS_WINDOWS_SHELLS,
+    find_git_shell,
+    join_posix,
+    join_powershell,
+    quote_posix,
+    quote_powershell,
+)
 from soma_protocol.records import record
 
 _OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """
 _LEGACY_SUFFIX = r"2>/dev/null \|\| true"
-_ANY_SUFFIX = rf"(?:{_LEGACY_SUFFIX}|\|\| \{{ printf )"
+_ANY_SUFFIX = rf"(?:{_LEGACY_SUFFIX}|\|\| \{{ printf |if \(\$LASTEXITCODE )"
 
 
 @record
@@ -42,7 +52,7 @@ class HookEntry:
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text with the hook added, or with its command updated in place."""
-        command = _build_command(self.event, placeholders)
+        fields = _build_fields(self.event, placeholders)
 
         def add_hook(events: Json) -> None:
             groups = events.setdefault(self.event, [])
@@ -50,10 +60,11 @@ class HookEntry:
                 raise invalid_file_error(self.file, f"hooks.{self.event} is not a list")
             our_hooks = [hook for group in groups for hook in _find_our_hooks(group)]
             for hook in our_hooks:
-                hook["command"] = command
+                hook.pop("shell", None)
+                hook.update(fields)
             if not our_hooks:
                 matcher = {"matcher": self.matcher} if self.matcher else {}
-                hook = {"type": "command", "command": command, "timeout": self.timeout}
+                hook = {"type": "command", **fields, "timeout": self.timeout}
                 groups.append(matcher | {"hooks": [hook]})
 
         return edit_object(text, self.file, ("hooks",), add_hook)
@@ -88,8 +99,17 @@ def is_our_hook(hook: object) -> bool:
 
 def build_hook_command(event: str, placeholders: Placeholders) -> str:
     """Return the shell command that passes an event to `peer hook`, without failure handling."""
+    join = join_powershell if _uses_powershell(placeholders) else join_posix
+    return join(_list_arguments(event, placeholders))
+
+
+def _list_arguments(event: str, placeholders: Placeholders) -> list[str]:
     options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
-    return join_command([*PEER_COMMAND, "hook", event, *options])
+    return [*PEER_COMMAND, "hook", event, *options]
+
+
+def _uses_powershell(placeholders: Placeholders) -> bool:
+    return HAS_WINDOWS_SHELLS and not (placeholders["agent"] == "claude" and find_git_shell("bash"))
 
 
 def _find_our_hooks(group: Any) -> list[Json]:
@@ -99,7 +119,8 @@ def _find_our_hooks(group: Any) -> list[Json]:
     return [hook for hook in hooks if is_our_hook(hook)]
 
 
-def _build_command(event: str, placeholders: Placeholders) -> str:
+def _build_fields(event: str, placeholders: Placeholders) -> Json:
+    """Return the members of a hook's entry that give its command and its shell."""
     if event in BEFORE_TOOL_EVENTS:
         problem = "cannot check whether this agent is halted, so the tool call is blocked"
         exit_code = 2
@@ -116,5 +137,21 @@ def _build_command(event: str, placeholders: Placeholders) -> str:
         " to repair the hooks, or add --remove to disconnect. If soma-network was uninstalled,"
         f" {removal}"
     )
-    hook = build_hook_command(event, placeholders)
-    return f"{hook} || {{ printf '%s\\n' {quote_argument(message)} >&2; exit {exit_code}; }}"
+    arguments = _list_arguments(event, placeholders)
+    posix = (
+        f"{join_posix(arguments)} ||"
+        f" {{ printf '%s\\n' {quote_posix(message)} >&2; exit {exit_code}; }}"
+    )
+    if not _uses_powershell(placeholders):
+        return {"command": posix}
+    # If the program cannot be started, the variable is unset, which also differs from 0.
+    powershell = (
+        f"{join_powershell(arguments)}; if ($LASTEXITCODE -ne 0)"
+        f" {{ [Console]::Error.WriteLine({quote_powershell(message)}); exit {exit_code} }}"
+    )
+    match placeholders["agent"]:
+        case "claude":
+            return {"command": powershell, "shell": "powershell"}
+        case "codex":
+            return {"command": posix, "commandWindows": powershell}
+    return {"command": powershell}

@@ -28,7 +28,10 @@ from peer.integrations.agents.adapters import select_hook_adapter
 from peer.integrations.agents.adapters.base import Adapter, HookPayload
 from peer.integrations.agents.current_session import find_session_by_handle, find_session_by_process
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
-from peer.platform.processes import find_host_pid, get_detached_options
+from peer.platform.process_trees import (
+    start_background_process,
+)
+from peer.platform.processes import find_host_pid
 from peer.sessions import registry, waking
 from peer.sessions.inbox import mark_shown_as_read
 from peer.sessions.withheld import take_user_notice
@@ -390,8 +393,6 @@ def describe_halt(peer: Context) -> str | None:
 
 def _start_background_tick(peer: InboxApi) -> None:
     """Start a tick in the background unless one started within the last minute."""
-    import subprocess
-
     state = peer.home.state
     now_ms = peer.context.clock.wall_ms()
     if (
@@ -406,12 +407,4 @@ def _start_background_tick(peer: InboxApi) -> None:
     command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
     # The session may have inherited another agent's name, under which this tick would be refused.
     environment = {**os.environ, "PEER_AGENT": peer.address, "PEER_TASK": ""}
-    devnull = subprocess.DEVNULL
-    subprocess.Popen(
-        [*command, "--network", peer.identity.share],
-        stdin=devnull,
-        stdout=devnull,
-        stderr=devnull,
-        env=environment,
-        **get_detached_options(),
-    )
+    start_background_process([*command, "--network", peer.identity.share], peer.folder, environment)

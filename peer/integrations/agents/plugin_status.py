@@ -15,8 +15,17 @@ from peer.core.version import VERSION
 from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.config_documents import ConfigFileError, Json
 from peer.integrations.agents.plugin_systems import PluginStatus, PluginSystem
-from peer.platform.processes import KILL, get_detached_options, signal_process_tree
-from peer.platform.programs import find_program, restrict_search_path
+from peer.platform.process_trees import (
+    signal_process_tree,
+    start_process_tree,
+)
+from peer.platform.processes import KILL
+from peer.platform.programs import (
+    find_program,
+    get_system_directory,
+    resolve_command,
+    restrict_search_path,
+)
 from peer.platform.terminal import is_pipe_empty
 
 QUERY_TIMEOUT_SECONDS = 60
@@ -76,7 +85,7 @@ def query_codex_hooks(agent: AgentProgram) -> list[Json]:
             "params": {"clientInfo": {"name": "peer", "version": VERSION}},
         },
         {"method": "initialized"},
-        {"id": 2, "method": "hooks/list", "params": {"cwds": [os.path.abspath(os.sep)]}},
+        {"id": 2, "method": "hooks/list", "params": {"cwds": [get_system_directory()]}},
     )
     with (
         suppress(OSError, ValueError, LookupError, TypeError, AttributeError),
@@ -138,17 +147,16 @@ def _start_program(
     if program is None:
         raise PluginError(f"`{agent.name}` is not on PATH")
     try:
-        process = subprocess.Popen(
-            [program, *arguments],
+        process = start_process_tree(
+            resolve_command([program, *arguments]),
             stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=stderr,
             # A project's settings must not affect the answer.
-            cwd=directory if os.path.isdir(directory) else os.path.abspath(os.sep),
+            cwd=directory if os.path.isdir(directory) else get_system_directory(),
             env=restrict_search_path(
                 {**os.environ, **agent.directory.read_variables(), **variables}
             ),
-            **get_detached_options(),
         )
     except OSError as error:
         raise PluginError(f"{program} cannot be started ({error.strerror})") from error

@@ -18,7 +18,7 @@ from peer.core.settings import load_settings
 from peer.core.settings_editor import save_setting
 from peer.demo.fixture import NEWCOMER, DemoNetwork, OffsetClock
 from peer.integrations.mcp.server import share_insight
-from peer.platform.shell import quote_argument
+from peer.platform.shell import quote_posix
 from peer.simulation.rng import SeededRng
 from peer.simulation.week import project
 from peer.simulation.week.agents import AgentRun, ScriptedAgent, Tools
@@ -45,7 +45,7 @@ _COORDINATOR = "core"
 _SETTINGS = {
     "schedule.cron": f"0 */{_TICK_HOURS} * * *",
     # A peer offers only engines whose program exists. This one's command is never run.
-    f"engines.{ENGINE}": f"{quote_argument(sys.executable)} --version",
+    f"engines.{ENGINE}": f"{quote_posix(sys.executable)} --version",
     "work.normal": ENGINE,
     # The outcome must not depend on what this machine has installed.
     "work.sandbox": "off",

@@ -12,8 +12,16 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from peer.core.text import one_line
-from peer.platform.processes import KILL, TERMINATE, get_detached_options, signal_process_tree
-from peer.platform.programs import require_program, restrict_search_path
+from peer.platform.process_trees import (
+    CAN_INHERIT_LOCKS,
+    get_detached_options,
+    signal_process_tree,
+)
+from peer.platform.processes import KILL, TERMINATE
+from peer.platform.programs import (
+    resolve_command,
+    restrict_search_path,
+)
 from peer.tasks.environment import TASK_VARIABLE
 from peer.worker.acp.fields import Json
 from peer.worker.engines.acp_job import AGENT_VARIABLE_PREFIX, Job
@@ -55,11 +63,10 @@ class AgentProcess:
         # `create_subprocess_exec` hides the transport, which alone can close the pipes.
         transport, protocol = await loop.subprocess_exec(
             lambda: SubprocessStreamProtocol(MAX_MESSAGE_BYTES, loop),
-            require_program(job.command[0]),
-            *job.command[1:],
+            *resolve_command(job.command),
             cwd=job.directory,
             env=restrict_search_path(environment),
-            close_fds=False,  # The agent inherits the worker's slot lock.
+            close_fds=not CAN_INHERIT_LOCKS,  # The agent inherits the worker's slot lock.
             # The signal that stops the driver must leave it the time to cancel the agent's turn.
             **get_detached_options(),
         )

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import PurePath
 from typing import Final, Protocol
 
-from peer.platform.shell import quote_argument, split_command
+from peer.platform.shell import quote_posix, split_command
 from peer.sandbox.launch import Launch
 from peer.worker.engines.base import Turn
 from peer.worker.engines.gemini import GeminiProfile
@@ -131,10 +131,10 @@ def _build_link_prefix(paths: Sequence[str]) -> list[str]:
     statements = []
     for path in map(PurePath, map(os.path.expanduser, paths)):
         if user_home in path.parents and os.path.exists(path):
-            link = f'"$HOME"/{quote_argument(str(path.relative_to(user_home)))}'
+            link = f'"$HOME"/{quote_posix(str(path.relative_to(user_home)))}'
             statements.append(
                 f'[ -e {link} ] || {{ mkdir -p "$(dirname {link})" && '
-                f"ln -s {quote_argument(str(path))} {link}; }}\n"
+                f"ln -s {quote_posix(str(path))} {link}; }}\n"
             )
     return ["/bin/sh", "-c", f'{"".join(statements)}exec "$@"', "sh"] if statements else []
 

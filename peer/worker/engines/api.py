@@ -81,7 +81,8 @@ class ApiEngine:
             return launch_in_sandbox(turn.sandbox, [*python, script, shell], {})
         if "shell" in names:  # The task runs unconfined.
             environment = {**turn.environment, **turn.server_environment}
-            return Launch([*python, workspace_tools.__file__, shell], turn.folder, environment)
+            command = [*python_command(workspace_tools.__name__), shell]
+            return Launch(command, turn.folder, environment)
         command = [*python_command("peer.worker.api_agent.guarded_tools"), turn.folder, turn.inputs]
         return Launch(command, turn.folder, turn.environment)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -22,7 +21,7 @@ from tomlkit.exceptions import TOMLKitError
 from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
-from peer.sandbox.launch import Launch
+from peer.sandbox.launch import HAS_BUBBLEWRAP, Launch
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.ports import build_listener_script
 from peer.tasks.environment import TASK_VARIABLE
@@ -241,8 +240,8 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
             "domains": dict.fromkeys(sandbox.hosts, "allow"),
             # This lets an allowed host have a private address, as a company's index does. On macOS
             # it would also open every port of this machine.
-            "allow_local_binding": sys.platform == "linux",
-            "dangerously_allow_all_unix_sockets": sys.platform == "linux",
+            "allow_local_binding": HAS_BUBBLEWRAP,
+            "dangerously_allow_all_unix_sockets": HAS_BUBBLEWRAP,
         },
         "allow_login_shell": False,
         "shell_environment_policy.include_only": list(variables | overrides),

@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from peer.platform.programs import MAX_ARGUMENT_BYTES
 from peer.platform.shell import split_command
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.worker.engines.base import Engine, EngineEvent, Turn
@@ -42,7 +43,6 @@ _ERROR_OUTPUT = re.compile(
 )
 _CAUSE_LINES = 3  # Earlier lines of stdout are the agent's own words.
 MAX_OUTPUT_CHARS = 8 * 1024 * 1024  # Only the end of a longer output is kept.
-MAX_ARGUMENT_BYTES = 100_000  # Linux allows 128 KiB per argument.
 _LONG_PROMPT = (
     "Your task is too long for a command line. Read all of it from standard input or from the file"
     " {}, and do it."

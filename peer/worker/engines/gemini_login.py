@@ -13,7 +13,6 @@ import os
 import re
 import socket
 import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -23,6 +22,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from peer.core.json_editor import JsonError, parse_json
 from peer.platform.programs import find_program
+from peer.platform.system import build_keychain_query
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
@@ -225,16 +225,12 @@ def _read_file_keychain(directory: Path) -> str:
 
 
 def _read_system_keychain(directory: Path) -> str:
-    if sys.platform == "darwin":
-        program = find_program("security")
-        arguments = ["find-generic-password", "-w", "-s", _KEYCHAIN_SERVICE, "-a"]
-    else:
-        program = find_program("secret-tool")
-        arguments = ["lookup", "service", _KEYCHAIN_SERVICE, "account"]
+    name, *arguments = build_keychain_query(_KEYCHAIN_SERVICE, _KEYCHAIN_ACCOUNT)
+    program = find_program(name)
     if program is None:
         return ""
     return subprocess.run(
-        [program, *arguments, _KEYCHAIN_ACCOUNT],
+        [program, *arguments],
         cwd=directory,
         stdin=subprocess.DEVNULL,
         capture_output=True,

@@ -21,7 +21,7 @@ from typing import Any
 from peer.core.clock import SystemClock
 from peer.core.json_editor import JsonError, parse_json
 from peer.core.settings import strip_privileged_variables
-from peer.platform.programs import require_program
+from peer.platform.programs import resolve_command
 from peer.sandbox.launch import Launch
 from peer.tasks.opencode_login import (
     OpencodeLogin,
@@ -227,7 +227,7 @@ def _renew_login(login: OpencodeLogin, home: str) -> None:
     }
     with suppress(subprocess.TimeoutExpired):
         subprocess.run(
-            [require_program(OpencodeProfile.program), "run", "Reply with OK."],
+            resolve_command([OpencodeProfile.program, "run", "Reply with OK."]),
             cwd=home,
             env=environment,
             stdin=subprocess.DEVNULL,

@@ -19,6 +19,7 @@ from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.endpoints import allow_endpoints
 from peer.sandbox.launch import Launch, launch_in_sandbox
+from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.storage.paths import make_private_folder
 from peer.tasks.paths import AGENT_LOGIN
 from peer.worker.engines.base import Turn
@@ -95,7 +96,7 @@ def launch_whole_agent(turn: Turn, command: Sequence[str], setup: AgentSetup) ->
     sandbox = turn.sandbox
     if turn.sandbox_mode == "no-shell" and turn.access_level != "answer":
         # The program's file tools would reach all of the user's files.
-        raise UsageError("this engine needs a sandbox, and there is none; run `peer doctor --fix`")
+        raise UsageError(f"this engine needs a sandbox, and there is none; {SANDBOX_REMEDY}")
     if sandbox is None:
         return Launch(command, turn.folder, {**turn.program_environment(), **setup.variables})
     program = require_program(command[0], sandbox.environment.get("PATH"))

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.platform.shell import quote_argument
+from peer.platform.shell import quote_posix
 from peer.sandbox.launch import Launch
 from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent, Turn
@@ -64,7 +64,7 @@ class ClaudeInterface:
         self._file = None
         for _ in self.read_events():  # Earlier turns count only for the totals.
             pass
-        save_status = f"/bin/cat > {quote_argument(str(self._status_path))}"
+        save_status = f"/bin/cat > {quote_posix(str(self._status_path))}"
         settings: Json = {"statusLine": {"type": "command", "command": save_status}}
         if turn.program_environment().get("ANTHROPIC_API_KEY"):
             # Unlike `--print`, the interface ignores this variable until the user approves it.

@@ -221,7 +221,12 @@ class _InterfaceRun:
             launch = Launch(launch.command, launch.directory, environment)
             launch, _ = resolve_launch(self._peer, launch, attempt.name, attempt.lock_fd)
             screen = Screen(
-                launch, attempt.lock_fd, self._viewer, greeting["size"], self._peer.clock
+                launch,
+                attempt.lock_fd,
+                self._viewer,
+                greeting["size"],
+                self._peer.clock,
+                peer_folder=self._peer.folder,
             )
             stack.callback(self._read_events)  # The program saves its usage as it exits.
             stack.callback(screen.stop)

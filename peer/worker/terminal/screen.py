@@ -17,18 +17,16 @@ from contextlib import suppress
 from typing import Any
 
 from peer.core.clock import Clock
-from peer.platform.processes import (
-    KILL,
-    TERMINATE,
-    find_processes_by_variable,
-    get_detached_options,
-    signal_process,
+from peer.platform.process_trees import (
     signal_process_tree,
+    start_process_tree,
 )
-from peer.platform.pseudo_terminal import RESIZE, set_size, shorten_socket_path
+from peer.platform.processes import KILL, TERMINATE, find_processes_by_variable, signal_process
+from peer.platform.pseudo_terminal import RESIZE, open_pseudo_terminal, set_size
+from peer.platform.unix_sockets import create_unix_socket, shorten_socket_path
 from peer.sandbox.launch import Launch
 from peer.tasks.environment import TASK_VARIABLE
-from peer.tasks.process import kill_leftover_processes
+from peer.tasks.process import kill_leftover_processes, locate_group_records
 from peer.tasks.viewer import CHUNK_BYTES
 
 _MAX_BUFFER_BYTES = 1 << 20  # Beyond this, the sender has to wait.
@@ -46,7 +44,7 @@ def connect_viewer(path: str) -> tuple[socket.socket, dict[str, Any]] | None:
     """Return a connection to a viewer and its first message, or None if none is listening."""
     if not os.path.exists(path):
         return None
-    connection = socket.socket(socket.AF_UNIX)
+    connection = create_unix_socket()
     try:
         connection.settimeout(_GREETING_TIMEOUT_S)
         with shorten_socket_path(path) as address:
@@ -75,6 +73,8 @@ class Screen:
         viewer: socket.socket,
         size: tuple[int, int],
         clock: Clock,
+        *,
+        peer_folder: str | None = None,
     ) -> None:
         """Start the program.
 
@@ -84,29 +84,31 @@ class Screen:
             viewer: The connection from `connect_viewer`, which the caller closes.
             size: The rows and columns of the viewer's terminal.
             clock: The clock for `output_ms`.
+            peer_folder: The directory of the peer that records the process tree, if any.
 
         Raises:
             OSError: The program cannot be started.
         """
-        self._terminal, device = os.openpty()
+        self._attempt_id = launch.environment[TASK_VARIABLE]
+        self._peer_folder = peer_folder
+        self._terminal, device = open_pseudo_terminal()
         try:
             set_size(self._terminal, *size)
-            self._process = subprocess.Popen(
+            self._process = start_process_tree(
                 launch.command,
                 cwd=launch.directory,
                 env=dict(launch.environment),
                 stdin=device,
                 stdout=device,
                 stderr=device,
-                **get_detached_options(lock_fd),
+                lock_fd=lock_fd,
+                record_prefix=locate_group_records(peer_folder, self._attempt_id),
             )
         except OSError:
             os.close(self._terminal)
             raise
         finally:
             os.close(device)
-        os.set_blocking(self._terminal, False)
-        self._attempt_id = launch.environment[TASK_VARIABLE]
         self._viewer = viewer
         self._clock = clock
         self._is_terminal_open = True
@@ -198,7 +200,7 @@ class Screen:
         while self.exit_code is None and self._clock.monotonic_ms() < deadline_ms:
             self.relay(50)
         os.close(self._terminal)
-        kill_leftover_processes(self._attempt_id)
+        kill_leftover_processes(self._peer_folder, self._attempt_id)
         if self.exit_code is None:
             signal_process_tree(self._process, KILL)
             with suppress(subprocess.TimeoutExpired):

@@ -34,6 +34,7 @@ _IS_BUSY_BY_STATUS = {"idle": False, "shell": False, "busy": True, "waiting": Tr
 _MANAGED_SETTINGS_FILES = (
     "/etc/claude-code/managed-settings.json",
     "/Library/Application Support/ClaudeCode/managed-settings.json",
+    "C:/Program Files/ClaudeCode/managed-settings.json",
 )
 
 
@@ -72,13 +73,13 @@ class ClaudeAdapter(Adapter):
 
     def list_wakers(self) -> Sequence[Waker]:
         """Return the monitor if it is running, and the socket if the session has one."""
-        import socket
+        from peer.platform.unix_sockets import HAS_UNIX_SOCKETS
 
         wakers = []
         if monitor.is_running(self.folder, self._host_pid):
             wake = partial(monitor.post_notice, self.folder, self._host_pid)
             wakers.append(Waker("plugin monitor", wake))
-        if hasattr(socket, "AF_UNIX") and os.environ.get("CLAUDE_CODE_MESSAGING_SOCKET"):
+        if HAS_UNIX_SOCKETS and os.environ.get("CLAUDE_CODE_MESSAGING_SOCKET"):
             wakers.append(Waker("session socket", _send_to_socket))
         if not wakers:
             raise WakeError("the plugin's monitor is not running, and the session has no socket")
@@ -109,13 +110,13 @@ class ClaudeAdapter(Adapter):
 
 def _send_to_socket(notice: str) -> None:
     """Write a notice to the session's socket, which acknowledges nothing."""
-    import socket
+    from peer.platform.unix_sockets import create_unix_socket
 
     requests = (
         {"type": "auth", "token": os.environ.get("CLAUDE_CODE_MESSAGING_TOKEN", "")},
         {"type": "user", "message": {"role": "user", "content": notice}},
     )
-    with socket.socket(socket.AF_UNIX) as connection:
+    with create_unix_socket() as connection:
         connection.settimeout(_SOCKET_TIMEOUT_S)
         connection.connect(os.environ["CLAUDE_CODE_MESSAGING_SOCKET"])
         connection.sendall("".join(f"{json.dumps(request)}\n" for request in requests).encode())

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from peer.core.version import VERSION
 from peer.integrations.agents.adapters.codex_transcript import bypasses_prompts
+from peer.platform.unix_sockets import create_unix_socket
 
 if TYPE_CHECKING:
     from websocket import WebSocket
@@ -147,7 +147,7 @@ def connect_daemon(codex_home: str) -> Iterator[DaemonClient]:
     # The link's own path may exceed the length limit of a socket address.
     path = os.path.realpath(os.path.join(codex_home, SOCKET_PATH))
     try:
-        with closing(socket.socket(socket.AF_UNIX)) as stream:
+        with closing(create_unix_socket()) as stream:
             stream.settimeout(_TIMEOUT_S)
             stream.connect(path)
             connection = create_connection(

@@ -32,7 +32,7 @@ from peer.integrations.agents.adapters.codex_daemon import (
 from peer.integrations.agents.catalog import AGENTS
 from peer.integrations.agents.plugin_status import PluginError, query_codex_hooks
 from peer.platform.processes import find_host_pid, list_open_files, read_command_line
-from peer.platform.programs import require_program
+from peer.platform.programs import resolve_command
 
 _TERMINAL_SERVER_NAME = "codex_tui"  # Each terminal serves its threads some tools on a local port.
 _LOCK_DIRECTORY = "thread-writer-locks"  # It has a file for each loaded thread.
@@ -272,7 +272,7 @@ class FileThread:
     def _wake(self, notice: str) -> None:
         try:
             subprocess.run(
-                [require_program("codex"), "queue", "--thread", self._id, "--message", notice],
+                resolve_command(["codex", "queue", "--thread", self._id, "--message", notice]),
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 env={**os.environ, "CODEX_HOME": self._codex_home},

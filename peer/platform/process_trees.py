@@ -1,0 +1,226 @@
+"""Start a child as the root of its own process tree, and end that tree later.
+
+On Windows, a tree is a Job Object, which ends with the process that started it. Windows cannot ask
+a program without a window to exit, so both signals end the tree at once.
+
+Elsewhere, a tree is a process group, which survives its starter. It can be recorded in an empty
+file named `PREFIX.PID:START`, which the tree inherits open and locked. The data is in the name
+because the tree cannot change that. PIDs are reused, so `find_recorded_groups` requires evidence
+that a group is still the recorded one.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import subprocess
+import sys
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NoReturn
+from weakref import WeakKeyDictionary
+
+from peer.platform.locks import is_locked, try_lock
+from peer.platform.processes import describe_process, is_process_running, list_open_files, list_pids
+from peer.platform.shell import CMD_OPTIONS
+
+CAN_LEAVE_PROCESS_TREE = sys.platform != "win32"
+CAN_INHERIT_LOCKS = sys.platform != "win32"
+
+if sys.platform == "win32":
+    from peer.platform.job_objects import CREATE_SUSPENDED, JobObject
+
+    # Without these `creationflags`, each child of a process without a console opens a window.
+    NO_WINDOW = subprocess.CREATE_NO_WINDOW
+    _DETACHED = NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP
+    _jobs: WeakKeyDictionary[subprocess.Popen[bytes], JobObject] = WeakKeyDictionary()
+else:
+    NO_WINDOW = 0
+
+
+def get_detached_options() -> dict[str, Any]:
+    """Return the `Popen` options that separate a child from the terminal and its Ctrl-C."""
+    if sys.platform == "win32":
+        return {"creationflags": _DETACHED}
+    else:
+        return {"start_new_session": True}
+
+
+def get_process_group_options() -> dict[str, Any]:
+    """Return the `Popen` options for a child that shares the terminal, but not its Ctrl-C."""
+    if sys.platform == "win32":
+        has_console = sys.__stderr__ is not None
+        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP if has_console else _DETACHED}
+    else:
+        return {"process_group": 0}
+
+
+def start_process_tree(
+    command: Sequence[str], *, lock_fd: int | None = None, record_prefix: str = "", **options: Any
+) -> subprocess.Popen[bytes]:
+    """Start a detached child that `signal_process_tree` can end with all of its descendants.
+
+    Args:
+        command: A result of `resolve_command`.
+        lock_fd: The descriptor of a lock for the child to inherit, if `CAN_INHERIT_LOCKS`.
+        record_prefix: The start of the path at which the process group is recorded, if any.
+        options: Further options of `Popen`.
+
+    Raises:
+        OSError: The program cannot be started.
+    """
+    if sys.platform == "win32":
+        job = JobObject()
+        flags = _DETACHED | CREATE_SUSPENDED
+        process = subprocess.Popen(format_windows_command(command), creationflags=flags, **options)
+        try:
+            job.adopt_process(process.pid)
+        except OSError:
+            with process:
+                process.kill()
+            raise
+        _jobs[process] = job
+        return process
+    else:
+        record_fd = _create_record(record_prefix) if record_prefix else None
+        inherited = [descriptor for descriptor in (lock_fd, record_fd) if descriptor is not None]
+        try:
+            process = subprocess.Popen(
+                command, start_new_session=True, pass_fds=inherited, **options
+            )
+            if record_fd is not None:
+                with suppress(OSError):
+                    os.rename(record_prefix, f"{record_prefix}.{describe_process(process.pid)}")
+        finally:
+            if record_fd is not None:
+                os.close(record_fd)
+                with suppress(OSError):
+                    os.unlink(record_prefix)
+        return process
+
+
+def format_windows_command(command: Sequence[str]) -> str:
+    """Return the command line of a Windows process. Only cmd.exe knows no escaped quotes."""
+    if tuple(command[1:-1]) == CMD_OPTIONS:
+        return f'{subprocess.list2cmdline(command[:-1])} "{command[-1]}"'
+    return subprocess.list2cmdline(command)
+
+
+def start_background_process(
+    command: Sequence[str], directory: str | None, environment: Mapping[str, str]
+) -> subprocess.Popen[bytes]:
+    """Start a child without input or output that outlives this process and its terminal.
+
+    Raises:
+        OSError: The program cannot be started.
+    """
+    options: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+    options |= {"cwd": directory, "env": environment}
+    if sys.platform == "win32":
+        # An SSH server or an editor may run this process in a job, and may forbid leaving it.
+        with suppress(PermissionError):
+            flags = _DETACHED | subprocess.CREATE_BREAKAWAY_FROM_JOB
+            return subprocess.Popen(command, creationflags=flags, **options)
+    return subprocess.Popen(command, **options, **get_detached_options())
+
+
+def replace_process(command: Sequence[str]) -> NoReturn:
+    """Run a command in place of this process, so that the parent gets its exit code."""
+    if sys.platform == "win32":
+        # There, `execv` would report success at once, and split arguments at their spaces.
+        flags = 0 if sys.__stderr__ else NO_WINDOW
+        os._exit(subprocess.call(command, creationflags=flags))
+    else:
+        os.execv(command[0], list(command))
+
+
+def signal_process_tree(process: subprocess.Popen[bytes], signal_number: int) -> None:
+    """Signal a child and its descendants, ignoring those that have already exited.
+
+    Args:
+        process: A result of `start_process_tree`. A child with `get_detached_options` is accepted
+            too, but on Windows its descendants then end only with the caller's own tree.
+        signal_number: `TERMINATE` or `KILL`.
+    """
+    if sys.platform == "win32":
+        with suppress(OSError):
+            (_jobs.get(process) or process).terminate()
+    else:
+        signal_process_group(process.pid, signal_number)
+
+
+def signal_process_group(group_id: int, signal_number: int) -> bool:
+    """Signal a process group other than the caller's, and return whether that worked."""
+    if sys.platform != "win32" and group_id > 1 and group_id != os.getpgrp():
+        with suppress(OSError):
+            os.killpg(group_id, signal_number)
+            return True
+    return False
+
+
+def get_process_group(pid: int) -> int | None:
+    """Return the ID of a process's group, or None if it has exited or the system has no groups."""
+    if sys.platform != "win32":
+        with suppress(OSError):
+            return os.getpgid(pid)
+    return None
+
+
+def find_recorded_groups(record_prefix: str, known_pids: Collection[int] = ()) -> list[int]:
+    """Return the IDs of the recorded process groups that are still running.
+
+    A group counts if its leader has the recorded start time, or if a member has the record open or
+    is known. Where the process table is hidden, it counts while the record's lock is held.
+
+    Args:
+        record_prefix: The prefix that was passed to `start_process_tree`.
+        known_pids: Processes that are known to descend from the recorded ones.
+    """
+    group_ids = []
+    for path in _list_records(record_prefix):
+        leader = path.rpartition(".")[2]
+        pid, _, start_time = leader.partition(":")
+        if not (pid.isdecimal() and signal_process_group(group_id := int(pid), 0)):
+            continue
+        if not start_time:
+            is_recorded = _is_record_locked(path)
+        else:
+            is_recorded = any(
+                member in known_pids
+                or describe_process(member) == leader
+                or os.path.realpath(path) in list_open_files(member)
+                for member in list_pids()
+                if get_process_group(member) == group_id and is_process_running(member)
+            )
+        if is_recorded:
+            group_ids.append(group_id)
+    return group_ids
+
+
+def delete_group_records(record_prefix: str) -> None:
+    """Delete the records that `start_process_tree` has created with a prefix."""
+    for path in (record_prefix, *_list_records(record_prefix)):
+        with suppress(OSError):
+            os.unlink(path)
+
+
+def _list_records(prefix: str) -> list[str]:
+    return glob.glob(f"{glob.escape(prefix)}.*") if prefix else []
+
+
+def _create_record(path: str) -> int | None:
+    """Create and lock a record. Return None if that fails, since a full disk must stop no task."""
+    try:
+        os.makedirs(os.path.dirname(path), 0o700, exist_ok=True)
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError:
+        return None
+    with suppress(OSError):
+        try_lock(descriptor)
+    return descriptor
+
+
+def _is_record_locked(path: str) -> bool:
+    with suppress(OSError), open(path, "rb") as file:
+        return is_locked(file.fileno())
+    return False
