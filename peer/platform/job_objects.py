@@ -13,8 +13,6 @@ import time
 import weakref
 from ctypes import wintypes
 
-assert sys.platform == "win32"
-
 CREATE_SUSPENDED = 0x4
 _BASIC_ACCOUNTING_INFORMATION = 1
 _EXTENDED_LIMIT_INFORMATION = 9
@@ -22,11 +20,6 @@ _LIMIT_KILL_ON_JOB_CLOSE = 0x2000
 _PROCESS_ACCESS = 0x1 | 0x100 | 0x800  # TERMINATE, SET_QUOTA and SUSPEND_RESUME.
 _EXIT_TIMEOUT_S = 5
 _POLL_INTERVAL_S = 0.02
-
-_kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
-_kernel32.CreateJobObjectW.restype = wintypes.HANDLE
-_kernel32.OpenProcess.restype = wintypes.HANDLE
-_ntdll = ctypes.WinDLL("ntdll")
 
 
 class _ExtendedLimits(ctypes.Structure):
@@ -55,48 +48,57 @@ class _Accounting(ctypes.Structure):
     )
 
 
-class JobObject:
-    """A job whose processes end with this object at the latest. Failures raise OSError."""
+if sys.platform == "win32":
+    _kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
+    _kernel32.CreateJobObjectW.restype = wintypes.HANDLE
+    _kernel32.OpenProcess.restype = wintypes.HANDLE
+    _ntdll = ctypes.WinDLL("ntdll")
 
-    def __init__(self) -> None:
-        self._handle = wintypes.HANDLE(_require_success(_kernel32.CreateJobObjectW(None, None)))
-        weakref.finalize(self, _kernel32.CloseHandle, self._handle)
-        limits = _ExtendedLimits(flags=_LIMIT_KILL_ON_JOB_CLOSE)
-        buffer = (ctypes.byref(limits), ctypes.sizeof(limits))
-        _require_success(
-            _kernel32.SetInformationJobObject(self._handle, _EXTENDED_LIMIT_INFORMATION, *buffer)
-        )
+    class JobObject:
+        """A job whose processes end with this object at the latest. Failures raise OSError."""
 
-    def adopt_process(self, pid: int) -> None:
-        """Add and resume a child that `CREATE_SUSPENDED` has kept from starting any process."""
-        process = wintypes.HANDLE(_require_success(_kernel32.OpenProcess(_PROCESS_ACCESS, 0, pid)))
-        try:
-            _require_success(_kernel32.AssignProcessToJobObject(self._handle, process))
-            # `subprocess` has closed the handle that ResumeThread would need.
-            if status := _ntdll.NtResumeProcess(process):
-                raise ctypes.WinError(_ntdll.RtlNtStatusToDosError(status))
-        finally:
-            _kernel32.CloseHandle(process)
-
-    def terminate(self) -> None:
-        """End all processes, and wait for them, because their open files cannot be deleted."""
-        _require_success(_kernel32.TerminateJobObject(self._handle, 1))
-        deadline_s = time.monotonic() + _EXIT_TIMEOUT_S
-        while self._count_processes() and time.monotonic() < deadline_s:
-            time.sleep(_POLL_INTERVAL_S)
-
-    def _count_processes(self) -> int:
-        accounting = _Accounting()
-        buffer = (ctypes.byref(accounting), ctypes.sizeof(accounting), None)
-        _require_success(
-            _kernel32.QueryInformationJobObject(
-                self._handle, _BASIC_ACCOUNTING_INFORMATION, *buffer
+        def __init__(self) -> None:
+            self._handle = wintypes.HANDLE(_require_success(_kernel32.CreateJobObjectW(None, None)))
+            weakref.finalize(self, _kernel32.CloseHandle, self._handle)
+            limits = _ExtendedLimits(flags=_LIMIT_KILL_ON_JOB_CLOSE)
+            buffer = (ctypes.byref(limits), ctypes.sizeof(limits))
+            _require_success(
+                _kernel32.SetInformationJobObject(
+                    self._handle, _EXTENDED_LIMIT_INFORMATION, *buffer
+                )
             )
-        )
-        return int(accounting.active_processes)
 
+        def adopt_process(self, pid: int) -> None:
+            """Add and resume a child that `CREATE_SUSPENDED` has kept from starting others."""
+            process = wintypes.HANDLE(
+                _require_success(_kernel32.OpenProcess(_PROCESS_ACCESS, 0, pid))
+            )
+            try:
+                _require_success(_kernel32.AssignProcessToJobObject(self._handle, process))
+                # `subprocess` has closed the handle that ResumeThread would need.
+                if status := _ntdll.NtResumeProcess(process):
+                    raise ctypes.WinError(_ntdll.RtlNtStatusToDosError(status))
+            finally:
+                _kernel32.CloseHandle(process)
 
-def _require_success(result: int | None) -> int:
-    if not result:
-        raise ctypes.WinError(ctypes.get_last_error())
-    return result
+        def terminate(self) -> None:
+            """End all processes and wait, because their open files cannot be deleted."""
+            _require_success(_kernel32.TerminateJobObject(self._handle, 1))
+            deadline_s = time.monotonic() + _EXIT_TIMEOUT_S
+            while self._count_processes() and time.monotonic() < deadline_s:
+                time.sleep(_POLL_INTERVAL_S)
+
+        def _count_processes(self) -> int:
+            accounting = _Accounting()
+            buffer = (ctypes.byref(accounting), ctypes.sizeof(accounting), None)
+            _require_success(
+                _kernel32.QueryInformationJobObject(
+                    self._handle, _BASIC_ACCOUNTING_INFORMATION, *buffer
+                )
+            )
+            return int(accounting.active_processes)
+
+    def _require_success(result: int | None) -> int:
+        if not result:
+            raise ctypes.WinError(ctypes.get_last_error())
+        return result

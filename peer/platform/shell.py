@@ -11,6 +11,7 @@ The syntax depends on the reader of the command line:
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shlex
@@ -21,6 +22,7 @@ from peer.platform.programs import find_program, get_system_directory
 
 HAS_WINDOWS_SHELLS = sys.platform == "win32"
 CMD_OPTIONS = ("/d", "/v:off", "/s", "/c")  # No AutoRun, no `!`, and the script is in quotes.
+_MAX_MSYS_ARGUMENT_CHARS = 8_000  # Git's `sh` silently drops the end of a longer argument.
 # PowerShell splits a bare option at a dot or a colon, and expands a leading `@` or `~`.
 _BARE_WINDOWS_WORD = r"[\w./\\][\w./\\:@+~-]*|--?\w[\w-]*"
 # One of the two shells interprets these inside double quotes. PowerShell accepts curly quotes.
@@ -107,7 +109,11 @@ def find_posix_shell() -> str | None:
 
 
 def build_shell_command(script: str) -> list[str]:
-    """Return the command that runs a script. Start it with `start_process_tree`."""
+    """Return the command that runs a script. Start it with `start_process_tree`.
+
+    Raises:
+        OSError: The script is too long.
+    """
     shell = find_posix_shell()
     if shell is None:
         # cmd.exe would ignore all lines but the first.
@@ -125,4 +131,6 @@ def _protect_from_msys(script: str) -> str:
     if "\\\\" in script:
         escaped = quote_posix(script.replace("\\", "\\0134"))
         script = f'eval "$(printf %b {escaped})"'
+    if len(script) > _MAX_MSYS_ARGUMENT_CHARS:
+        raise OSError(errno.E2BIG, "the command is too long for Windows; put it in a file", "sh")
     return f" {script}"

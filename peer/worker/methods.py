@@ -159,10 +159,10 @@ _BUILTIN_RUNNERS = {
 def _run_command(attempt: Attempt) -> AttemptOutcome:
     """Run a shell task or one of the owner's programs. Its output is the result."""
     task = attempt.task
-    command = (
-        build_shell_command(task.text) if task.method == SHELL else _get_method_command(attempt)
-    )
     try:
+        command = (
+            build_shell_command(task.text) if task.method == SHELL else _get_method_command(attempt)
+        )
         with (
             attempt.open_sandbox(command)
             if _is_command_confined(task)
@@ -170,7 +170,7 @@ def _run_command(attempt: Attempt) -> AttemptOutcome:
         ):
             return _collect_output(attempt, command, sandbox)
     except OSError as error:
-        program = error.filename or command[0]
+        program = error.filename or task.method
         return AttemptOutcome(error=f"cannot run {program} ({error.strerror})", is_permanent=True)
 
 

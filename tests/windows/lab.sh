@@ -88,6 +88,10 @@ install_git() {
   for name in git git-upload-pack git-receive-pack; do
     cp "$lab/git.exe" "$drive_c/Git/bin/$name.exe"
   done
+  # brush, a POSIX shell with built-in file utilities, takes the place of the MSYS2 shell.
+  python3 -m pip install -qq --no-deps --target "$scratch/brush" --only-binary=:all: \
+    --platform win_amd64 brush-bin==0.4.0
+  cp "$scratch/brush/bin/brush.exe" "$drive_c/Git/bin/sh.exe"
   run_program git config --system core.autocrlf true # The default of the Git for Windows installer.
 }
 
