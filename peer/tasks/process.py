@@ -60,7 +60,6 @@ class TaskProcess:
         lock_fd: int | None,
         wrap: Sequence[str] = (),
         on_stderr: Callable[[str], None] | None = None,
-        *,
         peer_folder: str | None = None,
     ) -> None:
         """Start the process as the root of a new tree.

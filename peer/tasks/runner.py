@@ -121,7 +121,7 @@ def start_process(
         lock_fd,
         wrap,
         on_stderr,
-        peer_folder=peer.folder,
+        peer.folder,
     )
 
 
