@@ -52,7 +52,7 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
 
 # Every commit waits for the disk (10 ms on a hard drive), so use memory instead. `tests/drives` and
 # `tests/crash` cover real drives.
-if os.access("/dev/shm", os.W_OK | os.X_OK):
+if os.name == "posix" and os.access("/dev/shm", os.W_OK | os.X_OK):
     os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
     tempfile.tempdir = os.environ.setdefault("TMPDIR", "/dev/shm")
 

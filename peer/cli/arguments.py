@@ -21,7 +21,8 @@ from peer.core.validation import (
     parse_duration_ms,
     validate_text,
 )
-from peer.platform.terminal import is_terminal
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import END_OF_INPUT_KEYS, is_terminal
 from peer.storage.paths import expand_user_path, is_nats_url
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
@@ -191,12 +192,14 @@ def parse_directory(path: str) -> str:
 
 
 def _read_text_file(path: str) -> str:
-    """Read a size-limited UTF-8 text from a file, or from stdin if the path is `-`."""
+    """Read a size-limited text from a file, or from stdin if the path is `-`."""
     # Read one byte past the limit to detect an oversized file without loading all of it.
     try:
         if path == "-":
             if is_terminal(sys.stdin):
-                click.echo("type the text, then press Ctrl-D on a line of its own", err=True)
+                click.echo(
+                    f"type the text, then press {END_OF_INPUT_KEYS} on a line of its own", err=True
+                )
             data = sys.stdin.buffer.read(limits.item_bytes_max + 1)
         else:
             with open(path, "rb") as file:
@@ -208,7 +211,7 @@ def _read_text_file(path: str) -> str:
             f"{path} is larger than {limits.item_bytes_max} bytes; split it into smaller files"
         )
     try:
-        return data.decode("utf-8-sig")  # Some editors write a byte order mark.
+        return decode_text(data)
     except UnicodeDecodeError as error:
         raise UsageError(
             f"{path} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"

@@ -31,7 +31,7 @@ from peer.formatting.output import (
     print_line,
     sanitize_line,
 )
-from peer.platform.terminal import get_columns
+from peer.platform.terminal import get_columns, is_broken_pipe
 from soma_protocol.errors import SomaError
 
 EXIT_INTERRUPTED = 130
@@ -48,7 +48,7 @@ def run_cli(cli: click.Command, args: Sequence[str]) -> int:
         stdout = get_failed_stdout()
         if stdout is None or (code == 0 and not stdout.was_open):
             return code
-        if isinstance(stdout.error, BrokenPipeError):
+        if is_broken_pipe(stdout.error):
             return code if code > 1 else EXIT_BROKEN_PIPE
         return print_error(f"cannot write to stdout ({stdout.error_text})", code or 1)
 

@@ -8,7 +8,6 @@ is printed on stderr before the document is signed.
 from __future__ import annotations
 
 import sys
-from codecs import BOM_UTF8
 from contextlib import suppress
 from functools import partial
 from io import FileIO
@@ -24,6 +23,7 @@ from peer.core.shared_folder import open_share, start_watchdog
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.governance.goals import load_effective_charters
+from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import read_charters
 from peer.stewards.cosigning import can_cosign, list_pending_documents
@@ -333,7 +333,9 @@ def read_passphrase(source: str | int) -> bytes:
     except OSError as error:
         advice = "the path" if isinstance(source, str) else "that it is open for reading"
         raise UsageError(f"cannot read {label} ({error.strerror}); check {advice}") from error
-    passphrase = data.removeprefix(BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r")
+    with suppress(UnicodeDecodeError):  # A passphrase need not be text.
+        data = decode_text(data).encode()
+    passphrase = data.removesuffix(b"\n").removesuffix(b"\r")
     if not passphrase or len(passphrase) > MAX_PASSPHRASE_BYTES:
         raise UsageError(f"{label} must contain a passphrase of 1 to {MAX_PASSPHRASE_BYTES} bytes")
     return passphrase
@@ -341,8 +343,9 @@ def read_passphrase(source: str | int) -> bytes:
 
 def _read_limited(file: FileIO) -> bytes:
     """Read until the end of the file or until the passphrase limit is exceeded."""
+    max_bytes = 2 * (MAX_PASSPHRASE_BYTES + 3)  # UTF-16, with a byte order mark and CRLF.
     data = b""
-    while len(data) <= MAX_PASSPHRASE_BYTES + 2 and (chunk := file.read(MAX_PASSPHRASE_BYTES)):
+    while len(data) <= max_bytes and (chunk := file.read(MAX_PASSPHRASE_BYTES)):
         data += chunk
     return data
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import http.client
 import json
 import os
@@ -15,6 +14,7 @@ from typing import Any
 
 from peer.core import version
 from peer.core.text import one_line
+from peer.platform.encoding import decode_text
 from soma_protocol.records import record
 
 _MAX_BODY_BYTES = 64 << 20
@@ -143,7 +143,7 @@ def send_request(
 def read_secret(name: str) -> str:
     """Return the secret in the environment variable or file `name`, or "" if neither exists.
 
-    Surrounding whitespace and a byte order mark are dropped. Windows tools also write UTF-16.
+    Surrounding whitespace and a byte order mark are dropped.
     """
     if (value := os.environ.get(name)) is not None:
         return value.removeprefix("\ufeff").strip()
@@ -152,5 +152,4 @@ def read_secret(name: str) -> str:
             data = file.read()
     except OSError:
         return ""
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace").strip()
+    return decode_text(data, "replace").strip()

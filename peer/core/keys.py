@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import Entropy
+from peer.platform.files import replace_file
 from peer.storage.paths import read_private, write_private
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, HumanNeededError, RuleError
@@ -291,7 +292,7 @@ def promote_next_key_file(folder: str) -> None:
     ):
         retired_name = f"{KEY_FILE}.{max(numbers, default=0) + 1}"
         write_private(os.path.join(folder, retired_name), current)
-    os.replace(os.path.join(folder, NEXT_KEY_FILE), os.path.join(folder, KEY_FILE))
+    replace_file(os.path.join(folder, NEXT_KEY_FILE), os.path.join(folder, KEY_FILE))
 
 
 def _derive_passphrase_key(

@@ -35,6 +35,7 @@ from peer.core.setting_checks import (
     is_custom_name,
     one_of,
 )
+from peer.platform.encoding import open_text
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.records import declared_defaults, field_names, record
@@ -104,6 +105,7 @@ _PRIVILEGED_PREFIXES = (
     "PEER_CHECKS_COMMAND",
 )
 AGENT_MARKERS = ("PEER_TASK", "PEER_AGENT", "GEMINI_CLI", "OPENCODE")  # Set in agents' shells.
+_SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
 Origin = Literal["default", "file", "environment"]
 
 
@@ -140,7 +142,7 @@ class ScheduleSettings:
 
         timetable = Timetable(self.cron, self.zone, self.active_hours, self.spread_s, address)
         try:
-            timetable.next_slot(0)
+            timetable.next_slot(_SCHEDULE_CHECK_TIME_MS)
         except ValueError as error:
             hour, minute = divmod((parse_active_hours(self.active_hours) or (6 * 60,))[0], 60)
             suggestion = f'try `peer config set schedule.cron "{minute} {hour} * * *"`'
@@ -726,8 +728,8 @@ def read_settings_text(path: str) -> str:
         UsageError: The file is unreadable or is not UTF-8.
     """
     try:
-        # Accept a byte order mark, and keep the editor's line endings.
-        with open(path, encoding="utf-8-sig", newline="") as file:
+        # Keep the editor's line endings.
+        with open_text(path, newline="") as file:
             return file.read()
     except FileNotFoundError:
         return ""

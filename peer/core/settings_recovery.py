@@ -13,6 +13,7 @@ from typing import Any
 
 from peer.core import settings
 from peer.core.settings import Settings, SettingValue
+from peer.platform.encoding import open_text
 from soma_protocol.errors import UsageError
 
 MIN_SIMILARITY = 0.85  # A `difflib` ratio that allows one or two wrong letters.
@@ -43,7 +44,7 @@ def _parse_toml_leniently(path: str) -> dict[str, Any]:
     import tomllib
 
     try:
-        with open(path, encoding="utf-8-sig", errors="replace") as file:
+        with open_text(path, errors="replace") as file:
             text = file.read()
     except OSError:
         return {}

@@ -5,14 +5,13 @@ Every command that prints something imports this module, so it must stay cheap t
 
 from __future__ import annotations
 
-import time
 from typing import Any, ClassVar, Self
 
+from peer.platform.dates import format_utc
 from soma_protocol import DAY_MS, HOUR_MS
 
 Row = dict[str, Any]
 UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS}
-_MAX_TIMESTAMP_MS = 253_402_300_799_000  # The last second of the year 9999.
 
 
 def format_timestamp(timestamp_ms: int) -> str:
@@ -20,9 +19,7 @@ def format_timestamp(timestamp_ms: int) -> str:
 
     Times after the year 9999 are clamped, because other peers can claim any timestamp.
     """
-    return time.strftime(
-        "%Y-%m-%dT%H:%M:%SZ", time.gmtime(min(timestamp_ms, _MAX_TIMESTAMP_MS) // 1000)
-    )
+    return format_utc(timestamp_ms, "%Y-%m-%dT%H:%M:%SZ")
 
 
 def format_minute(timestamp: str) -> str:

@@ -344,7 +344,8 @@ class GuardedStream(io.RawIOBase):
 def guard_standard_streams() -> Iterator[None]:
     """Make stdout and stderr record write errors instead of raising, within the block.
 
-    Characters that a stream cannot encode are written as backslash escapes.
+    Files and pipes get UTF-8 and LF line endings on every system. Characters that a terminal
+    cannot encode are written as backslash escapes.
     """
     # Fill any closed standard descriptor, or the next file opened would take its number.
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
@@ -371,14 +372,14 @@ def _guard_stream(stream: TextIO | None) -> TextIO:
     # With PYTHONUNBUFFERED, `buffer` is itself the raw stream.
     raw = getattr(stream.buffer, "raw", stream.buffer)
     if isinstance(raw, io.RawIOBase):
-        return _wrap_as_text(GuardedStream(raw), stream.encoding)
+        return _wrap_as_text(GuardedStream(raw), stream.encoding if is_terminal(raw) else "utf-8")
     stream.reconfigure(errors="backslashreplace")
     return stream
 
 
 def _wrap_as_text(stream: GuardedStream, encoding: str) -> TextIO:
     buffer = io.BufferedWriter(stream)
-    return io.TextIOWrapper(buffer, encoding, "backslashreplace", line_buffering=True)
+    return io.TextIOWrapper(buffer, encoding, "backslashreplace", newline="\n", line_buffering=True)
 
 
 def get_failed_stdout() -> GuardedStream | None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
@@ -20,6 +19,8 @@ from typing import Any, Final
 from peer.core import lock
 from peer.core.clock import Clock
 from peer.core.settings import LogSettings
+from peer.platform.dates import format_utc
+from peer.platform.locks import lock_for_append
 from peer.storage.paths import make_private_folder, open_private
 from soma_protocol.errors import HomeError
 
@@ -32,8 +33,8 @@ LogEntry = dict[str, Any]
 
 def format_log_time(timestamp_ms: int) -> str:
     """Format a Unix time as RFC 3339 in UTC, such as `2026-11-21T09:00:00.250Z`."""
-    seconds, ms = divmod(max(timestamp_ms, 0), 1000)
-    return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(seconds))}.{ms:03d}Z"
+    timestamp_ms = max(timestamp_ms, 0)
+    return f"{format_utc(timestamp_ms, '%Y-%m-%dT%H:%M:%S')}.{timestamp_ms % 1000:03d}Z"
 
 
 class JsonLineFormatter(logging.Formatter):
@@ -74,9 +75,9 @@ class RotatingLogHandler(logging.Handler):
         with suppress(OSError, HomeError):
             if os.stat(self._path).st_size + len(data) > self._max_bytes:
                 self._rotate(len(data))
-        flags = os.O_RDWR | os.O_APPEND | getattr(os, "O_BINARY", 0)
-        descriptor = open_private(self._path, flags)
+        descriptor = open_private(self._path, os.O_RDWR | os.O_APPEND)
         try:
+            lock_for_append(descriptor)
             # A full disk may have truncated the last line, which must not corrupt this one.
             os.write(descriptor, b"\n" + data if _has_partial_last_line(descriptor) else data)
         finally:

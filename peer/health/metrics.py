@@ -17,7 +17,7 @@ from peer.core import version
 from peer.core.context import Context
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health import liveness
-from peer.platform.files import set_file_mode, sync_file
+from peer.platform.files import replace_file, set_file_mode, sync_file
 from peer.storage import outages, statistics
 from peer.storage.paths import get_identity_dir_name
 
@@ -98,7 +98,7 @@ def write_textfile(peer: Context, path: str) -> str:
             file.write(data)
             file.flush()
             sync_file(file.fileno())
-        os.replace(temporary, path)
+        replace_file(temporary, path)
     except OSError:
         with suppress(OSError):
             os.unlink(temporary)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import islice
@@ -19,6 +18,7 @@ from typing import NamedTuple
 
 from peer.core.context import Context, HealthCheck
 from peer.core.safe_call import call_safely
+from peer.platform.dates import format_utc
 from peer.storage import outages
 from soma_protocol.health_issues import HealthIssue, sanitize_issue_text, validate_issue
 
@@ -212,7 +212,7 @@ def check_missed_ticks(peer: Context) -> list[HealthIssue]:
 
 
 def _format_utc_minute(at_ms: int) -> str:
-    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at_ms // 1000))
+    return format_utc(at_ms, "%Y-%m-%d %H:%M UTC")
 
 
 def _count_due_ticks(peer: Context, after_ms: int, until_ms: int) -> int:

@@ -4,6 +4,8 @@
     shell       quoting, splitting and running command lines
     processes   finding and describing processes; `process_trees` starts and ends them
     locks       exclusive file locks
+    encoding    UTF-8 and byte order marks
+    dates       times outside the range of the C library
     terminal    terminal detection and width
     files       open flags, permission bits and durable writes
     deletion    deleting an untrusted directory tree

@@ -9,14 +9,17 @@ from __future__ import annotations
 import errno
 import os
 import sys
+import time
 
 from soma_registry.platform import (
     O_BINARY,
     O_DIRECTORY,
     O_NOFOLLOW,
     O_NONBLOCK,
+    REPLACE_RETRY_DELAYS_S,
     SAFE_OPEN_FLAGS,
     is_folder,
+    is_sharing_violation,
     open_directory,
     set_file_mode,
     start_writeback,
@@ -48,6 +51,18 @@ def sync_folder(path: str) -> None:
         sync_file(descriptor)
     finally:
         os.close(descriptor)
+
+
+def replace_file(source: str | os.PathLike[str], target: str | os.PathLike[str]) -> None:
+    """Rename a file over another, retrying for a second while Windows reports either as open."""
+    for delay_s in REPLACE_RETRY_DELAYS_S:
+        try:
+            return os.replace(source, target)
+        except OSError as error:
+            if not is_sharing_violation(error):
+                raise
+        time.sleep(delay_s)
+    return os.replace(source, target)
 
 
 def predict_write_errno(path: str) -> int | None:

@@ -1,23 +1,42 @@
-"""Exclusive file locks, which the kernel releases when the last descriptor is closed."""
+"""Exclusive file locks, which the kernel releases when the last descriptor is closed.
+
+A lock never restricts reading or writing. `is_locked` takes a shared lock, so that two concurrent
+checks do not mistake each other for the holder. On Windows, child processes do not inherit a lock.
+"""
 
 from __future__ import annotations
 
 import sys
 
 if sys.platform == "win32":
+    import ctypes
     import msvcrt
+    import struct
+    from ctypes import wintypes
+
+    _FAIL_IMMEDIATELY = 1
+    _EXCLUSIVE = 2
+    _ERROR_LOCK_VIOLATION = 33
+    # Other processes cannot read or write a locked range, so the locked byte is beyond any content.
+    _LOCK_OFFSET = 1 << 62
+    _lock_file = ctypes.WinDLL("kernel32", use_last_error=True).LockFileEx
+    _lock_file.argtypes = (wintypes.HANDLE, *[wintypes.DWORD] * 4, wintypes.LPVOID)
+
+    def _lock_byte(descriptor: int, flags: int) -> bool:
+        overlapped = ctypes.create_string_buffer(struct.pack("PPQP", 0, 0, _LOCK_OFFSET, 0))
+        if _lock_file(msvcrt.get_osfhandle(descriptor), flags, 0, 1, 0, overlapped):
+            return True
+        if (code := ctypes.get_last_error()) != _ERROR_LOCK_VIOLATION:
+            raise ctypes.WinError(code)
+        return False
 
     def try_lock(descriptor: int) -> bool:
         """Try to lock an open file exclusively without blocking, and return whether it worked."""
-        try:
-            msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
-        except OSError:
-            return False
-        return True
+        return _lock_byte(descriptor, _EXCLUSIVE | _FAIL_IMMEDIATELY)
 
     def is_locked(descriptor: int) -> bool:
         """Return whether another descriptor holds a file's lock. Close this one afterwards."""
-        return not try_lock(descriptor)
+        return not _lock_byte(descriptor, _FAIL_IMMEDIATELY)
 
 else:
     import fcntl
@@ -33,8 +52,16 @@ else:
     def is_locked(descriptor: int) -> bool:
         """Return whether another descriptor holds a file's lock. Close this one afterwards."""
         try:
-            # A shared lock keeps two concurrent checks from mistaking each other for the holder.
             fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             return True
         return False
+
+
+def lock_for_append(descriptor: int) -> None:
+    """Make appends to a file atomic until its descriptor is closed, waiting for other writers.
+
+    `O_APPEND` is enough on POSIX. Windows seeks and then writes, so writers overwrite each other.
+    """
+    if sys.platform == "win32":
+        _lock_byte(descriptor, _EXCLUSIVE)

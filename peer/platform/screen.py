@@ -12,6 +12,8 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
+from peer.platform.terminal import enable_escape_sequences
+
 if sys.platform != "win32":
     import termios
 
@@ -58,6 +60,7 @@ class Screen:
         """Switch to the alternate screen, and keep typed characters off it."""
         self.invalidate()
         self._restore.callback(_write_text, _LEAVE)
+        enable_escape_sequences()
         _write_text(_ENTER)
         if sys.platform != "win32":
             descriptor = sys.stdout.fileno()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import os
+import sys
 
 TYPE_CHECKING = False  # The hook imports this module, and `typing` is slow to load.
 if TYPE_CHECKING:
@@ -10,6 +12,25 @@ if TYPE_CHECKING:
     from typing import IO, Any
 
 DEFAULT_COLUMNS = 80
+END_OF_INPUT_KEYS = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
+
+if sys.platform == "win32":
+    import msvcrt
+
+    _VIRTUAL_TERMINAL_PROCESSING = 4
+
+    def _configure_console(descriptor: int, added_modes: int = 0) -> bool:
+        """Return whether a descriptor is a console, and if so, enable any given mode flags."""
+        import ctypes
+
+        kernel = ctypes.windll.kernel32
+        handle = ctypes.c_void_p(msvcrt.get_osfhandle(descriptor))
+        modes = ctypes.c_ulong()
+        if not kernel.GetConsoleMode(handle, ctypes.byref(modes)):
+            return False
+        if added_modes:
+            kernel.SetConsoleMode(handle, modes.value | added_modes)
+        return True
 
 
 def is_terminal(stream: IO[Any] | IOBase | None) -> bool:
@@ -18,7 +39,25 @@ def is_terminal(stream: IO[Any] | IOBase | None) -> bool:
     Args:
         stream: An open stream, or None, which Python uses for a standard stream that is closed.
     """
-    return stream is not None and stream.isatty()
+    if stream is None or not stream.isatty():
+        return False
+    if sys.platform == "win32":
+        return _configure_console(stream.fileno())  # `isatty` is true for any device, even NUL.
+    else:
+        return True
+
+
+def enable_escape_sequences() -> None:
+    """Make the terminal on stdout interpret VT100 sequences, which a Windows console may not."""
+    if sys.platform == "win32":
+        _configure_console(1, _VIRTUAL_TERMINAL_PROCESSING)
+
+
+def is_broken_pipe(error: OSError | None) -> bool:
+    """Return whether a write failed because the pipe has no reader, which is EINVAL on Windows."""
+    if sys.platform == "win32" and error is not None and error.errno == errno.EINVAL:
+        return True
+    return isinstance(error, BrokenPipeError)
 
 
 def is_output_closed(descriptor: int = 1) -> bool:
@@ -26,13 +65,14 @@ def is_output_closed(descriptor: int = 1) -> bool:
 
     Windows cannot tell, so there the result is always False.
     """
-    import select  # noqa: PLC0415 - the hook imports this module, and must start quickly
-
-    if not hasattr(select, "poll"):
+    if sys.platform == "win32":
         return False
-    poller = select.poll()
-    poller.register(descriptor, select.POLLERR | select.POLLHUP)
-    return any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0))
+    else:
+        import select
+
+        poller = select.poll()
+        poller.register(descriptor, select.POLLERR | select.POLLHUP)
+        return any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0))
 
 
 def get_columns(descriptor: int = 1) -> int:
@@ -49,7 +89,15 @@ def get_columns(descriptor: int = 1) -> int:
 
 
 def is_pipe_empty(descriptor: int) -> bool:
-    """Return whether the reading end of a pipe has no data. Windows cannot tell, and gets False."""
-    import select  # noqa: PLC0415 - the hook imports this module, and must start quickly
+    """Return whether the reading end of a pipe is still open and has no data."""
+    if sys.platform == "win32":
+        import _winapi
 
-    return os.name != "nt" and not select.select([descriptor], [], [], 0)[0]
+        try:
+            return not _winapi.PeekNamedPipe(msvcrt.get_osfhandle(descriptor))[0]
+        except OSError:
+            return False
+    else:
+        import select
+
+        return not select.select([descriptor], [], [], 0)[0]

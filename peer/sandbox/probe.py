@@ -136,7 +136,7 @@ def _probe_in(peer: Context, root: str) -> str | None:
     marker = os.path.join(root, "marker")
     directory = os.path.join(root, "work")
     os.mkdir(directory)
-    with open(marker, "x"):
+    with open(marker, "xb"):
         pass
     script = '[ -e "$1" ] && { echo "the home is visible"; exit 1; }; : > written'
     with open_sandbox(peer, os.path.basename(root), directory) as sandbox:

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.platform.files import replace_file
 from peer.platform.process_trees import NO_WINDOW
 from peer.platform.programs import find_program, resolve_command, restrict_search_path
 from peer.platform.system import get_user_id
@@ -118,7 +119,7 @@ class Host:
             try:
                 with open(temporary_path, "w", encoding=step.encoding, newline="") as file:
                     file.write(step.text)
-                os.replace(temporary_path, step.path)
+                replace_file(temporary_path, step.path)
             except OSError:
                 with suppress(OSError):
                     os.unlink(temporary_path)

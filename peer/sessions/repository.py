@@ -9,6 +9,7 @@ import os
 import re
 import zlib
 
+from peer.platform.encoding import decode_losslessly
 from soma_protocol import limits
 from soma_protocol.records import record
 
@@ -156,6 +157,6 @@ def _read_text(directory: str, name: str) -> str:
         return ""
     try:
         with open(path, "rb") as file:
-            return os.fsdecode(file.read(_MAX_FILE_BYTES)).replace("\0", "").strip()
+            return decode_losslessly(file.read(_MAX_FILE_BYTES)).replace("\0", "").strip()
     except (OSError, UnicodeError):
         return ""

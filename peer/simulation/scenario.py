@@ -17,6 +17,7 @@ from importlib.resources import files
 from typing import Any, Literal
 
 from peer.core.text import UNITS_MS
+from peer.platform.encoding import decode_text
 from peer.simulation import faults
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.names import check_name
@@ -369,6 +370,6 @@ def read_text_file(path: str, max_bytes: int) -> str:
     if len(data) > max_bytes:
         raise UsageError(f"{path} is larger than {max_bytes} bytes; choose a smaller file")
     try:
-        return data.decode()
+        return decode_text(data)
     except UnicodeDecodeError as error:
         raise UsageError(f"{path} is not valid UTF-8 (byte {error.start})") from error

@@ -10,13 +10,13 @@ must sanitize it for display.
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any, Final, NamedTuple, get_args
 
 from peer.core.text import collapse_whitespace, format_exact_duration
+from peer.platform.dates import MAX_TIMESTAMP_MS, format_utc
 from soma_protocol.canonical import decode_base64
 from soma_protocol.effect import Effect
 from soma_protocol.governance.documents import (
@@ -50,7 +50,6 @@ Labels = Mapping[str, str]  # A readable name for each key or digest.
 # Placeholders for the effects and kinds that no rule names.
 _OTHER_EFFECT = "any other effect on"
 _OTHER_KIND = "any other kind"
-_MAX_TIMESTAMP_MS = 253_402_300_799_000  # The last second of the year 9999.
 _TITLES: Final[dict[type[StewardBody], str]] = {
     Root: "stewards",
     Delegation: "stewards",
@@ -218,9 +217,9 @@ def _describe_target(scope: str, reason: str = "") -> str:
 
 def _format_expiry(timestamp_ms: float) -> str:
     """Format an expiry time in UTC, or as "never" if it is out of range."""
-    if timestamp_ms > _MAX_TIMESTAMP_MS:
+    if timestamp_ms > MAX_TIMESTAMP_MS:
         return "never"
-    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(timestamp_ms // 1000))
+    return format_utc(timestamp_ms, "%Y-%m-%d %H:%M UTC")
 
 
 def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -> list[str]:

@@ -12,6 +12,7 @@ import unicodedata
 
 from peer.core.secret_formats import find_secret
 from peer.core.skill_format import SKILL_FILE, SkillError, parse_skill
+from peer.platform.encoding import open_text
 from peer.stewards.charters import get_base_charter, sign_skills
 from peer.stewards.signing import SigningSession
 from peer.stewards.squads import check_squad_name, describe_squads, load_draft_roster
@@ -45,7 +46,7 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
             "lowercase letters, digits and hyphens"
         )
     try:
-        with open(path, encoding="utf-8-sig") as file:
+        with open_text(path) as file:
             text = file.read(limits.skill_chars_max + 1)
     except OSError as error:
         raise UsageError(f"cannot read {path} ({error.strerror or error})") from error

@@ -18,7 +18,13 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from peer.platform.files import CAN_RENAME_OPEN_FILES, start_writeback, sync_file, sync_folder
+from peer.platform.files import (
+    CAN_RENAME_OPEN_FILES,
+    replace_file,
+    start_writeback,
+    sync_file,
+    sync_folder,
+)
 from peer.platform.locks import try_lock
 from peer.storage.paths import make_private_folder, open_private
 from soma_protocol.errors import HomeError
@@ -129,7 +135,7 @@ class FolderBlobStore:
                     hasher.update(chunk)
                     size += len(chunk)
                 sync_file(file.fileno())
-            os.replace(temporary, self._get_path(hasher.hexdigest()))
+            replace_file(temporary, self._get_path(hasher.hexdigest()))
             sync_folder(self._folder)
         except OSError as error:
             raise self._wrap_error(error) from error
@@ -249,7 +255,7 @@ class _PartialFile:
 
     def _commit_or_discard(self, is_intact: bool) -> None:
         if is_intact:
-            os.replace(self._path, os.path.join(self._folder, self._name))
+            replace_file(self._path, os.path.join(self._folder, self._name))
             sync_folder(self._folder)
         else:
             os.unlink(self._path)

@@ -21,6 +21,7 @@ from peer.platform.files import (
     HAS_PERMISSION_BITS,
     O_BINARY,
     predict_write_errno,
+    replace_file,
     set_file_mode,
     sync_file,
     sync_folder,
@@ -97,7 +98,7 @@ def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
             yield file
             file.flush()
             sync_file(file.fileno())
-        os.replace(temporary, path)
+        replace_file(temporary, path)
         sync_folder(os.path.dirname(path))
     except OSError as error:
         raise make_write_error(path, error) from error
@@ -167,7 +168,7 @@ def delete_database(path: str) -> None:
 
 def replace_durably(source: str, path: str) -> None:
     """Rename `source` to `path`, and sync the directory so that the rename is durable."""
-    os.replace(source, path)
+    replace_file(source, path)
     sync_folder(os.path.dirname(path))
 
 

@@ -33,6 +33,7 @@ from peer.mail.attachments import AttachmentSource, make_file_source
 from peer.mail.encryption import find_encryption_key
 from peer.mail.save_attachments import sanitize_filename
 from peer.platform.deletion import delete_tree
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
@@ -585,8 +586,8 @@ def _parse_attributes(data: bytes) -> GitRules:
     try:
         attributes = json.loads(data)
         return GitRules(
-            global_attributes=os.fsdecode(os.fsencode(attributes["global"])),
-            info_attributes=os.fsdecode(os.fsencode(attributes["info"])),
+            global_attributes=decode_losslessly(encode_losslessly(attributes["global"])),
+            info_attributes=decode_losslessly(encode_losslessly(attributes["info"])),
         )
     except (KeyError, RecursionError, TypeError, ValueError) as error:
         raise SomaError("the git attributes that came with the task are damaged") from error

@@ -24,6 +24,7 @@ from typing import Final, TypeVar
 from peer.core.context import Context
 from peer.core.untrusted import quote_untrusted
 from peer.governance.authorization import get_authorization
+from peer.platform.encoding import open_text
 from peer.storage.paths import make_private_folder, write_private
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -74,7 +75,7 @@ def read_brain_file(peer: Context, name: str) -> str:
     """
     try:
         path = os.path.join(get_brain_dir(peer), name)
-        with open(path, encoding="utf-8-sig", errors="replace") as file:
+        with open_text(path, errors="replace") as file:
             return re.sub(r"<!--.*?-->\n?", "", file.read(), flags=re.DOTALL).strip()
     except (OSError, UsageError):
         return ""

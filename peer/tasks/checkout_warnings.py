@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from peer.platform.encoding import decode_losslessly
 from peer.platform.programs import find_program
 from peer.tasks.external_content import MAX_LFS_BYTES, list_external_content, locate_content
 from peer.tasks.git import Git, join_paths, split_paths
@@ -219,7 +220,7 @@ def _find_editable_installs(top: str, check: str) -> list[str]:
     names = []
     for link_file in _list_link_files(check):
         with suppress(OSError, ValueError), link_file.open("rb") as file:
-            text = os.fsdecode(file.read(_MAX_LINK_FILE_BYTES))
+            text = decode_losslessly(file.read(_MAX_LINK_FILE_BYTES))
             # A path is either a whole line or a string literal.
             paths = [path for path in re.split(r"""['"\r\n]""", text) if os.path.isabs(path)]
             if any(Path(os.path.realpath(path)).is_relative_to(source) for path in paths):

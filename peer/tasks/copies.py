@@ -13,6 +13,7 @@ from pathlib import Path
 
 from peer.core.context import Context
 from peer.platform.deletion import delete_tree, is_real_directory
+from peer.platform.files import replace_file
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
@@ -94,7 +95,7 @@ def store_received_copies(peer: Context, queue: MergeQueue, files: Mapping[str, 
         os.chmod(temporary, 0o700 if content.startswith(b"#!") else 0o600)
         target = os.path.join(directory, name)
         make_private_folder(os.path.dirname(target))
-        os.replace(temporary, target)
+        replace_file(temporary, target)
     for name in set(_list_files(directory, os.listdir(directory))) - set(files):
         delete_tree(os.path.join(directory, name))
 

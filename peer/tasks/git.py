@@ -23,6 +23,7 @@ from threading import Thread
 from typing import IO
 
 from peer.core.text import one_line
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.platform.process_trees import (
     NO_WINDOW,
     signal_process_tree,
@@ -121,7 +122,7 @@ class Git:
     ) -> str:
         """Run a command like `run_binary`, and return its output without the final newline."""
         output = self.run_binary(*arguments, stdin=stdin, max_status=max_status, **variables)
-        return os.fsdecode(output).removesuffix("\n")
+        return decode_losslessly(output).removesuffix("\n")
 
     def run_binary(
         self, *arguments: str, stdin: str | bytes = "", max_status: int = 0, **variables: str
@@ -143,7 +144,7 @@ class Git:
                 [find_git(), *arguments],
                 cwd=self._directory,
                 env=self._environment | variables,
-                input=os.fsencode(stdin),
+                input=encode_losslessly(stdin),
                 capture_output=True,
                 check=False,
                 timeout=COMMAND_TIMEOUT_S,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.tasks.git import Git
 from soma_protocol.records import record
 
@@ -66,7 +67,7 @@ def install_rules(rules: GitRules, git_directory: str) -> None:
     }
     for name, text in files.items():
         with open(os.path.join(info, name), "wb") as file:
-            file.write(os.fsencode(text))
+            file.write(encode_losslessly(text))
     settings = {
         "core.attributesFile": os.path.join(info, "global-attributes"),
         "core.excludesFile": os.path.join(info, "exclude"),
@@ -74,7 +75,9 @@ def install_rules(rules: GitRules, git_directory: str) -> None:
     }
     # One `git config` per setting would add a dozen processes to every task.
     with open(os.path.join(git_directory, "config"), "ab") as file:
-        file.writelines(os.fsencode(_format_setting(*setting)) for setting in settings.items())
+        file.writelines(
+            encode_losslessly(_format_setting(*setting)) for setting in settings.items()
+        )
 
 
 def _format_setting(name: str, value: str) -> str:
@@ -97,6 +100,6 @@ def _read_file(path: str) -> str:
     """Return a file's text. Only a missing file counts as empty, so that no rule is skipped."""
     try:
         with open(path, "rb") as file:
-            return os.fsdecode(file.read())
+            return decode_losslessly(file.read())
     except (FileNotFoundError, NotADirectoryError):
         return ""

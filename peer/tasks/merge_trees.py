@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
+from peer.platform.encoding import encode_losslessly
 from peer.tasks.git import Git, GitError, join_paths, split_paths
 from peer.tasks.mirror import Mirror
 from soma_protocol.records import record
@@ -121,7 +122,7 @@ def _open_attributes(mirror: Mirror, commit: str) -> Iterator[Git]:
         directory = os.path.join(temporary, "tree")
         os.mkdir(directory)
         with open(os.path.join(temporary, "global"), "wb") as file:
-            file.write(os.fsencode(rules.global_attributes))
+            file.write(encode_losslessly(rules.global_attributes))
         git = Git.isolated(
             directory,
             GIT_DIR=mirror.path,

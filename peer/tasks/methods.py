@@ -24,6 +24,7 @@ from peer.core.skill_format import (
 from peer.core.untrusted import quote_untrusted
 from peer.governance.goals import load_effective_charters
 from peer.governance.squads import list_common_squads, list_own_squads
+from peer.platform.encoding import decode_text
 from peer.storage.tasks import Task
 from peer.tasks.paths import SKILLS
 from soma_protocol import tasks
@@ -231,7 +232,7 @@ def _read_skill_folder(source: SkillSource) -> tuple[str, bool]:
             raise SkillError(
                 f"it is larger than {MAX_SKILL_BYTES:,} bytes", "move details into references/"
             )
-        return data.decode(), len(names) > 1
+        return decode_text(data), len(names) > 1
     except OSError as error:
         raise SkillError(
             f"it cannot be read ({error.strerror})", "check its permissions and any link's target"

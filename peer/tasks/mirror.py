@@ -23,6 +23,7 @@ from contextlib import contextmanager, suppress
 
 from peer.core import lock
 from peer.platform.deletion import delete_tree
+from peer.platform.encoding import encode_losslessly
 from peer.storage.paths import make_private_folder, write_private
 from peer.tasks.git import Git, split_paths
 from peer.tasks.git_rules import GitRules, install_rules
@@ -80,7 +81,7 @@ class Mirror:
             with self._lock():
                 # Git reads this file when it merges in the mirror.
                 make_private_folder(os.path.join(self.path, "info"))
-                attributes = os.fsencode(rules.info_attributes)
+                attributes = encode_losslessly(rules.info_attributes)
                 write_private(os.path.join(self.path, "info", "attributes"), attributes)
                 write_private(os.path.join(self.path, _RULES_FILE), json.dumps(fields).encode())
 
@@ -202,7 +203,7 @@ def borrow_objects(object_directory: str, mirror: Mirror) -> None:
     """Let a new git repository read the objects of the peer's mirror without copying them."""
     os.makedirs(os.path.join(object_directory, "info"), exist_ok=True)
     with open(os.path.join(object_directory, "info", "alternates"), "wb") as file:
-        file.write(os.fsencode(mirror.objects) + b"\n")
+        file.write(encode_losslessly(mirror.objects) + b"\n")
 
 
 def list_mirrors(peer_folder: str) -> list[Mirror]:

@@ -19,6 +19,7 @@ import re
 import tempfile
 from collections.abc import Collection, Sequence
 
+from peer.platform.encoding import encode_losslessly
 from peer.tasks.git import NO_FILTER, SUBMODULE_MODE, Git, join_paths, split_paths
 from peer.tasks.mirror import StagingRepository
 from peer.tasks.user_repository import UserRepository
@@ -161,7 +162,7 @@ def _check_attributes_file(git: Git, change: Change) -> None:
     if int(change.new_mode) == 0 or _ATTRIBUTES_FILE not in change.path.lower().split("/"):
         return
     if change.path.split("/")[-1] == _ATTRIBUTES_FILE and change.new_mode in REGULAR_FILE_MODES:
-        content = os.fsencode(git.run("cat-file", "blob", change.new_hash))
+        content = encode_losslessly(git.run("cat-file", "blob", change.new_hash))
         if b"\0" not in content and not content.startswith(_BYTE_ORDER_MARKS):
             return
     raise ChangeRefusedError(

@@ -6,12 +6,12 @@ from there, so a result that edits the file changes nothing until the user has m
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Callable
 from difflib import get_close_matches
 from typing import Any
 
+from peer.platform.encoding import encode_losslessly
 from peer.sandbox.ports import MIN_PORT, PROXY_PORTS
 from peer.tasks.git import Git
 from peer.tasks.toml_source import decode_source, find_line, parse_toml
@@ -43,7 +43,7 @@ def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
     if int(size) > MAX_CONFIG_BYTES:
         raise UsageError(f"{CONFIG_FILE} is larger than 16 KiB; move long commands into scripts")
     # `Git.run` drops the final line feed, which may be half of a Windows line ending.
-    data = os.fsencode(git.run("cat-file", "blob", blob)) + b"\n"
+    data = encode_losslessly(git.run("cat-file", "blob", blob)) + b"\n"
     return _parse_config(decode_source(CONFIG_FILE, data))
 
 

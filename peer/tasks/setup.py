@@ -15,6 +15,7 @@ from pathlib import Path, PurePosixPath
 
 from peer.core.context import Context
 from peer.platform.deletion import delete_tree, make_accessible
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.platform.shell import quote_posix
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.merge_queues import MergeQueue
@@ -176,7 +177,7 @@ def _record_changes(runner: CommandRunner, workspace: Checkout, listings: str) -
 
 def _read_listing(directory: str, name: str) -> set[str]:
     with open_untrusted_file(directory, name) as file:
-        return set(split_paths(os.fsdecode(file.read(_MAX_LISTING_BYTES))))
+        return set(split_paths(decode_losslessly(file.read(_MAX_LISTING_BYTES))))
 
 
 def _collapse_new_paths(before: set[str], after: set[str]) -> list[str]:
@@ -196,11 +197,13 @@ def _list_parents(path: str) -> list[str]:
 
 def _read_entries(workspace: Checkout, name: str) -> list[str]:
     with suppress(FileNotFoundError):
-        return split_paths(os.fsdecode(Path(workspace.setup_directory, name).read_bytes()))
+        return split_paths(decode_losslessly(Path(workspace.setup_directory, name).read_bytes()))
     return []
 
 
 def _add_entries(workspace: Checkout, name: str, entries: Iterable[str]) -> None:
     combined = sorted({*_read_entries(workspace, name), *entries})
     make_private_folder(workspace.setup_directory)
-    write_private(os.path.join(workspace.setup_directory, name), os.fsencode(join_paths(combined)))
+    write_private(
+        os.path.join(workspace.setup_directory, name), encode_losslessly(join_paths(combined))
+    )

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from peer.platform.deletion import delete_tree, is_real_directory
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.platform.shell import join_posix
 from peer.tasks.bundles import store_pack
 from peer.tasks.external_content import TreeEntry, list_external_content
@@ -144,7 +145,7 @@ class _ConfinedReader:
         """Write a new file in the scratch directory."""
         # An earlier script could write here, so an existing name may be a link.
         with open(os.path.join(self.scratch, name), "xb") as file:
-            file.write(os.fsencode(text))
+            file.write(encode_losslessly(text))
 
     def run(self, script: str, working_tree: str, index_name: str, **variables: str) -> bytes:
         """Run a script in a directory, with an index in the scratch directory; return its output.
@@ -224,7 +225,7 @@ def take_snapshot(
     header = _OUTPUT.match(output)
     if header is None:
         raise _refuse_unreadable("git did not report the hash of the saved files")
-    new_paths = split_paths(os.fsdecode(header["new"]))
+    new_paths = split_paths(decode_losslessly(header["new"]))
     prefixes = tuple(f"{entry.path}/" for entry in content.submodules)
     if added_to_submodules := [path for path in new_paths if path.startswith(prefixes)]:
         raise refuse_submodule_changes(added_to_submodules)
@@ -243,7 +244,9 @@ def take_snapshot(
         store_pack(staging, output[header.end() :], strict=True)
     except SomaError as failure:
         raise _refuse_unreadable(str(failure)) from failure
-    snapshot = Snapshot(header["tree"].decode(), tuple(split_paths(os.fsdecode(header["ignored"]))))
+    snapshot = Snapshot(
+        header["tree"].decode(), tuple(split_paths(decode_losslessly(header["ignored"])))
+    )
     snapshot = _remove_placeholders(staging.git, parent, snapshot)
     ignored_directories = tuple(path for path in snapshot.ignored_paths if path.endswith("/"))
     unignored = [
@@ -355,9 +358,9 @@ def _list_submodule(
     fields = _SUBMODULE_OUTPUT.fullmatch(output)
     if fields is None:
         return None
-    modified = set(split_paths(os.fsdecode(fields["modified"])))
+    modified = set(split_paths(decode_losslessly(fields["modified"])))
     listing = []
-    for line in split_paths(os.fsdecode(fields["entries"])):
+    for line in split_paths(decode_losslessly(fields["entries"])):
         summary, _, name = line.partition("\t")
         mode, object_hash, _ = summary.split()
         listing.append((TreeEntry(f"{submodule.path}/{name}", mode, object_hash), name in modified))

@@ -129,7 +129,7 @@ def describe_tmux() -> dict[str, Any]:
     version = None
     if program is not None:
         with suppress(OSError, subprocess.SubprocessError):
-            output = subprocess.check_output([program, "-V"], text=True, timeout=_TIMEOUT_S)
+            output = subprocess.check_output([program, "-V"], encoding="utf-8", timeout=_TIMEOUT_S)
             version = one_line(output, 40).removeprefix("tmux ")
     return {
         "program": "tmux",

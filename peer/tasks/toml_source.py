@@ -6,15 +6,16 @@ import re
 import tomllib
 from typing import Any
 
+from peer.platform.encoding import decode_text
 from soma_protocol.errors import UsageError
 
 KeyPath = tuple[str | int, ...]
 
 
 def decode_source(path: str, data: bytes) -> str:
-    """Return a file's text without a byte order mark, or raise UsageError if it is not UTF-8."""
+    """Return a file's text without a byte order mark, or raise UsageError if it is not text."""
     try:
-        return data.decode().removeprefix("\ufeff").replace("\r\n", "\n")
+        return decode_text(data).replace("\r\n", "\n")
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise UsageError(f"{path}, line {line}: invalid text; save the file as UTF-8") from error

@@ -25,6 +25,7 @@ from typing import Any
 
 from peer.core.context import Context
 from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
+from peer.platform.encoding import encode_losslessly
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks import Task
@@ -339,7 +340,7 @@ class _Workspace:
             delete_tree(os.path.join(checkout.git_directory, name))
         replacement = f"{checkout.directory}.gitfile"
         with open(replacement, "wb") as file:
-            file.write(os.fsencode(f"gitdir: {checkout.git_directory}\n"))
+            file.write(encode_losslessly(f"gitdir: {checkout.git_directory}\n"))
         git_file = os.path.join(checkout.directory, ".git")
         delete_tree(git_file)
         os.rename(replacement, git_file)

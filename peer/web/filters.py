@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime
+from datetime import datetime
 
 from markupsafe import Markup, escape
 
-from peer.core.text import format_count, truncate
+from peer.core.text import format_count, format_timestamp, truncate
+from peer.platform.dates import convert_to_local_time
 from peer.views.models import Neighbour, Task
 
 _MAX_TITLE_CHARS = 80
@@ -72,8 +73,8 @@ def render_time(now_ms: int, timestamp: str | int) -> Markup:
 
 def _to_local_datetime(timestamp: str | int) -> datetime:
     if isinstance(timestamp, int):
-        return datetime.fromtimestamp(timestamp / 1000, UTC).astimezone()
-    return datetime.fromisoformat(timestamp).astimezone()
+        timestamp = format_timestamp(timestamp)
+    return convert_to_local_time(datetime.fromisoformat(timestamp))
 
 
 def _format_relative_time(local_time: datetime, now: datetime) -> str:

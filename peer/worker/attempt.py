@@ -128,7 +128,7 @@ class Attempt:
             options = replace(options, by_agent=True)
         mode = confinement.select_sandbox_mode(self.peer, options, trusted=self.is_trusted)
         if mode in ("off", "unavailable"):
-            Path(self.folder, _UNCONFINED_MARKER).write_text(mode)
+            Path(self.folder, _UNCONFINED_MARKER).write_text(mode, encoding="utf-8")
         return mode
 
     def weakest_sandbox_mode(self) -> str:
@@ -137,7 +137,7 @@ class Attempt:
         A result includes the work of earlier attempts.
         """
         marker = Path(self.folder, _UNCONFINED_MARKER)
-        return marker.read_text() if marker.exists() else self.sandbox_mode
+        return marker.read_text(encoding="utf-8") if marker.exists() else self.sandbox_mode
 
     def prepare_inputs(self) -> None:
         """Fill the inputs directory with the task's attachments, context files and skill.
@@ -151,7 +151,9 @@ class Attempt:
         if self.task.options.files:
             shutil.copytree(os.path.join(self.folder, FILES), os.path.join(directory, FILES))
         for name, text in collect_context_files(self.peer, self.task).items():
-            with open(os.path.join(directory, f"{name}.txt"), "w", encoding="utf-8") as file:
+            with open(
+                os.path.join(directory, f"{name}.txt"), "w", encoding="utf-8", newline=""
+            ) as file:
                 file.write(text)
         skill = self.skill
         if skill is None or not skill.folder:
@@ -425,7 +427,7 @@ def open_attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
     with (
         _wait_for_previous_attempt(folder),
         record_attempt(peer, task.id, format_attempt_id(peer, task)),
-        open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as log,
+        open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace", newline="") as log,
         lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
     ):
         yield Attempt(peer, task, lock_fd, log)

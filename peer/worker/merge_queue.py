@@ -152,7 +152,9 @@ class _Step:
         """Append the output of the step's commands to the task's log."""
         folder = get_task_dir(self._peer, self.task.id)
         make_private_folder(folder)
-        with open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as file:
+        with open(
+            os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace", newline=""
+        ) as file:
 
             def write_line(line: str) -> None:
                 with suppress(OSError):  # A full disk must not abort the check.

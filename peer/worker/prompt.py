@@ -170,7 +170,11 @@ def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool =
     # The author of a question or proposal may erase it later, so no copy is kept.
     if not task.options.is_reply:
         with open(
-            os.path.join(attempt.folder, PROMPT_FILE), "w", encoding="utf-8", errors="replace"
+            os.path.join(attempt.folder, PROMPT_FILE),
+            "w",
+            encoding="utf-8",
+            errors="replace",
+            newline="",
         ) as file:
             file.write(prompt)
     return prompt

@@ -18,7 +18,7 @@ import errno
 import os
 import stat
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -53,6 +53,7 @@ from soma_registry.interface import (
     split_path,
 )
 from soma_registry.platform import (
+    REPLACE_RETRY_DELAYS_S,
     SAFE_OPEN_FLAGS,
     SUPPORTS_DIR_FD,
     SYNC_ACCESS_MODE,
@@ -333,6 +334,7 @@ class FolderShare:
                     source, target, src_dir_fd=directory.fd, dst_dir_fd=directory.fd
                 ),
                 self._make_in_use_check(directory),
+                _iter_rename_delays_s(directory, target),
             )
         except PermissionError:  # Windows raises this if the target is a folder.
             with suppress(FileNotFoundError):
@@ -444,14 +446,26 @@ class FolderShare:
         return lambda error: may_be_in_use(error) and is_writable(directory)
 
     def _retry_while_in_use(
-        self, action: Callable[[], T], is_in_use: Callable[[OSError], bool] = is_sharing_violation
+        self,
+        action: Callable[[], T],
+        is_in_use: Callable[[OSError], bool] = is_sharing_violation,
+        delays_s: Iterable[float] = _RETRY_DELAYS_S,
     ) -> T:
         """Run an action, retrying a few times while another process may have the file open."""
-        for seconds in _RETRY_DELAYS_S:
+        remaining_delays_s = iter(delays_s)
+        while True:
             try:
                 return action()
             except OSError as error:
-                if not is_in_use(error):
+                if not is_in_use(error) or (seconds := next(remaining_delays_s, None)) is None:
                     raise
             self._sleep(seconds)
-        return action()
+
+
+def _iter_rename_delays_s(directory: DirectoryHandle, target: str) -> Iterator[float]:
+    """Yield the waits between attempts to rename, which are longer if a reader may be the cause."""
+    try:
+        replaces_file = stat.S_ISREG(os.lstat(target, dir_fd=directory.fd).st_mode)
+    except OSError:
+        replaces_file = False
+    yield from REPLACE_RETRY_DELAYS_S if replaces_file else _RETRY_DELAYS_S

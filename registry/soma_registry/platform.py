@@ -29,6 +29,9 @@ SUPPORTS_EFFECTIVE_IDS = os.access in os.supports_effective_ids
 DISK_FULL_ERRNOS = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
 UNSUPPORTED_ERRNOS = {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS}
 
+# The waits between attempts to replace a file that a reader or a virus scanner has open.
+REPLACE_RETRY_DELAYS_S = (0.001, 0.004, 0.016, 0.064, 0.2, 0.3, 0.4)
+
 _LOST_WRITE_ERRNOS = {errno.EIO, *DISK_FULL_ERRNOS}
 _ACCESS_DENIED_WINERROR = 5
 _IN_USE_WINERRORS = (32, 33)  # sharing violation, lock violation
@@ -90,6 +93,9 @@ def is_in_use(error: OSError) -> bool:
 def is_sharing_violation(error: OSError) -> bool:
     """Return whether a Windows error means that another process may have the file open.
 
-    Replacing an open file gives the same error as a lack of permission.
+    Replacing an open file gives the same error as a lack of permission, and so does `os.open`,
+    which reports no Windows error code.
     """
+    if sys.platform == "win32" and error.errno == errno.EACCES:
+        return True
     return is_in_use(error) or getattr(error, "winerror", None) == _ACCESS_DENIED_WINERROR

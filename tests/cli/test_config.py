@@ -82,6 +82,8 @@ def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) ->
     loaded = settings.load_settings(str(peer.get_peer_dir("core")), {})
     assert (loaded.log.level, loaded.log.files) == ("warning", 4)
     file.write_text('[log]\nlevel = "warning"\n', encoding="utf-16")
+    assert settings.load_settings(str(peer.get_peer_dir("core")), {}).log.level == "warning"
+    file.write_text("# café\n", encoding="cp1252")
     assert "UTF-8" in peer("tick", "--as", "core", code=2).stderr
 
 

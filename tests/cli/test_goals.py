@@ -190,7 +190,7 @@ def test_invalid_charter_draft_is_rejected_naming_the_file(peer: PeerCli) -> Non
         file.write_text(text)
         for command in ("diff", "sign"):
             assert "x.toml: " in peer("charter", command, str(file), code=2).stderr
-    file.write_bytes(b"\xff\xfe")
+    file.write_bytes(b"caf\xe9")
     assert "UTF-8" in peer("charter", "diff", str(file), code=2).stderr
     peer("charter", "diff", "missing.toml", code=2)
     assert peer("charter", "sign", "--json").json == [], "without FILE it signs pending documents"

@@ -96,6 +96,7 @@ def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
         "peer.formatting",
         "peer.formatting.hints",
         "peer.platform",
+        "peer.platform.dates",
         "peer.platform.terminal",
         "soma_protocol",
         "soma_protocol.errors",

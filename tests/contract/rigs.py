@@ -21,6 +21,12 @@ from peer.simulation.rng import SeededRng
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share
 from soma_registry.memory import MemoryShare
+from soma_registry.platform import SUPPORTS_DIR_FD
+
+FOLDER_ACCESS_MODES = [
+    pytest.param(True, id="by descriptor", marks=pytest.mark.posix),
+    pytest.param(False, id="by path"),
+]
 
 
 class Rig(Protocol):
@@ -75,7 +81,7 @@ class ViewRig(MemoryRig):
 class FolderRig:
     """A folder share, accessed by descriptor (POSIX) or by path (Windows)."""
 
-    def __init__(self, home: Path, by_descriptor: bool = True) -> None:
+    def __init__(self, home: Path, by_descriptor: bool = SUPPORTS_DIR_FD) -> None:
         self.root = home / "share"
         self.away = home / "away"
         self.target = home / "secret"
@@ -87,6 +93,8 @@ class FolderRig:
         self._kinds = itertools.cycle(["link", "fifo", "dangling", "to a folder"])
 
     def put_special(self, path: str) -> None:
+        if os.name != "posix":
+            pytest.skip("needs posix")
         location = self.root / path
         if location.is_symlink() or location.exists():
             location.unlink()
@@ -101,9 +109,11 @@ class FolderRig:
                 location.symlink_to(self.root)
 
     def put_unlisted(self, folder: str) -> None:
-        for name in (b".core.1f", b"con.json", b"a b", b"\xc3\xa4", b"new\nline", b"\xff", b"dot."):
-            Path(os.fsdecode(os.path.join(os.fsencode(self.root / folder), name))).write_bytes(b"?")
-        (self.root / folder / ("x" * 200)).write_bytes(b"?")
+        names = [".core.1f", "a b", "ä", "x" * 200]
+        if os.name == "posix":
+            names += ["con.json", "new\nline", os.fsdecode(b"\xff"), "dot."]
+        for name in names:
+            (self.root / folder / name).write_bytes(b"?")
 
     def set_gone(self, gone: bool) -> None:
         if gone and self.root.exists():

@@ -28,13 +28,13 @@ from soma_protocol.errors import (
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share, content_digest
 from soma_registry.platform import is_folder
-from tests.contract.rigs import FolderRig
+from tests.contract.rigs import FOLDER_ACCESS_MODES, FolderRig
 
 parts = ("peers", "mallory", "inbox", "heartbeat.json")
 path = "/".join(parts)
 
 
-@pytest.fixture(params=[True, False], ids=["by descriptor", "by path"])
+@pytest.fixture(params=FOLDER_ACCESS_MODES)
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> FolderRig:
     return FolderRig(tmp_path, by_descriptor=request.param)
 
@@ -68,6 +68,7 @@ def snapshot_folder(folder: Path) -> dict[str, bytes | None]:
 
 class TestLinks:
     @pytest.mark.parametrize("depth", range(len(parts)))
+    @pytest.mark.posix
     def test_symlink_in_any_path_component_is_not_followed(
         self, rig: FolderRig, tmp_path: Path, depth: int
     ) -> None:
@@ -100,6 +101,7 @@ class TestLinks:
         assert not link.is_symlink()
         assert snapshot_folder(outside) == before
 
+    @pytest.mark.posix
     def test_write_replaces_symlink_instead_of_following_it(self, rig: FolderRig) -> None:
         """SHARE-11."""
         (rig.root / "a").symlink_to(rig.target)
@@ -107,6 +109,7 @@ class TestLinks:
         assert rig.target.read_bytes() == b"not yours"
         assert not (rig.root / "a").is_symlink()
 
+    @pytest.mark.posix
     def test_shared_folder_itself_may_be_a_symlink(self, rig: FolderRig, tmp_path: Path) -> None:
         """SHARE-2 applies only below the root."""
         rig.share.write("a", b"x")
@@ -117,6 +120,7 @@ class TestLinks:
         share.write("b", b"y")
         assert rig.share.list_names("", 9) == ["a", "b"]
 
+    @pytest.mark.posix
     def test_folder_swapped_for_symlink_during_reads_is_not_followed(self, tmp_path: Path) -> None:
         """SHARE-2: access by descriptor cannot be raced into leaving the share."""
         rig = FolderRig(tmp_path)
@@ -152,6 +156,7 @@ class TestLinks:
 
 
 class TestSpecialFiles:
+    @pytest.mark.posix
     def test_reading_fifo_neither_blocks_nor_drains_it(self, rig: FolderRig) -> None:
         """SHARE-6."""
         os.mkfifo(rig.root / "fifo")
@@ -171,6 +176,7 @@ class TestSpecialFiles:
             os.close(reader)
             os.close(writer)
 
+    @pytest.mark.posix
     def test_fifo_as_parent_folder_does_not_block(self, rig: FolderRig) -> None:
         """SHARE-6, SHARE-16."""
         os.mkfifo(rig.root / "fifo")
@@ -180,6 +186,7 @@ class TestSpecialFiles:
         with pytest.raises(SpecialFileError):
             rig.share.list_names("fifo", 9)
 
+    @pytest.mark.posix
     def test_socket_in_shared_folder_is_unreadable_but_can_be_listed_and_replaced(
         self, rig: FolderRig
     ) -> None:
@@ -196,6 +203,7 @@ class TestSpecialFiles:
         rig.share.write("socket", b"mine")
         assert rig.share.read("socket", 9) == b"mine"
 
+    @pytest.mark.posix
     def test_device_file_in_shared_folder_is_unreadable_but_can_be_removed(
         self, rig: FolderRig
     ) -> None:
@@ -336,6 +344,7 @@ class TestSizes:
         assert list(rig.root.iterdir()) == []
         assert rig.share.list_names("", 9) == []
 
+    @pytest.mark.posix
     def test_very_deep_folder_tree_is_removed(self, rig: FolderRig) -> None:
         """SHARE-13: removal exceeds neither the recursion limit nor the limit on open files."""
         previous_cwd = os.getcwd()
@@ -394,6 +403,7 @@ class TestPermissions:
             os.chmod(f"{home}/share/closed", 0o755)
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
+    @pytest.mark.posix
     def test_permission_error_is_raised_without_retries(
         self, guarded: Path, by_descriptor: bool
     ) -> None:
@@ -420,6 +430,7 @@ class TestPermissions:
         assert pauses == []
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
+    @pytest.mark.posix
     def test_inaccessible_shared_folder_raises_access_denied_error(
         self, guarded: Path, by_descriptor: bool
     ) -> None:
@@ -462,6 +473,7 @@ class TestRoot:
             share.list_names("", 9)
 
 
+@pytest.mark.posix
 def test_shared_folder_operations_close_all_descriptors_even_on_failure(rig: FolderRig) -> None:
     """Descriptors go stale on network drives, so none may be kept between operations."""
     rig.share.make_folder("p/a")

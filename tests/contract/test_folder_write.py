@@ -24,10 +24,10 @@ from soma_protocol.errors import (
 )
 from soma_registry.folder import FolderShare
 from soma_registry.platform import O_PATH
-from tests.contract.rigs import FolderRig
+from tests.contract.rigs import FOLDER_ACCESS_MODES, FolderRig
 
 
-@pytest.fixture(params=[True, False], ids=["by descriptor", "by path"])
+@pytest.fixture(params=FOLDER_ACCESS_MODES)
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> FolderRig:
     rig = FolderRig(tmp_path, by_descriptor=request.param)
     rig.share.make_folder("f")
@@ -425,12 +425,28 @@ class TestWindows:
                 patch.setattr(os, call, self.fail_as_in_use(winerror, float("inf"), real))
             with pytest.raises(error):
                 rig.share.write("f/a", b"new")
+            assert 0.9 < sum(pauses) < 1.1, "the reader of an existing file gets a second"
+            pauses.clear()
             with pytest.raises(error):
                 rig.share.write("f/b", b"new")
         assert 3 <= len(pauses) <= 12
         assert sum(pauses) < 0.2
         assert rig.share.read("f/a", 99) == b"old content"
         assert rig.share.list_names("f", 9) == ["a"]
+
+    @pytest.mark.windows
+    def test_file_is_replaced_once_a_slow_reader_closes_it(self, rig: FolderRig) -> None:
+        waits_s: list[float] = []
+        with (rig.root / "f" / "a").open("rb") as reader:
+
+            def sleep(seconds: float) -> None:
+                waits_s.append(seconds)
+                if sum(waits_s) > 0.5:
+                    reader.close()
+
+            FolderShare(str(rig.root), "core", lambda: "1f", sleep=sleep).write("f/a", b"new")
+            assert reader.closed
+        assert rig.share.read("f/a", 9) == b"new"
 
     def test_write_onto_folder_raises_special_file_error(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch

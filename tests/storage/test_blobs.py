@@ -74,6 +74,7 @@ def test_download_with_wrong_hash_is_discarded(blobs: BlobStore) -> None:
     assert blobs.list_sizes() == {}
 
 
+@pytest.mark.posix
 def test_blob_files_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     blobs = FolderBlobStore(str(tmp_path / "blobs"))
     blobs.put([DATA])
@@ -129,6 +130,7 @@ def test_unusable_blob_folder_raises_home_error(tmp_path: Path) -> None:
 
 
 class TestSources:
+    @pytest.mark.posix
     def test_attaching_a_file_keeps_its_content_and_sanitizes_its_name(
         self, tmp_path: Path
     ) -> None:
@@ -137,10 +139,12 @@ class TestSources:
         assert source.name == "a_b.txt"
         assert b"".join(source.read()) == DATA
 
+    @pytest.mark.posix
     def test_attachment_name_is_truncated_and_made_valid_unicode(self, tmp_path: Path) -> None:
         assert len(make_file_source("x" * 9_999).name) <= limits.line_chars_max
         assert make_file_source(os.fsdecode(b"\xff.txt")).name == "\ufffd.txt"
 
+    @pytest.mark.posix
     def test_fifo_directory_or_missing_file_cannot_be_attached(self, tmp_path: Path) -> None:
         """ATT-1."""
         os.mkfifo(tmp_path / "fifo")

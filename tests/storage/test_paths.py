@@ -64,15 +64,23 @@ def test_private_write_accepts_a_name_without_a_directory(
     assert (tmp_path / "file").read_bytes() == b"whole"
 
 
+def _match_posix_error(code: int) -> str | None:
+    """Return the text of an error number, or None on Windows, which reports other errors."""
+    return os.strerror(code) if os.name == "posix" else None
+
+
 def test_unopenable_lock_file_raises_home_error(tmp_path: Path) -> None:
     (tmp_path / "lock").mkdir()
-    with pytest.raises(HomeError, match=os.strerror(errno.EISDIR)), try_acquire(str(tmp_path)):
+    with (
+        pytest.raises(HomeError, match=_match_posix_error(errno.EISDIR)),
+        try_acquire(str(tmp_path)),
+    ):
         pass
 
 
 def test_uncreatable_private_folder_raises_home_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
-    with pytest.raises(HomeError, match=os.strerror(errno.ENOTDIR)):
+    with pytest.raises(HomeError, match=_match_posix_error(errno.ENOTDIR)):
         make_private_folder(str(tmp_path / "file" / "folder"))
 
 
@@ -80,7 +88,7 @@ def test_unreadable_steward_archive_raises_instead_of_appearing_empty(tmp_path: 
     archive = FolderArchive(str(tmp_path))
     assert list(archive.read_all()) == []
     (tmp_path / "documents").write_bytes(b"")
-    with pytest.raises(HomeError, match="Not a directory"):
+    with pytest.raises(HomeError, match=_match_posix_error(errno.ENOTDIR)):
         list(archive.read_all())
 
 
@@ -130,6 +138,7 @@ def test_only_corruption_and_read_errors_count_as_database_damage(
         assert isinstance(raised.value, DamagedHomeError) is is_damage
 
 
+@pytest.mark.posix
 def test_home_garbage_collected_in_another_thread_closes_its_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -168,7 +177,7 @@ def test_closed_home_is_garbage_collected_in_another_thread_without_error(
     assert unraisable == []
 
 
-@pytest.mark.skipif(os.name != "posix", reason="needs POSIX file modes")
+@pytest.mark.posix
 @pytest.mark.parametrize("mask", [0, 0o022, 0o077])
 def test_all_home_files_are_private_under_any_umask(tmp_path: Path, mask: int) -> None:
 
@@ -197,7 +206,7 @@ def test_all_home_files_are_private_under_any_umask(tmp_path: Path, mask: int) -
     assert Path(network.home).stat().st_mode & 0o777 == 0o700
 
 
-@pytest.mark.skipif(os.name != "posix", reason="needs POSIX file modes")
+@pytest.mark.posix
 def test_restrictive_umask_does_not_remove_the_owners_permissions(tmp_path: Path) -> None:
     folder = tmp_path / "a" / "b"
     previous_mask = os.umask(0o777)

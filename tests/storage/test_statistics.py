@@ -45,7 +45,9 @@ def test_message_counts_match_the_outbox_listing(network: Network) -> None:
 
 
 PARTIAL_INDEX_SCANS = [
-    f"SCAN item USING INDEX item_{part}" for part in ("waiting", "new", "expired")
+    f"SCAN item USING {kind} item_{part}"
+    for part in ("waiting", "new", "expired")
+    for kind in ("INDEX", "COVERING INDEX")  # The wording depends on the version of SQLite.
 ]
 
 

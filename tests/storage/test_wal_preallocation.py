@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -39,7 +38,7 @@ def test_commits_to_a_preallocated_write_ahead_log_survive_a_crash(tmp_path: Pat
         )
 
 
-@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no file size limit")
+@pytest.mark.posix
 def test_write_ahead_log_grows_normally_if_there_is_no_space_to_preallocate(tmp_path: Path) -> None:
     import resource
 
@@ -58,7 +57,7 @@ def test_write_ahead_log_grows_normally_if_there_is_no_space_to_preallocate(tmp_
         assert len(home.state.list_suffixes("first:")) == MANY_COMMITS
 
 
-@pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot move open files")
+@pytest.mark.posix
 def test_preallocating_write_ahead_log_does_not_touch_that_of_a_replacement_database(
     tmp_path: Path,
 ) -> None:

@@ -18,6 +18,7 @@ from peer.cli.signing import (
     scope_option,
 )
 from peer.formatting import output
+from peer.platform.encoding import decode_text
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.stewards.charter_toml import CharterDraft, parse_draft, render_charter
@@ -298,8 +299,7 @@ def _read_draft(file: str) -> CharterDraft:
     except OSError as error:
         raise UsageError(f"cannot read {file} ({error.strerror}); check the path") from error
     try:
-        # Some editors write a byte order mark.
-        return parse_draft(data.decode("utf-8-sig"))
+        return parse_draft(decode_text(data))
     except UnicodeDecodeError as error:
         raise UsageError(
             f"{file} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"

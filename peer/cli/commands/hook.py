@@ -18,6 +18,7 @@ from peer.integrations.agents import hooks
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.integrations.agents.monitor import run_monitor
 from peer.integrations.agents.prompt_hook import drop_inherited_settings, parse_payload
+from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.sessions.waking import fail_wake
 from peer.tasks.environment import TASK_VARIABLE
@@ -103,4 +104,4 @@ def _read_hook_input() -> dict[str, Any]:
     """Return the JSON object on stdin, or an empty one if the input is missing or invalid."""
     if is_terminal(sys.stdin):
         return {}
-    return parse_payload(sys.stdin.buffer.read().decode(errors="replace"))
+    return parse_payload(decode_text(sys.stdin.buffer.read(), "replace"))

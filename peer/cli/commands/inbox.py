@@ -12,7 +12,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.platform.terminal import is_output_closed
+from peer.platform.terminal import is_broken_pipe, is_output_closed
 
 if TYPE_CHECKING:
     from peer.api.inbox import InboxApi
@@ -93,7 +93,7 @@ def _print_batches(
             lines = [] if invocation.json else [*format_message(message, PREVIEW_LINES), ""]
             output.print_result(invocation, message, lines.copy)
             stdout = output.get_failed_stdout()
-            if stdout is not None and isinstance(stdout.error, BrokenPipeError):
+            if stdout is not None and is_broken_pipe(stdout.error):
                 stdout.clear_error()
                 return
             output.ensure_output_written()

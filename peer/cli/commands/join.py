@@ -17,6 +17,7 @@ from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_pe
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
 from peer.membership.join import JoinResult, join_by_code, join_network
+from peer.platform.encoding import decode_text
 from peer.platform.shell import quote_argument
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import (
@@ -105,7 +106,7 @@ def _is_invitation_code(text: str) -> bool:
 
 def _join_by_code(invocation: Invocation, share: str, code: str, every: str | None) -> None:
     """Join with an invitation code, schedule the peer and run its first tick."""
-    text = sys.stdin.readline() if code == "-" else code
+    text = decode_text(sys.stdin.buffer.readline(), "ignore") if code == "-" else code
     joined = join_by_code(invocation.home, share, text, SystemClock(), SystemEntropy())
     if joined.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")

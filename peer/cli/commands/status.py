@@ -15,6 +15,7 @@ from peer.formatting import output
 from peer.formatting.status import (
     format_status,
 )
+from peer.platform.terminal import enable_escape_sequences
 from peer.scheduling.install import find_tick_runner
 from peer.views.models import Status
 from soma_protocol.errors import UsageError
@@ -72,6 +73,7 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
             "--watch needs a terminal and text output; remove it to print the status once"
         )
     no_colour = click.get_current_context().color is False
+    enable_escape_sequences()
     try:
         sys.stdout.write(_ENTER_ALT_SCREEN)
         while True:

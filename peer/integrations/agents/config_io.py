@@ -17,6 +17,7 @@ import stat
 from contextlib import suppress
 
 from peer.integrations.agents.config_documents import ConfigFileError, count_common_prefix
+from peer.platform import files
 from peer.platform.files import sync_file, sync_folder
 from peer.storage.paths import make_write_error, open_private
 
@@ -128,7 +129,7 @@ def _replace_by_rename(target: str, expected: str | None, text: str, mode: int) 
             _copy_metadata(target, temporary)
         if read_optional_file(target) != expected:
             return False
-        os.replace(temporary, target)
+        files.replace_file(temporary, target)
     finally:
         remove_temporary_file(target)
     sync_folder(os.path.dirname(target))
@@ -203,13 +204,13 @@ def reattach_file(path: str, target: str, link: str | None) -> None:
                 os.unlink(pin)
             else:
                 _overwrite_in_place(pin, read_optional_file(pin), text)
-                os.replace(pin, target)
+                files.replace_file(pin, target)
                 with suppress(FileNotFoundError):  # A rename onto the same file removes no name.
                     os.unlink(pin)
         if link is not None and not os.path.islink(path) and read_optional_file(target) == text:
             remove_temporary_file(path)
             os.symlink(link, _get_temporary_path(path))
-            os.replace(_get_temporary_path(path), path)
+            files.replace_file(_get_temporary_path(path), path)
     except OSError as error:
         raise make_write_error(target, error) from error
 

@@ -147,7 +147,7 @@ def read_input() -> str:
         pass
     data = b"".join(chunks)
     sys.stdin = io.TextIOWrapper(io.BytesIO(data), encoding="utf-8", errors="replace")
-    return data.decode(errors="replace")
+    return data.decode(errors="replace").removeprefix("\ufeff")  # PowerShell may add this mark.
 
 
 def _parse_object(database: sqlite3.Connection, text: object) -> dict[str, object]:

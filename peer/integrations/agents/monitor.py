@@ -15,6 +15,7 @@ from contextlib import suppress
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
+from peer.platform.files import replace_file
 from peer.platform.processes import find_host_pid, is_process_running
 
 _POLL_INTERVAL_MS = 250
@@ -70,7 +71,7 @@ def post_notice(folder: str, host_pid: int, notice: str) -> None:
     path = _get_notice_path(folder, host_pid)
     with open(f"{path}.new", "w", encoding="utf-8") as file:
         file.write(notice)
-    os.replace(f"{path}.new", path)
+    replace_file(f"{path}.new", path)
 
 
 def _take_notice(path: str) -> str:

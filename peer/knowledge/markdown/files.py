@@ -16,6 +16,7 @@ import stat
 from collections.abc import Iterator
 from pathlib import PurePath
 
+from peer.platform.encoding import decode_text
 from peer.sandbox.files import open_untrusted_file
 from peer.sessions.repository import find_repository
 from soma_protocol.errors import UsageError
@@ -174,7 +175,7 @@ def read_markdown_file(path: str) -> str:
     if len(data) > MAX_FILE_BYTES:
         raise UsageError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB")
     try:
-        text = data.decode("utf-8-sig")
+        text = decode_text(data)
     except UnicodeDecodeError as error:
         raise UsageError("it is not UTF-8 text") from error
     if "\0" in text:

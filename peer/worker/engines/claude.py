@@ -144,7 +144,7 @@ class ClaudeEngine:
         if turn.access_level != "answer":
             command += ["--add-dir", turn.inputs]
         if turn.schema:
-            command += ["--json-schema", Path(turn.schema).read_text()]
+            command += ["--json-schema", Path(turn.schema).read_text(encoding="utf-8")]
         if turn.model:
             command += ["--model", turn.model]
         if turn.sandbox is None:

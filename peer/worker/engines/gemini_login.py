@@ -234,7 +234,7 @@ def _read_system_keychain(directory: Path) -> str:
         cwd=directory,
         stdin=subprocess.DEVNULL,
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         timeout=_KEYCHAIN_TIMEOUT_S,
         check=False,
     ).stdout
