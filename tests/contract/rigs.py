@@ -15,6 +15,7 @@ from typing import Protocol
 
 import pytest
 
+from tests.contract.git_rig import GitRig
 from peer.simulation.drive import Drive
 from peer.simulation.faulty_share import FaultyShare
 from peer.simulation.rng import SeededRng
@@ -141,5 +142,6 @@ RIG_FACTORIES: dict[str, Callable[[Path], Rig]] = {
     "simulated view": lambda home: ViewRig(),
     "folder": FolderRig,
     "folder by path": lambda home: FolderRig(home, by_descriptor=False),
+    "git": GitRig,
     "nats": lambda home: make_nats_rig(),
 }

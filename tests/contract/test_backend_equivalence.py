@@ -16,6 +16,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
+from tests.contract.git_rig import GitRig
 from soma_protocol.errors import ShareError
 from soma_registry.interface import Share, content_digest
 from tests.contract.rigs import FolderRig, MemoryRig, Rig, make_nats_rig
@@ -134,6 +135,14 @@ class AgreementOnNats(Agreement):
         self.rigs.append(make_nats_rig())
 
 
+class AgreementOnGit(Agreement):
+    @initialize()
+    def start(self) -> None:
+        self.rigs.append(GitRig(self.home))
+
+
+TestAgreementOnGit = AgreementOnGit.TestCase
+TestAgreementOnGit.settings = settings(stateful_step_count=40, max_examples=15)
 TestAgreementOnNats = AgreementOnNats.TestCase
 TestAgreementOnNats.settings = settings(stateful_step_count=40, max_examples=15)
 TestAgreement = Agreement.TestCase

@@ -1,0 +1,177 @@
+"""Check who can read a git remote, whether a scheduled tick can push, and whether it runs code."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from urllib.request import url2pathname
+
+from peer.core.clock import SystemClock
+from peer.core.git.mirror import Mirror
+from peer.core.git.repository import Repository, converting_local_errors, open_temporary_repository
+from peer.core.subprocesses import run_command
+from peer.platform.drives import is_inside
+from peer.storage.location import get_network_drive_type
+from soma_protocol.errors import UsageError
+from soma_registry.git import objects
+from soma_registry.git.remote import GitError, LoginError, PushRefusedError
+from soma_registry.git.url import GitLocation, parse_git_location
+
+DEPLOY_KEY_ADVICE = (
+    "give this machine a deploy key with write access and no passphrase, or store a token with a "
+    "git credential helper; see docs/guides/git.md"
+)
+_GUESS_TIMEOUT_S = 5.0
+# These settings locate and verify a server. Other `http` settings may carry a login.
+_CONNECTION_SETTING = r"http\.(?:ssl(?:cainfo|capath|verify|backend)|schannel\w+|proxy|curlopt\w+)"
+_LOGIN_VARIABLES = ("GIT_CONFIG_", "GIT_SSL_CERT", "GIT_SSL_KEY", "NETRC", "XDG_CONFIG_HOME")
+# A scheduler sets none of these.
+_SESSION_VARIABLE = r"(?:SSH|GIT|GCM|DBUS)_.*|.*(?:TOKEN|DISPLAY|PASSWORD)|XDG_RUNTIME_DIR"
+# The lines that `git init --bare` may write.
+_DEFAULT_CONFIG_LINE = (
+    r"\[core\]|bare = true"
+    r"|(?:repositoryformatversion|filemode|symlinks|ignorecase|precomposeunicode) = \w+"
+)
+
+
+def require_private(location: GitLocation) -> None:
+    """Refuse a repository that can be read without a login (GIT-4).
+
+    Raises:
+        UsageError: The repository is public.
+        GitError: The host of an HTTPS URL gave no clear answer.
+    """
+    if is_public(location):
+        raise UsageError(
+            f"anyone can read {location.url} without logging in, and messages are plain text",
+            "use a private repository",
+        )
+
+
+@converting_local_errors()
+def is_public(location: GitLocation) -> bool | None:
+    """Try to read a repository over HTTPS without credentials, and return whether that worked.
+
+    Returns:
+        None for a file URL, and for an SSH host that does not answer over HTTPS at the same path.
+
+    Raises:
+        GitError: The host of an HTTPS URL gave no clear answer.
+    """
+    if location.scheme == "file":
+        return None
+    with open_temporary_repository(location) as repository:
+        # The user's `insteadOf` settings may change the host or add a token.
+        url = repository.read_output("ls-remote", "--get-url", "--", location.url)
+        url = re.sub(r"^https://[^/]*@", "https://", url)
+        is_guess = not url.startswith("https://")
+        if is_guess:
+            with suppress(UsageError):
+                location = parse_git_location(url)
+            url = f"https://{_resolve_ssh_alias(location.host)}/{location.path.lstrip('/')}"
+            repository.stall_timeout_s = _GUESS_TIMEOUT_S
+        settings = _list_connection_options(repository, url)
+        repository.environment = _build_anonymous_environment(str(repository.path))
+        try:
+            repository.run([*settings, "ls-remote", "--", url, location.ref])
+        except (LoginError, PushRefusedError):
+            return False
+        except GitError:
+            if is_guess:
+                return None
+            raise
+    return True
+
+
+def _resolve_ssh_alias(host: str) -> str:
+    """Return the host name that the user's SSH configuration gives for a name."""
+    result = run_command(["ssh", "-G", host], 5_000, SystemClock(), None, os.environ)
+    match = re.search(r"^hostname ([\w.-]+)\s*$", result.output, re.MULTILINE)
+    # GitHub and GitLab serve SSH on port 443 under a subdomain that has no HTTPS.
+    return re.sub(r"^(?:alt)?ssh\.", "", match[1] if match else host)
+
+
+def _list_connection_options(repository: Repository, url: str) -> list[str]:
+    options = []
+    for line in repository.read_output("config", "--get-urlmatch", "http", url).splitlines():
+        name, _, value = line.partition(" ")
+        if re.fullmatch(_CONNECTION_SETTING, name):
+            options += ["-c", f"{name}={os.path.expanduser(value)}"]
+    return options
+
+
+def _build_anonymous_environment(empty_home: str) -> dict[str, str]:
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith(_LOGIN_VARIABLES)
+    }
+    return environment | {"HOME": empty_home, "USERPROFILE": empty_home, "GIT_CONFIG_NOSYSTEM": "1"}
+
+
+@converting_local_errors()
+def check_push(location: GitLocation, *, is_unattended: bool) -> None:
+    """Log in for a push without changing anything, and raise `GitError` if that fails.
+
+    Args:
+        location: The remote.
+        is_unattended: Do without the SSH agent, keyring and tokens of the user's login session.
+    """
+    with open_temporary_repository(location) as repository:
+        if is_unattended:
+            repository.environment = {
+                name: value
+                for name, value in os.environ.items()
+                if not re.fullmatch(_SESSION_VARIABLE, name)
+            }
+        new_objects: dict[str, bytes] = {}
+        commit = objects.add_commit(new_objects, objects.add_tree(new_objects, {}), "", 0, "")
+        repository.store_objects(new_objects)
+        repository.push([f"{commit}:{location.ref}-check"], "--dry-run")
+
+
+def get_repository_path(location: GitLocation) -> str:
+    """Return the directory that a file URL names."""
+    return url2pathname(location.path)
+
+
+def check_move_destination(location: GitLocation, exposed: Iterable[str]) -> None:
+    """Refuse to follow a network move to a local repository that could run commands (GIT-5).
+
+    A push to a file URL runs that repository's hooks, and the commands in its configuration, as the
+    local user. Signing a move must not be enough for that.
+
+    Args:
+        location: The destination.
+        exposed: The directories in which other members or their tasks can create files.
+
+    Raises:
+        UsageError: The repository has hooks or settings, or others could add them.
+    """
+    if location.scheme != "file":
+        return
+    path = get_repository_path(location)
+    is_exposed = get_network_drive_type(path) or any(is_inside(path, other) for other in exposed)
+    if is_exposed or not _is_plain_bare_repository(Path(path)):
+        raise UsageError(
+            f"{path} is not a local bare repository without hooks and settings, so a push to it "
+            "could run commands",
+            "move the network to an SSH or HTTPS URL, or to a folder",
+        )
+
+
+def _is_plain_bare_repository(path: Path) -> bool:
+    try:
+        lines = (path / "config").read_text(encoding="utf-8").splitlines()
+        head = (path / "HEAD").read_text(encoding="utf-8")
+    except (OSError, ValueError):
+        return False
+    # With any of these, git would use another directory than the one that is checked.
+    redirections = (path / ".git", path / "commondir", Path(f"{path}.git"))
+    return (
+        head.startswith("ref: refs/")
+        and not any(map(os.path.lexists, redirections))
+        and all(re.fullmatch(_DEFAULT_CONFIG_LINE, line.strip()) for line in lines)
+        and all(hook.suffix == ".sample" for hook in path.glob("hooks/*"))
+    )

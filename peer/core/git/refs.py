@@ -1,0 +1,94 @@
+"""Create the ref of a new shared folder, and restore one that was deleted or made unusable."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from peer.core.clock import SystemClock
+from peer.core.git.access import require_private
+from peer.core.git.mirror import Mirror
+from soma_protocol.errors import UsageError
+from soma_registry.git import objects
+from soma_registry.git.remote import (
+    InvalidRefError,
+    MissingObjectError,
+    MissingRefError,
+    PushRefusedError,
+)
+from soma_registry.git.url import DEFAULT_REF
+
+_LAYOUT_DEPTH = 6  # The deepest folder is `peers/NAME/outbox/mail/TO`, counting the root.
+
+
+def create_ref(mirror: Mirror) -> None:
+    """Create the ref with an empty tree, unless a peer has already done so.
+
+    Raises:
+        UsageError: The repository is public, or the ref has other content, such as source code.
+        GitError: The remote cannot be used.
+    """
+    location = mirror.location
+    require_private(location)
+    with suppress(MissingRefError):
+        if objects.read_commit(mirror, mirror.fetch()).since_ms is None:
+            raise UsageError(
+                f"{location.ref} already exists in {location.url}, and its history would be lost",
+                "name a new branch, or remove the #REF from the URL",
+            )
+        return
+    try:
+        _push_first_commit(mirror, {}, expected="")
+    except PushRefusedError as error:
+        if location.ref != DEFAULT_REF:
+            raise
+        remedy = f"{error.remedy}; if the host accepts only branches, use URL#refs/heads/soma"
+        raise PushRefusedError(error.problem, remedy) from error
+
+
+def restore_ref(mirror: Mirror) -> bool:
+    """Replace a missing or unusable ref by the mirror's last usable state, or by an empty tree.
+
+    To the peers this is a rewind: each rewrites its missing files at its next tick.
+
+    Returns:
+        Whether the ref needed restoring.
+
+    Raises:
+        UsageError: The repository is public now.
+        GitError: The remote cannot be used.
+    """
+    location = mirror.location
+    with mirror.lock():
+        mirror.end_pause()
+        # The ref is read first, so that another member's repair is not overwritten.
+        listing = mirror.repository.read_output("ls-remote", "--", location.url, location.ref)
+        tips = {line[41:]: line[:40] for line in listing.splitlines()}
+        with suppress(MissingRefError, InvalidRefError):
+            _read_usable_tree(mirror, mirror.fetch())
+            return False
+        mirror.end_pause()
+        require_private(location)
+        root: objects.Folder = {}
+        if tip := mirror.get_mirrored_tip():
+            with suppress(InvalidRefError, MissingObjectError):
+                root = _read_usable_tree(mirror, tip)
+        _push_first_commit(mirror, root, expected=tips.get(location.ref, ""))
+    return True
+
+
+def _read_usable_tree(mirror: Mirror, tip: str) -> objects.Folder:
+    """Return a commit's root folder, or raise `InvalidRefError` if any folder is unreadable."""
+    root_id = objects.read_commit(mirror, tip).tree
+    level = {root_id}
+    for _ in range(_LAYOUT_DEPTH):
+        nodes = (node for tree in level for node in objects.read_tree(mirror, tree).values())
+        level = {node.id for node in nodes if node.mode == objects.FOLDER}
+    return dict(objects.read_tree(mirror, root_id))
+
+
+def _push_first_commit(mirror: Mirror, root: objects.Folder, *, expected: str) -> None:
+    now_ms = SystemClock().wall_ms()
+    new_objects: dict[str, bytes] = {}
+    tree = objects.add_tree(new_objects, root)
+    commit = objects.add_commit(new_objects, tree, "", now_ms, objects.format_trailers(0, now_ms))
+    mirror.push(commit, expected, new_objects)
