@@ -23,7 +23,7 @@ from peer.core.validation import (
 )
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import END_OF_INPUT_KEYS, is_terminal
-from peer.storage.paths import expand_user_path, is_nats_url
+from peer.storage.paths import expand_user_path, is_git_url, is_url
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 
@@ -175,19 +175,20 @@ def parse_peer(text: str) -> str:
 
 
 def parse_shared_folder(path: str) -> str:
-    """Normalize a shared folder argument to an absolute path or a NATS URL."""
+    """Normalize a shared folder argument to an absolute path or a valid URL."""
     check_utf8(path, "the path")
-    return path.removesuffix("/") if is_nats_url(path) else parse_directory(path)
+    if is_git_url(path):
+        from soma_registry.git.url import parse_git_location
+
+        parse_git_location(path)
+    return path.removesuffix("/") if is_url(path) else parse_directory(path)
 
 
 def parse_directory(path: str) -> str:
     """Return the absolute path of a local directory, or raise `UsageError` for a URL."""
     check_utf8(path, "the path")
     if "://" in path:
-        raise UsageError(
-            f"{path.rpartition('@')[2]} is not a folder; use a local path, or "
-            "nats://HOST:PORT/NAME for a network on NATS"
-        )
+        raise UsageError(f"{path.rpartition('@')[2]} is not a folder; use a local path")
     return os.path.abspath(expand_user_path(path))
 
 

@@ -12,10 +12,12 @@ from peer.cli.signing import (
 )
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.context import open_peer
+from peer.core.git.access import describe_unattended_problem
 from peer.formatting import output
 from peer.governance.pinning import format_root_fingerprint
 from peer.membership.join import JoinResult, create_network_with_mailbox
 from peer.stewards.create_network import CreatedNetwork, check_not_a_network
+from peer.storage.paths import is_git_url
 from peer.views.status import describe_network_for_peer, describe_network_for_steward
 
 
@@ -44,7 +46,20 @@ def create_and_describe_network(
     created = create_network_with_mailbox(
         invocation.home, share, cluster, steward, passphrase, SystemClock(), SystemEntropy()
     )
+    print_git_notes(share)
     return network_to_json(created, share, encrypted=passphrase is not None)
+
+
+def print_git_notes(share: str) -> None:
+    """If a shared folder is a git remote, state its limits and test an unattended push."""
+    if not is_git_url(share):
+        return
+    output.print_note(
+        "the git host can read unencrypted messages, and anyone who can push can delete files; "
+        "use a private repository that holds nothing else"
+    )
+    if problem := describe_unattended_problem(share):
+        output.print_note(f"peer: {output.sanitize_line(problem)}")
 
 
 def network_to_json(created: CreatedNetwork, share: str, *, encrypted: bool) -> dict[str, Any]:

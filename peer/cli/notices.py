@@ -44,7 +44,7 @@ def _collect_signature_notices(invocation: Invocation) -> list[Notice]:
     """Return notices for documents that need a signature, even if there is no mailbox."""
     try:
         folder, steward = invocation.steward()
-        share = open_share(steward.share, steward.name)
+        share = open_share(steward.share, steward.name, home=invocation.home)
     except SomaError:
         return []  # This home has no usable steward.
     return list_signature_notices(folder, steward, share, SystemClock().wall_ms())

@@ -192,7 +192,7 @@ def open_signing_with_ring(
         with suppress(HomeError):  # A full disk must not prevent a halt.
             click.get_current_context().with_resource(signing_lock)
     clock = SystemClock()
-    share = start_watchdog(open_share(identity.share, identity.name), clock)
+    share = start_watchdog(open_share(identity.share, identity.name, home=invocation.home), clock)
     signing = SigningSession(
         invocation.home,
         identity,

@@ -8,15 +8,22 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from peer.core import keys
 from peer.core.caller import Caller
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.core.settings import SETTINGS_FILE, Settings, load_settings
-from peer.core.shared_folder import DeadlineShare, call_with_timeout, open_share, start_watchdog
+from peer.core.shared_folder import (
+    DeadlineShare,
+    call_with_timeout,
+    get_extra_time_ms,
+    open_share,
+    start_watchdog,
+)
 from peer.storage import Home, open_home_in
-from peer.storage.paths import DATABASE_FILE, Identity
+from peer.storage.paths import DATABASE_FILE, Identity, get_home_root
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.names import to_full_address, to_short_name
 from soma_protocol.records import record, replace
@@ -121,10 +128,16 @@ class Context:
 
     def with_deadline(self, deadline_ms: int) -> Context:
         """Return a copy whose shared-folder operations fail after a monotonic deadline."""
+        deadline_ms += get_extra_time_ms(self.share)
         share = DeadlineShare(self.share, self.clock, deadline_ms)
         return replace(
             self, share=share, should_continue=lambda: self.clock.monotonic_ms() < deadline_ms
         )
+
+    @property
+    def home_root(self) -> str | None:
+        """The `PEER_HOME` directory that contains this peer, or None for an in-memory peer."""
+        return None if self.folder is None else get_home_root(self.folder)
 
     @property
     def blobs(self) -> BlobStore:
@@ -237,7 +250,7 @@ def open_peer(
     """
     clock = clock or SystemClock()
     entropy = entropy or SystemEntropy()
-    share = open_share(identity.share, identity.name, entropy)
+    share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
     settings = load_settings(folder, os.environ)
     home = home or open_home_in(folder)
     # During key rotation the key files can lag behind the database, which decides the signing key
@@ -260,7 +273,7 @@ def open_peer(
         folder=folder,
         settings=settings,
         next_beat_ms=load_announced_interval_ms(home),
-        call_with_timeout=call_with_timeout,
+        call_with_timeout=partial(call_with_timeout, share=share),
     )
     if watchdog_share is not None:
         peer.set_stall_hint = watchdog_share.set_stall_hint

@@ -19,11 +19,12 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TextIO, TypeVar
 
-from peer.core.clock import Clock, Entropy, SystemEntropy
-from peer.storage.paths import is_nats_url
+from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
+from peer.storage.paths import is_git_url, is_nats_url
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
 from soma_registry import steward_documents
+from soma_registry.batch import get_batching
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Entry, Rank, ReportsProgress, Share
 
@@ -32,14 +33,23 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 DEFAULT_TIMEOUT_S = 5.0
+RATE_LIMITED_EXTRA_MS = 8_000  # Added to timeouts, because one fetch takes several round trips.
 
 
-def call_with_timeout(operation: Callable[[], T], timeout_s: float | None = None) -> T:
+def get_extra_time_ms(share: Share) -> int:
+    """Return how much longer than for a drive a caller should wait for this shared folder."""
+    return RATE_LIMITED_EXTRA_MS if get_batching(share).is_rate_limited else 0
+
+
+def call_with_timeout(
+    operation: Callable[[], T], timeout_s: float | None = None, *, share: Share | None = None
+) -> T:
     """Run a shared-folder operation in a thread, and abandon it if it does not finish in time.
 
     Args:
         operation: The operation to run.
         timeout_s: The timeout. The default is `DEFAULT_TIMEOUT_S`.
+        share: The shared folder that the operation uses. A git remote gets more time.
 
     Raises:
         ShareUnavailableError: The operation timed out.
@@ -56,34 +66,54 @@ def call_with_timeout(operation: Callable[[], T], timeout_s: float | None = None
 
     thread = threading.Thread(target=work, name="share-timeout", daemon=True)
     thread.start()
-    thread.join(DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s)
+    extra_s = 0 if share is None else get_extra_time_ms(share) / 1000
+    thread.join((DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s) + extra_s)
     if results:
         return results[0]
     raise errors[0] if errors else ShareUnavailableError("the shared folder is not responding")
 
 
-def open_share(path: str, writer: str, entropy: Entropy | None = None) -> Share:
+def open_share(
+    path: str, writer: str, entropy: Entropy | None = None, *, home: str | None = None
+) -> Share:
     """Return the backend for a shared folder, without accessing it yet.
 
     Args:
-        path: A directory or a NATS URL.
+        path: A directory, a NATS URL or a git URL.
         writer: The local peer's name, which is used in the names of temporary files.
         entropy: The source of those names' random part. The default is the operating system.
+        home: The `PEER_HOME` directory, which holds the mirror of a git remote. Without it, the
+            process fetches everything into a temporary directory.
+
+    Raises:
+        UsageError: The URL is invalid.
     """
+    if is_git_url(path):
+        from peer.core.git.mirror import open_mirror
+        from soma_registry.git.share import GitShare
+
+        return GitShare(open_mirror(path, home), SystemClock())
     if is_nats_url(path):
         return _import_nats_backend()(path)
     source = entropy or SystemEntropy()
     return FolderShare(path, writer, lambda: canonical.encode_base32(source.random_bytes(10)))
 
 
-def create_share(path: str, writer: str, entropy: Entropy) -> Share:
-    """Create the shared folder's root directory or NATS stream if needed, and open it.
+def create_share(path: str, writer: str, entropy: Entropy, home: str) -> Share:
+    """Create the shared folder's root directory, NATS stream or git ref if needed, and open it.
 
     Args:
-        path: A NATS URL, or a directory whose parent exists.
+        path: A URL, or a directory whose parent exists.
         writer: The local peer's name, which is used in the names of temporary files.
         entropy: The source of those names' random part.
+        home: The `PEER_HOME` directory.
     """
+    if is_git_url(path):
+        from peer.core.git.mirror import open_mirror
+        from peer.core.git.refs import create_ref
+
+        create_ref(open_mirror(path, home))
+        return open_share(path, writer, home=home)
     if is_nats_url(path):
         return _import_nats_backend().create(path)
     return FolderShare.create(
@@ -115,13 +145,15 @@ def _import_nats_backend() -> type[NatsShare]:
     return NatsShare
 
 
-def fetch_marker(path: str) -> bytes:
-    """Read `NETWORK.json` from the shared folder at `path`.
+def fetch_marker(path: str, home: str | None = None) -> bytes:
+    """Read `NETWORK.json` from the shared folder at `path`; `home` is as for `open_share`.
 
     Raises:
         ShareError: The file cannot be read within the default timeout.
     """
-    return call_with_timeout(partial(steward_documents.fetch_marker, open_share(path, "reader")))
+    read = partial(steward_documents.fetch_marker, open_share(path, "reader", home=home))
+    # A first fetch may take long, and git's transfers have their own timeout.
+    return read() if is_git_url(path) else call_with_timeout(read)
 
 
 MAX_STALL_MS = 60_000
@@ -138,6 +170,7 @@ class WatchdogShare:
     """A `Share` wrapper that tracks progress, so that a watchdog can detect a hung drive.
 
     Attributes:
+        batching: The backend's snapshots and batches, whose requests have their own timeout.
         completed_operations: The number of operations that have returned or raised.
         stall_hint: The advice to print if the watchdog ends the process.
         current_operation: A description of the latest operation.
@@ -181,6 +214,7 @@ class WatchdogShare:
     def switch_backend(self, inner: Share) -> None:
         """Replace the wrapped shared folder, keeping this wrapper and its watchdog in place."""
         self._inner = inner
+        self.batching = get_batching(inner)
         if isinstance(inner, ReportsProgress):
             inner.on_progress = self.on_progress
 

@@ -19,7 +19,7 @@ from peer.daemon.watcher import (
 )
 from peer.health.doctor.drives import MIN_NETWORK_POLL_S, classify_drive
 from peer.storage.location import get_network_drive_type, get_storage_type
-from peer.storage.paths import is_nats_url
+from peer.storage.paths import is_git_url, is_nats_url
 
 
 def run_daemon(
@@ -97,6 +97,8 @@ def _select_watch_mode(peer: Context, share: WatchdogShare) -> str:
     """Return the configured watch mode, or the one that suits the drive if it is "auto"."""
     watch = peer.settings.run.watch
     root = peer.identity.share
+    if is_git_url(root):
+        return "polling"
     modes = [watch]
     if watch == "auto":
         share.run_operation(

@@ -22,6 +22,7 @@ from peer.storage import outages
 from peer.storage.sent import UnsentMonitor
 from peer.tick.runner import record_failed_tick, record_outage, run_monitored_tick
 from soma_protocol.errors import ShareError
+from soma_registry.batch import get_batching
 
 EmitEvent = Callable[..., None]
 MIN_COOLDOWN_MS = 20
@@ -31,6 +32,7 @@ MIN_SCAN_INTERVAL_MS = 5  # Rate limit for scans, because unrelated files may ar
 HOME_POLL_INTERVAL_MS = 2_000
 BUSY_RETRY_MS = 1_000
 PROGRESS_DELAY_MS = 1_000  # Lets the events of one wake-up share a receipt.
+RATE_LIMITED_PROGRESS_DELAY_MS = 120_000  # Lets them travel with another push.
 MIN_SEND_BACKOFF_MS = 1_000
 MAX_SEND_BACKOFF_MS = 600_000
 MIN_OUTAGE_BACKOFF_MS = 2_000
@@ -177,7 +179,9 @@ class DaemonLoop:
             if self._required_action or self._unsent.has_unsent():
                 return "home"
             if self._peer.home.message_events.list_unreported_authors():
-                due_ms = self._now_ms() + PROGRESS_DELAY_MS
+                is_rate_limited = get_batching(self._peer.share).is_rate_limited
+                delay_ms = RATE_LIMITED_PROGRESS_DELAY_MS if is_rate_limited else PROGRESS_DELAY_MS
+                due_ms = self._now_ms() + delay_ms
                 self._send_retry_at_ms = min(self._send_retry_at_ms or due_ms, due_ms)
         if self._send_retry_at_ms and self._now_ms() >= self._send_retry_at_ms:
             return "retry"

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from peer.core.context import Context
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
+from soma_registry.batch import get_batching
 from soma_registry.probe import silence_watchdog_logging
 
 if TYPE_CHECKING:
@@ -75,7 +76,8 @@ class FolderScanner:
             ShareError: The shared folder is unavailable or was replaced by another folder.
         """
         previous = self._known
-        self._known = {folder: self._list_names(folder) for folder in self.folders}
+        with get_batching(self._peer.share).snapshot(allow_cached=True):
+            self._known = {folder: self._list_names(folder) for folder in self.folders}
         return any(names - previous.get(folder, set()) for folder, names in self._known.items())
 
     def _list_names(self, folder: str) -> set[str]:

@@ -27,6 +27,7 @@ from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, Spe
 from soma_protocol.messages import Item
 from soma_protocol.page import ALL, PageHeader, build_page
 from soma_registry import inbox, outbox, peer_folder
+from soma_registry.batch import get_batching
 from soma_registry.layout import PageName
 
 if TYPE_CHECKING:
@@ -353,7 +354,19 @@ def write_pages(
             pulled_by_page[page.row_id] = not pushed and _write_to_outbox(peer, recipient, page)
     finally:
         _record_write_results(peer, missing, pulled_by_page)
+        _mark_unwritten_if_dropped(peer, missing)
     return WriteResult(len(missing), sum(pulled_by_page.values()))
+
+
+def _mark_unwritten_if_dropped(peer: Context, pages: list[SentPage]) -> None:
+    """Show pages as queued again if the batch that holds their writes fails."""
+
+    def record_outcome(is_durable: bool) -> None:
+        if pages and not is_durable:
+            with peer.home.transaction(durable=False):
+                peer.home.sent.mark_unwritten([page.row_id for page in pages])
+
+    get_batching(peer.share).after_batch(record_outcome)
 
 
 def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> None:
@@ -478,6 +491,7 @@ def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
         with peer.home.transaction(durable=False):
             peer.home.sent.mark_unwritten([page.row_id for page in pages])
         raise
+    _mark_unwritten_if_dropped(peer, pages)
 
 
 def repair_feed(peer: Context, report: TickReport) -> None:
@@ -514,6 +528,7 @@ def repair_feed(peer: Context, report: TickReport) -> None:
         if not is_intact or size < 0:  # A write that reported an error may still have succeeded.
             with peer.home.transaction(durable=False):
                 peer.home.sent.mark_written([page.row_id], peer.clock.wall_ms())
+            _mark_unwritten_if_dropped(peer, [page])
 
 
 def _select_audited(peer: Context, file_count: int) -> set[int]:

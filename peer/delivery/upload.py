@@ -15,6 +15,7 @@ from peer.core.context import Context
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError
 from soma_registry import blobs
+from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
@@ -66,9 +67,13 @@ def reconcile_attachments(peer: Context, report: TickReport) -> None:
     _track_lost_files(peer, lost)
     has_leftovers = _remove_unneeded(peer, remote_sizes, {file.sha256 for file in needed}, report)
     has_blobs = int(bool(needed) or has_leftovers)
-    if has_blobs != home.state.get_int("blobs"):
+
+    def record_outcome(is_durable: bool) -> None:
         with home.transaction(durable=False):
-            home.state.put("blobs", has_blobs)
+            home.state.put("blobs", has_blobs if is_durable else 1)
+
+    if has_blobs != home.state.get_int("blobs"):
+        get_batching(peer.share).after_batch(record_outcome)
 
 
 def _list_required_files(peer: Context) -> list[RequiredFile]:

@@ -10,13 +10,59 @@ from peer.core.context import Context
 from peer.delivery import announced_tasks, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
-from soma_protocol import canonical, limits, peer_documents
+from peer.storage import statistics
+from soma_protocol import canonical, limits, peer_documents, wire
 from soma_protocol.peer_documents import AnnouncedSession, Capacity, FeedHead, Heartbeat
 from soma_protocol.records import replace
 from soma_registry import peer_folder
+from soma_registry.batch import get_batching
+from soma_registry.interface import content_digest
 
 # A header takes about 600 bytes for one item and 2,000 for twenty.
 MAX_WITNESSED_PAGE_BYTES = 2_048
+# Other peers wait for changes of these fields. The others can travel with the next push.
+_URGENT_FIELDS = ("key", "epoch", "halted", "software", "feed", "mail", "heads", "work")
+_MAX_INTERVAL_RATIO = 1.25  # A peer counts as late after about 1.3 announced intervals.
+
+
+def is_heartbeat_due(peer: Context, *, halted: bool) -> bool:
+    """Return whether a tick that has nothing else to write must still write a heartbeat (GIT-9).
+
+    That is always so unless the shared folder is rate-limited.
+    """
+    if not get_batching(peer.share).is_rate_limited:
+        return True
+    data = peer.home.state.get_bytes("beat")
+    if data is None:
+        return True
+    if peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]:
+        return True  # The last one was lost.
+    last = canonical.decode(data)["signed"]
+    current = canonical.decode(
+        canonical.encode(wire.dump(build_heartbeat(peer, "idle", 1, halted)))
+    )
+    gap_until_next_tick_ms = abs(current["at"] - last["at"]) + peer.next_beat_ms
+    is_on_time = (
+        1 / _MAX_INTERVAL_RATIO
+        < gap_until_next_tick_ms / last["next_beat_ms"]
+        < _MAX_INTERVAL_RATIO
+    )
+    return (
+        not is_on_time
+        or last["lifecycle"] == "left"
+        or any(last.get(name) != current.get(name) for name in _URGENT_FIELDS)
+        or announcements.is_announcement_due(peer)
+        or announced_tasks.has_unpublished_tasks(peer)
+        or spending.has_unpublished_spending(peer)
+    )
+
+
+def publish_current_heartbeat(peer: Context, *, halted: bool) -> int:
+    """Publish a heartbeat with the peer's present activity, and return its sequence number."""
+    lifecycle = statistics.get_busiest_lifecycle(
+        peer.home.db, peer.home.state, peer.clock.wall_ms()
+    )
+    return publish_heartbeat(peer, "paused" if halted else lifecycle, halted=halted)
 
 
 def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) -> int:
@@ -40,7 +86,12 @@ def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) ->
         data = _sign_with_announcements(peer, heartbeat, sessions)
         state.put_all({"beat_seq": heartbeat.seq, "beat": data})
     peer_folder.write_heartbeat(peer.share, peer.name, data)
-    announcements.record_announcement(peer, sessions)
+
+    def record_outcome(is_durable: bool) -> None:
+        if is_durable:
+            announcements.record_announcement(peer, sessions)
+
+    get_batching(peer.share).after_batch(record_outcome)
     return heartbeat.seq
 
 

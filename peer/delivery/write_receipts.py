@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
 from peer.delivery.key_state import pause_for_clone, require_not_exported
-from peer.delivery.progress import build_progress, schedule_progress_receipts
+from peer.delivery.progress import build_progress
 from peer.governance.authorization import get_authorization
 from soma_protocol import limits, peer_documents
 from soma_protocol.errors import RuleError, ShareError
@@ -26,6 +27,7 @@ from soma_protocol.peer_documents import (
 )
 from soma_protocol.records import replace
 from soma_registry import peer_folder
+from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
@@ -62,7 +64,6 @@ def audit_own_receipt(peer: Context, names: Sequence[str]) -> None:
 
 def write_due_receipts(peer: Context, report: TickReport) -> None:
     """Sign and publish a receipt for every author that is due one."""
-    schedule_progress_receipts(peer)
     for author in peer.home.received.list_due_receipts():
         name = peer.short_name(author)
         try:
@@ -81,6 +82,12 @@ def write_due_receipts(peer: Context, report: TickReport) -> None:
         except ShareError as error:
             report.problems.append(f"cannot write the receipt for {name} yet: {error}")
             continue
+        get_batching(peer.share).after_batch(partial(_record_receipt, peer, author, number, data))
+
+
+def _record_receipt(peer: Context, author: str, number: int, data: bytes, is_durable: bool) -> None:
+    """Record a receipt as written. If its batch failed, the receipt stays due."""
+    if is_durable:
         with peer.home.transaction(durable=False):
             peer.home.received.mark_receipt_written(author, number, content_digest(data))
 

@@ -171,6 +171,8 @@ def print_sent(options: OutputOptions, sent: Sent, **extra_fields: Any) -> None:
         HumanNeededError: The items are held for a steward's approval.
     """
     value = {"ids": list(sent.ids), "to": list(sent.to), "state": sent.state, **extra_fields}
+    if sent.error:
+        value["error"] = sent.error
     print_committed(options, value, lambda: sent.ids)
     if sent.state == "held":
         raise HumanNeededError(describe_delivery(sent))
@@ -187,7 +189,8 @@ def describe_delivery(sent: Sent) -> str:
         warnings = sanitize_line(", and ".join(sent.warnings))
         return f"{warnings}; check the address. Delivery to {recipients} is attempted anyway"
     if sent.state == "queued":
-        return f"queued for {recipients}; every tick retries the delivery"
+        reason = f". Reason: {sanitize_line(sent.error)}" if sent.error else ""
+        return f"queued for {recipients}; every tick retries the delivery{reason}"
     if sent.to == ("all",):
         return "published; other peers see it at their next tick"
     if any("@" in recipient for recipient in sent.to):

@@ -91,7 +91,7 @@ def create_link(home: str, local: tuple[str, Identity], path: str, name: str | N
         UsageError: The two clusters cannot be linked. Errors of `join_network` also propagate.
     """
     local_identity = local[1]
-    cluster, _ = verify_network_marker(fetch_marker(path), None)
+    cluster, _ = verify_network_marker(fetch_marker(path, home), None)
     if cluster == local_identity.cluster:
         raise UsageError(
             f"the cluster in {path} and the cluster of {local_identity.name} are both called "

@@ -53,6 +53,7 @@ from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
 from soma_protocol.governance.trust import Trust
 from soma_protocol.records import replace
 from soma_registry import layout, steward_documents
+from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
     from soma_protocol.governance.documents import DocumentHead
@@ -245,7 +246,8 @@ def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> 
     problems += [*round_problems, *document_scan.finish()]
     auth = get_authorization(peer)
     if auth.member is not None and not auth.withheld_orders:
-        _restore_missing_documents(peer, set(paths))
+        with get_batching(peer.share).batch():
+            _restore_missing_documents(peer, set(paths))
     _report_conflicting_versions(peer)
     _report_root_expiry(peer, auth.trust)
     return problems

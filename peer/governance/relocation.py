@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import NamedTuple
 
 from peer.core.clock import Entropy
-from peer.core.shared_folder import call_with_timeout, open_share
+from peer.core.git.access import check_move_destination
+from peer.core.shared_folder import fetch_marker, open_share
 from peer.governance.verify_documents import verify_network_marker
-from peer.storage.paths import Identity, is_nats_url, list_identities, save_identity
+from peer.storage.paths import Identity, is_url, list_identities, save_identity
 from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
 from soma_protocol.governance.documents import Roster
-from soma_registry import steward_documents
 from soma_registry.interface import Share
 
 
@@ -23,7 +22,7 @@ class NewLocation(NamedTuple):
 
 
 def find_new_location(
-    identity: Identity, roster: Roster | None, entropy: Entropy
+    identity: Identity, roster: Roster | None, entropy: Entropy, home: str | None
 ) -> NewLocation | None:
     """Open and verify the new shared folder if the roster says that the cluster has moved.
 
@@ -31,6 +30,7 @@ def find_new_location(
         identity: The local peer or steward, with the location that it currently uses.
         roster: The cluster's effective roster, if known.
         entropy: The source of randomness for the opened folder.
+        home: The `PEER_HOME` directory, or None for an in-memory peer.
 
     Returns:
         The new location, or None if the cluster has not moved or the identity has already followed.
@@ -42,12 +42,13 @@ def find_new_location(
     if destination is None or destination in (identity.followed, identity.share):
         return None
     try:
-        share = open_share(destination, identity.name, entropy)
-        marker = call_with_timeout(partial(steward_documents.fetch_marker, share))
+        check_move_destination(destination, identity, home)
+        share = open_share(destination, identity.name, entropy, home=home)
+        marker = fetch_marker(destination, home)
         verify_network_marker(marker, identity.network, identity.cluster)
     except (ShareError, UsageError) as error:
         remedy = error.remedy
-        if not (is_nats_url(destination) and remedy):
+        if not (is_url(destination) and remedy):
             remedy = (
                 f"run `peer join DIR --name {identity.name}` with the folder's path on this machine"
             )

@@ -112,7 +112,9 @@ def _read_remote_heartbeat(
     path = layout.heartbeat_path(name)
     member = auth.find_member(name)
     try:
-        data = call_with_timeout(lambda: peer.share.read(path, limits.document_bytes_max))
+        data = call_with_timeout(
+            lambda: peer.share.read(path, limits.document_bytes_max), share=peer.share
+        )
         heartbeat = verify_heartbeat(data, peer.identity.network, peer.full_address(name))
     except (ShareError, RuleError) as error:
         return None, str(error)

@@ -13,13 +13,16 @@ from typing import Literal
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import upload
+from peer.delivery.history import request_truncation, truncate_history
 from peer.delivery.send import repair_feed
-from peer.mail.send import send_items
+from peer.mail.send import check_may_send, send_items
 from peer.storage.messages import StoredMessage
+from peer.storage.paths import is_git_url
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.messages import Certificate, Erasure, Vote
 from soma_protocol.page import ALL
 from soma_protocol.records import record
+from soma_registry.batch import get_batching
 
 
 @record
@@ -30,15 +33,20 @@ class Erased:
         id: The id of the erased item.
         by: The id of the erasure item, or None if it had already been erased.
         state: `delivered` if the shared folder was updated, or `queued` if a later tick will do it.
+        history: On a git remote, `truncated` if the ref no longer leads to the item, or `kept` if
+            the host refused that. Otherwise, and while the erasure is queued, None.
     """
 
     id: str
     by: str | None
     state: Literal["queued", "delivered"]
+    history: Literal["truncated", "kept"] | None = None
 
     def to_json(self) -> dict[str, str | None]:
         """Return the object that `--json` prints."""
-        return {"id": self.id, "by": self.by, "state": "erased", "share": self.state}
+        state = "in_history" if self.history == "kept" else "erased"
+        value = {"id": self.id, "by": self.by, "state": state, "share": self.state}
+        return value | {"history": self.history} if self.history else value
 
 
 def erase_item(peer: Context, prefix: str) -> Erased:
@@ -55,25 +63,40 @@ def erase_item(peer: Context, prefix: str) -> Erased:
     message = peer.home.messages.get(prefix)
     _check_erasable(message)
     digest = peer.home.erasures.get_item_hash(message.id)
+    if digest is None and is_git_url(peer.identity.share):
+        check_may_send(peer)
+        with peer.home.transaction():
+            request_truncation(peer)
+        return _redact_shared_folder(peer, message.id, None)
     if digest is None:
         return Erased(message.id, None, "delivered")
 
     def erase_locally() -> None:
         peer.home.erasures.erase(peer.address, [digest], peer.home.state.age_days, is_local=True)
+        request_truncation(peer)
 
     body = Erasure(items=(digest,))
     sent = send_items(
         peer, [ALL], [body], re=message.id, thread=message.thread, in_transaction=erase_locally
     )
-    state: Literal["queued", "delivered"] = "queued" if sent.state == "queued" else "delivered"
     _delete_attachments(peer, message.id)
     peer.home.erasures.purge_if_needed()
+    erased = _redact_shared_folder(peer, message.id, sent.ids[0])
+    return Erased(message.id, sent.ids[0], "queued") if sent.state == "queued" else erased
+
+
+def _redact_shared_folder(peer: Context, item_id: str, erasure_id: str | None) -> Erased:
+    """Replace the pages that contain erased items, and drop their attachments and history."""
     try:
-        repair_feed(peer, TickReport(peer.name))
-        upload.reconcile_attachments(peer, TickReport(peer.name))
+        with get_batching(peer.share).batch():
+            repair_feed(peer, TickReport(peer.name))
+            upload.reconcile_attachments(peer, TickReport(peer.name))
+        if not is_git_url(peer.identity.share):
+            return Erased(item_id, erasure_id, "delivered")
+        is_truncated = truncate_history(peer)
     except ShareError:
-        state = "queued"
-    return Erased(message.id, sent.ids[0], state)
+        return Erased(item_id, erasure_id, "queued")
+    return Erased(item_id, erasure_id, "delivered", "truncated" if is_truncated else "kept")
 
 
 def _delete_attachments(peer: Context, item_id: str) -> None:

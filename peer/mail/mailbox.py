@@ -15,6 +15,7 @@ from peer.core.text import Row, format_timestamp
 from peer.mail.message import Message
 from peer.storage import Home
 from peer.storage.messages import StoredMessage
+from peer.storage.paths import get_home_root
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, WrongShareError
 from soma_protocol.names import to_full_address, to_short_name
@@ -67,7 +68,7 @@ class PollResult:
 
 
 def poll_for_changes(home: Home, identity: Identity) -> PollResult:
-    """Check the shared folder for new mail, waiting at most `POLL_TIMEOUT_S` seconds.
+    """Check the shared folder for new mail, waiting at most `POLL_TIMEOUT_S` for a drive.
 
     Raises:
         WrongShareError: The folder belongs to another network.
@@ -75,7 +76,9 @@ def poll_for_changes(home: Home, identity: Identity) -> PollResult:
     from peer.core.shared_folder import call_with_timeout, open_share
     from soma_registry import changes
 
-    share = open_share(identity.share, identity.name)
+    share = open_share(
+        identity.share, identity.name, home=get_home_root(os.path.dirname(home.db.path))
+    )
     members = [member["name"] for member in Mailbox(home, identity).list_members()]
     feeds = home.received.get_feed_positions()
     documents = home.documents.get_digests()
@@ -83,6 +86,7 @@ def poll_for_changes(home: Home, identity: Identity) -> PollResult:
         scan = call_with_timeout(
             lambda: changes.detect_changes(share, identity.name, members, feeds, documents),
             POLL_TIMEOUT_S,
+            share=share,
         )
     except WrongShareError:
         raise

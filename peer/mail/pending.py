@@ -81,7 +81,7 @@ def list_pending_messages(peer: Context, *, check_folder: bool = False) -> list[
 def _check_shared_folder(peer: Context) -> DelayCause | None:
     """Return a cause if the shared folder is unavailable."""
     try:
-        fetch_marker(peer.identity.share)
+        fetch_marker(peer.identity.share, peer.home_root)
     except ShareError as error:
         return DelayCause(
             "share", f"the shared folder cannot be reached: {error}", "each tick will retry"

@@ -19,6 +19,7 @@ from peer.storage import ingest
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
 from soma_protocol.messages import Insight, Retraction
 from soma_protocol.page import ALL
+from soma_registry.batch import get_batching
 
 
 def queue_publication(
@@ -80,6 +81,6 @@ def withdraw_insight(peer: Context, insight_id: str, reason: str, *, is_automati
 
 def flush_feed(peer: Context) -> None:
     """Write the queued items to the shared folder. If that fails, the next tick does it."""
-    with suppress(ShareError, HumanNeededError):
+    with suppress(ShareError, HumanNeededError), get_batching(peer.share).batch():
         if publish_feed(peer):
             publish_heartbeat(peer, "idle")  # The heartbeat tells readers to fetch the pages.

@@ -13,10 +13,14 @@ from soma_protocol.errors import (
 from soma_registry import steward_documents
 
 
-def refresh_if_reachable(peer: Context) -> bool:
+def refresh_if_reachable(peer: Context, errors: list[ShareError] | None = None) -> bool:
     """Refresh the steward documents and return whether the shared folder is available.
 
     A hung folder counts as unavailable, because a sender must not wait for it.
+
+    Args:
+        peer: The local peer.
+        errors: If given, receives the reason why the folder is unavailable.
 
     Raises:
         WrongShareError: The folder belongs to another network.
@@ -29,7 +33,9 @@ def refresh_if_reachable(peer: Context) -> bool:
         refresh.refresh_documents(peer, fail_fast=True)
     except WrongShareError:
         raise
-    except ShareError:
+    except ShareError as error:
+        if errors is not None:
+            errors.append(error)
         return False
     return True
 

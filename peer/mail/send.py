@@ -85,6 +85,7 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
 from soma_protocol.relay import LOCAL_TOPIC
+from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
     from peer.mail.attachments import AttachmentSource, StoredAttachment
@@ -418,6 +419,7 @@ class Sent:
         addresses: The entries of `to`, each followed by `/SESSION` if it names a session.
         repository: The repository to which an insight applies, or None for all; see `Peer.share`.
         squad: The squad to which an insight applies, or None for all peers.
+        error: The shared folder's error that left the items queued, if there was one.
     """
 
     ids: tuple[str, ...]
@@ -432,6 +434,7 @@ class Sent:
     answer_id: str | None = None
     repository: str | None = None
     squad: str | None = None
+    error: str | None = None
 
 
 def send_items(
@@ -479,7 +482,8 @@ def send_items(
     # The hint is printed if a hung shared folder forces the process to exit.
     peer.set_stall_hint("nothing was sent")
     try:
-        reachable = _prepare_to_send(peer, to)
+        errors: list[ShareError] = []
+        reachable = _prepare_to_send(peer, to, errors)
         with peer.home.db.pin_data_version():
             key_state.require_not_paused(peer)
             authorization = check_may_send(peer)
@@ -503,7 +507,7 @@ def send_items(
             )
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
         return _send_composed(
-            peer, composed, options, in_transaction, record_ids, reachable=reachable
+            peer, composed, options, in_transaction, record_ids, reachable=reachable, errors=errors
         )
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
@@ -553,10 +557,10 @@ def check_may_send(peer: Context) -> Authorization:
     return authorization
 
 
-def _prepare_to_send(peer: Context, to: Sequence[str]) -> bool:
+def _prepare_to_send(peer: Context, to: Sequence[str], errors: list[ShareError]) -> bool:
     """Load new steward documents, and return whether the shared folder is needed and available."""
     if not all(is_own_address(peer, name) for name in to):
-        return refresh_if_reachable(peer)
+        return refresh_if_reachable(peer, errors)
     from peer.governance.refresh import read_local_documents
 
     read_local_documents(peer)  # A halt that was signed on this machine applies at once.
@@ -612,6 +616,7 @@ def _send_composed(
     record_ids: Callable[[Sequence[str]], None] | None,
     *,
     reachable: bool,
+    errors: list[ShareError],
 ) -> Sent:
     """Store composed items, and write those for other peers if the folder is `reachable`."""
     composed: dict[str, list[ComposedItem]] = {}
@@ -645,13 +650,11 @@ def _send_composed(
         peer, composed, scans, peer.expiry_age_ms(options.ttl_ms), store_local_rows
     )
     peer.set_stall_hint("the message is stored, and the next tick will send it")
-    delivered = [
-        _write_pages(peer, audience, scans[audience], pages[audience]) for audience in pages
-    ]
+    is_written = _write_batch(peer, scans, pages, errors)
     if held_ids and reachable:
         _flush_approval_requests(peer)
     state: Literal["queued", "delivered", "held"] = "held" if held_ids else "queued"
-    if not held_ids and complete and len(pages) == len(audiences) and all(delivered):
+    if not held_ids and complete and len(pages) == len(audiences) and is_written:
         state = "delivered"
     return Sent(
         tuple(entry.item.id for entry in all_entries),
@@ -659,6 +662,7 @@ def _send_composed(
         state,
         waiting=held_ids,
         warnings=warnings,
+        error=str(errors[0]) if errors else None,
         addresses=tuple(format_recipient(peer, recipient) for recipient in composed_by_recipient),
     )
 
@@ -828,8 +832,33 @@ def _hold_for_approval(
     return held_ids
 
 
+def _write_batch(
+    peer: Context,
+    scans: dict[str, _FolderScan | None],
+    pages: dict[str, list[SentPage]],
+    errors: list[ShareError],
+) -> bool:
+    """Write the pages for all audiences together, and return whether all are durable."""
+    batching = get_batching(peer.share)
+    try:
+        with batching.batch():
+            results = [_write_pages(peer, to, scans[to], pages[to], errors) for to in pages]
+            if peer.caller.session_id and batching.has_deferred_writes():
+                from peer.delivery.write_heartbeat import publish_current_heartbeat
+
+                publish_current_heartbeat(peer, halted=False)  # It announces the session's edits.
+    except ShareError as error:
+        errors.append(error)
+        return False
+    return all(results)
+
+
 def _write_pages(
-    peer: Context, audience: str, scan: _FolderScan | None, pages: list[SentPage]
+    peer: Context,
+    audience: str,
+    scan: _FolderScan | None,
+    pages: list[SentPage],
+    errors: list[ShareError],
 ) -> bool:
     """Write pages to the shared folder. Return False on failure; the next tick retries."""
     try:
@@ -844,7 +873,8 @@ def _write_pages(
         from peer.delivery.write_heartbeat import publish_heartbeat
 
         publish_heartbeat(peer, "idle")  # The heartbeat tells readers to fetch the pages.
-    except ShareError:
+    except ShareError as error:
+        errors.append(error)
         return False
     return True
 

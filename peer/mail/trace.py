@@ -245,7 +245,7 @@ def build_full_trace(
     inspection = None
     reported_events = None
     if check_folder:
-        share = open_share(identity.share, identity.name)
+        share = open_share(identity.share, identity.name, home=root)
         inspection = inspect_shared_folder(share, home, identity, message)
         if message.is_local and inspection.facts:
             reported_events = fetch_reported_events(share, home, identity, message)
@@ -271,7 +271,7 @@ def fetch_reported_events(
     recipient = to_short_name(message.audience, identity.cluster)
     try:
         data = call_with_timeout(
-            lambda: try_read_receipt(share, recipient, identity.cluster, identity.name)
+            lambda: try_read_receipt(share, recipient, identity.cluster, identity.name), share=share
         )
         receipt = verify_receipt(data or b"", identity.network, message.audience, identity.address)
     except (ShareError, RuleError):
@@ -326,7 +326,9 @@ def inspect_shared_folder(
     if position is None or not is_direct or _is_cross_cluster(identity, message):
         return FolderInspection(None, ())
     try:
-        facts = call_with_timeout(lambda: _collect_facts(share, identity, message, position))
+        facts = call_with_timeout(
+            lambda: _collect_facts(share, identity, message, position), share=share
+        )
     except ShareError as error:
         return FolderInspection(str(error), ())
     get_key_trust = Mailbox(home, identity).get_key_trust

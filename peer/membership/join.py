@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
 from peer.core.context import Context, open_peer
+from peer.core.git.access import require_private
 from peer.core.shared_folder import open_share
 from peer.delivery import key_state
 from peer.delivery.card import CARD_VERSION, publish_card
@@ -38,7 +39,8 @@ from peer.storage.paths import (
     DATABASE_FILE,
     Identity,
     get_identity_dir,
-    is_nats_url,
+    is_git_url,
+    is_url,
     list_identities,
     make_private_folder,
     normalize_share_path,
@@ -62,6 +64,8 @@ from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters
 from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
 from soma_registry import peer_folder, steward_documents
+from soma_registry.batch import get_batching
+from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
 
 
@@ -186,13 +190,12 @@ def join_network(
         WrongShareError: The folder is not a network, or its root does not match `root`.
         ShareError: The shared folder cannot be written.
     """
-    try:
-        names.check_name(name)
-    except RuleError as error:
-        raise UsageError(f"invalid peer name {name!r}: {error.reason}") from error
+    _check_peer_name(name)
     path = normalize_share_path(share_path)
-    share = open_share(path, name, entropy)
+    share = open_share(path, name, entropy, home=home)
     marker = steward_documents.fetch_marker(share)
+    if is_git_url(path):
+        require_private(parse_git_location(path))
     # The marker is read first, so that the home is only compared with a real shared folder.
     warning = check_home_location(home, path)
     cluster, first_root = verify_network_marker(marker, None)
@@ -200,7 +203,7 @@ def join_network(
     check_pinned_root(home, path, first_root.digest, root)
     roster = _load_verified_roster(share, first_root, cluster, clock)
     requested = Identity(name=name, cluster=cluster, network=first_root.digest, share=path, key="")
-    relocated, warning = _resolve_relocation(requested, roster, entropy, warning)
+    relocated, warning = _resolve_relocation(home, requested, roster, entropy, warning)
     if relocated is not None:  # If the folder has moved more than once, later ticks follow it.
         path = relocated.identity.share
         share = relocated.share
@@ -240,14 +243,21 @@ def join_network(
     )
 
 
+def _check_peer_name(name: str) -> None:
+    try:
+        names.check_name(name)
+    except RuleError as error:
+        raise UsageError(f"invalid peer name {name!r}: {error.reason}") from error
+
+
 def _resolve_relocation(
-    identity: Identity, roster: Roster, entropy: Entropy, warning: str | None
+    home: str, identity: Identity, roster: Roster, entropy: Entropy, warning: str | None
 ) -> tuple[NewLocation | None, str | None]:
     """Follow a move, or return a warning if the given path may be the new folder's local name."""
     try:
-        return find_new_location(identity, roster, entropy), warning
+        return find_new_location(identity, roster, entropy, home), warning
     except ShareUnavailableError as error:
-        if is_nats_url(roster.share or "") != is_nats_url(identity.share):
+        if is_url(roster.share or "") != is_url(identity.share):
             raise
         return None, f"check that {identity.share} is the current shared folder: {error}"
 
@@ -339,7 +349,7 @@ def find_name_conflict(
     Returns:
         A phrase such as "is already a member", or None if the name is available.
     """
-    share = open_share(path, name, entropy)
+    share = open_share(path, name, entropy, home=home)
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
     roster = _load_verified_roster(share, first_root, cluster, clock)
     return _find_name_conflict(home, share, roster, name, first_root.digest)
@@ -414,8 +424,9 @@ def register_peer(
         home.state.delete("left")
         home.state.put("card", CARD_VERSION)
         home.notices.resolve(UNREACHABLE_NOTICE_KEY, clock.wall_ms())
-    peer_folder.ensure_peer_folders(share, identity.name)
-    publish_card(identity, share, signer, clock, next_signer)
+    with get_batching(share).batch():
+        peer_folder.ensure_peer_folders(share, identity.name)
+        publish_card(identity, share, signer, clock, next_signer)
 
 
 @record

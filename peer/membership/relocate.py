@@ -15,6 +15,7 @@ from peer.governance.relocation import find_new_location, relocate_stewards
 from peer.storage.paths import get_home_root, save_identity
 from soma_protocol.errors import ShareUnavailableError
 from soma_registry import peer_folder
+from soma_registry.batch import get_batching
 
 UNREACHABLE_NOTICE_KEY = "moved-away"  # Stored in existing databases.
 
@@ -30,7 +31,9 @@ def follow_relocation(peer: Context) -> bool:
     previous = peer.identity
     now = peer.clock.wall_ms()
     try:
-        location = find_new_location(previous, get_authorization(peer).roster, peer.entropy)
+        location = find_new_location(
+            previous, get_authorization(peer).roster, peer.entropy, peer.home_root
+        )
     except ShareUnavailableError as error:
         with peer.home.transaction():
             peer.home.notices.open_or_update(
@@ -41,9 +44,11 @@ def follow_relocation(peer: Context) -> bool:
         peer.home.notices.resolve(UNREACHABLE_NOTICE_KEY, now)
     if location is None or peer.folder is None:
         return False
-    peer_folder.ensure_peer_folders(location.share, peer.name)
     # The card must repeat a pending key request. Without it, an invited peer disputes its own code.
-    publish_card(location.identity, location.share, peer.signer, peer.clock, load_pending_key(peer))
+    pending_key = load_pending_key(peer)
+    with get_batching(location.share).batch():
+        peer_folder.ensure_peer_folders(location.share, peer.name)
+        publish_card(location.identity, location.share, peer.signer, peer.clock, pending_key)
     home = get_home_root(peer.folder)
     relocate_stewards(home, previous, location.identity.share)
     save_identity(home, "peers", location.identity)

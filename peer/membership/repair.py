@@ -17,8 +17,14 @@ from pathlib import Path
 
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
+from peer.core.context import Context
+from peer.core.git.mirror import open_mirror
+from peer.core.git.refs import restore_ref
 from peer.core.shared_folder import open_share
+from peer.delivery.card import publish_card
+from peer.delivery.key_state import load_pending_key
 from peer.delivery.local_epochs import EpochHistory, load_epoch_history, start_new_epoch
+from peer.governance.refresh import refresh_documents
 from peer.storage import create_home, open_home
 from peer.storage.database import Database
 from peer.storage.paths import (
@@ -26,10 +32,21 @@ from peer.storage.paths import (
     Identity,
     archive_database,
     delete_database,
+    get_home_root,
+    is_git_url,
     replace_durably,
 )
-from soma_protocol.errors import DamagedHomeError, HomeError
+from soma_protocol.errors import (
+    DamagedHomeError,
+    HomeError,
+    MissingError,
+    OversizedError,
+    SpecialFileError,
+    UsageError,
+)
 from soma_protocol.records import record
+from soma_registry import layout, peer_folder, steward_documents
+from soma_registry.batch import get_batching
 
 _RESCUED_SUFFIX = ".rescued"
 # These errors may go away on a retry, so they never justify discarding data.
@@ -162,12 +179,44 @@ def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy)
             raise HomeError(f"cannot repair {folder} ({error.strerror}); try again") from error
 
 
+def repair_remote(peer: Context) -> bool:
+    """Restore the shared folder on a git remote whose ref is missing, emptied or unusable.
+
+    The home is not changed. Other peers restore their own files at their next tick.
+
+    Returns:
+        Whether anything had to be restored.
+
+    Raises:
+        UsageError: The shared folder is not a git remote, or the repository is public.
+        ShareError: The remote is unavailable or holds another network.
+    """
+    if not is_git_url(peer.identity.share):
+        raise UsageError(f"{peer.identity.share} is not a git remote", "remove --remote")
+    is_restored = restore_ref(open_mirror(peer.identity.share, peer.home_root))
+    with get_batching(peer.share).batch():
+        try:
+            peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
+        except (MissingError, OversizedError, SpecialFileError):
+            marker = peer.home.state.get_bytes("marker")
+            if marker is None:
+                raise
+            peer.share.remove_many("", [layout.MARKER])
+            peer.share.write(layout.MARKER, marker)
+            steward_documents.create_network_folders(peer.share)
+            peer_folder.ensure_peer_folders(peer.share, peer.name)
+            publish_card(peer.identity, peer.share, peer.signer, peer.clock, load_pending_key(peer))
+            is_restored = True
+        refresh_documents(peer)
+    return is_restored
+
+
 def _repair_database(
     folder: str, identity: Identity, clock: Clock, entropy: Entropy
 ) -> RepairResult:
     """Start a new epoch in the existing database, or rebuild it if it is corrupt."""
     path = os.path.join(folder, DATABASE_FILE)
-    share = open_share(identity.share, identity.name, entropy)
+    share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
     history = load_epoch_history(share, identity, keys.list_public_keys(folder))
     try:
         if not os.path.exists(path) and os.path.exists(path + _RESCUED_SUFFIX):

@@ -18,7 +18,7 @@ from peer.core.shared_folder import open_share
 from peer.core.version import python_command
 from peer.scheduling.launchd import Launchd
 from peer.scheduling.plan import SchedulePlan, SchedulerError
-from peer.storage.paths import read_identity, write_private
+from peer.storage.paths import get_home_root, read_identity, write_private
 from soma_protocol.errors import SomaError
 from soma_registry import steward_documents
 
@@ -66,7 +66,7 @@ def _try_reading_share(folder: str) -> str | None:
     """Read the shared folder of the identity in `folder`, and describe a failure."""
     try:
         identity = read_identity(folder)
-        share = open_share(identity.share, identity.name)
+        share = open_share(identity.share, identity.name, home=get_home_root(folder))
         share.list_names("", 1)
         steward_documents.fetch_marker(share)
     except SomaError as error:

@@ -17,6 +17,7 @@ from peer.storage.presence import FileEdit, RemoteSession
 from soma_protocol import canonical, limits, wire
 from soma_protocol.peer_documents import AnnouncedEdit, AnnouncedSession, Heartbeat
 from soma_protocol.records import replace
+from soma_registry.batch import get_batching
 
 REFRESH_INTERVAL_MS = 2 * 60_000  # A peer with sessions writes a heartbeat at least this often.
 SESSION_TIMEOUT_MS = 3 * REFRESH_INTERVAL_MS
@@ -91,7 +92,7 @@ def record_announcement(peer: Context, sessions: Sequence[AnnouncedSession]) -> 
     state = peer.home.state
     if sessions:
         with peer.home.transaction(durable=False):
-            state.put(_DIGEST_KEY, _compute_digest(sessions))
+            state.put(_DIGEST_KEY, _compute_digest(peer, sessions))
             state.put(_WRITTEN_AT_KEY, peer.clock.wall_ms())
     elif state.get_bytes(_DIGEST_KEY) is not None:
         with peer.home.transaction(durable=False):
@@ -106,11 +107,17 @@ def is_announcement_due(peer: Context) -> bool:
     if not sessions:
         return state.get_bytes(_DIGEST_KEY) is not None
     is_fresh = 0 <= peer.clock.wall_ms() - state.get_int(_WRITTEN_AT_KEY) < REFRESH_INTERVAL_MS
-    return not is_fresh or state.get_bytes(_DIGEST_KEY) != _compute_digest(sessions)
+    return not is_fresh or state.get_bytes(_DIGEST_KEY) != _compute_digest(peer, sessions)
 
 
-def _compute_digest(sessions: Sequence[AnnouncedSession]) -> bytes:
-    """Hash sessions without the ages, so that repeated edits of a file cause no heartbeats."""
+def _compute_digest(peer: Context, sessions: Sequence[AnnouncedSession]) -> bytes:
+    """Hash sessions without the ages, so that repeated edits of a file cause no heartbeats.
+
+    If the shared folder is rate-limited, only the names count. States and edits then travel with
+    the next push or refresh.
+    """
+    if get_batching(peer.share).is_rate_limited:
+        return sha256(ascii(sorted(session.name for session in sessions)).encode()).digest()
     summary = [
         (
             replace(session, edits=()),

@@ -20,7 +20,7 @@ from peer.storage.location import check_home_location
 from peer.storage.paths import (
     Identity,
     get_identity_dir,
-    is_nats_url,
+    is_url,
     make_private_folder,
     normalize_share_path,
     save_identity,
@@ -45,6 +45,7 @@ from soma_protocol.governance.verify import build_marker
 from soma_protocol.records import record
 from soma_protocol.signing import Signer
 from soma_registry import layout, steward_documents
+from soma_registry.batch import get_batching
 from soma_registry.interface import Share
 
 
@@ -114,7 +115,8 @@ def create_network(
     if mailbox_seed is not None:
         _store_peer_key(home, identity.address, network, mailbox_seed)
         members = (_make_mailbox_member(steward, Signer(mailbox_seed)),)
-    initialize_share(share, FolderArchive(folder), cluster, signed_root, signer, now, members)
+    with get_batching(share).batch():
+        initialize_share(share, FolderArchive(folder), cluster, signed_root, signer, now, members)
     return CreatedNetwork(network, cluster, steward, folder)
 
 
@@ -156,9 +158,10 @@ def create_cluster(
         ) from error
     _, share = _create_empty_share(signing.home, share_path, steward, signing.entropy)
     _store_peer_key(signing.home, f"{steward}@{cluster}", network, mailbox_seed)
-    steward_documents.create_network_folders(share)
-    steward_documents.publish_document(share, roster)
-    steward_documents.publish_missing_documents(share, catalog.iter_cluster_documents(cluster))
+    with get_batching(share).batch():
+        steward_documents.create_network_folders(share)
+        steward_documents.publish_document(share, roster)
+        steward_documents.publish_missing_documents(share, catalog.iter_cluster_documents(cluster))
     share.write(layout.MARKER, build_marker(cluster, catalog.documents[network].data))
     signing.publish(parts, catalog, catalog.trust)
 
@@ -173,7 +176,7 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
     """
     steward = signing.identity
     catalog = signing.load_catalog()
-    share = open_share(path, steward.name, signing.entropy)
+    share = open_share(path, steward.name, signing.entropy, home=signing.home)
     try:
         verify_network_marker(
             steward_documents.fetch_marker(share), steward.network, steward.cluster
@@ -188,10 +191,11 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
         share.write(
             layout.MARKER, build_marker(steward.cluster, catalog.documents[steward.network].data)
         )
-    steward_documents.create_network_folders(share)
-    steward_documents.publish_missing_documents(
-        share, catalog.iter_cluster_documents(steward.cluster)
-    )
+    with get_batching(share).batch():
+        steward_documents.create_network_folders(share)
+        steward_documents.publish_missing_documents(
+            share, catalog.iter_cluster_documents(steward.cluster)
+        )
 
 
 def _check_names(cluster: str, steward: str) -> None:
@@ -209,15 +213,15 @@ def _create_empty_share(
     """Create or open an empty shared folder, and return its normalized path and the folder."""
     path = normalize_share_path(share_path)
     check_home_location(home, path)
-    if not is_nats_url(path) and not os.path.isdir(parent := os.path.dirname(path)):
+    if not is_url(path) and not os.path.isdir(parent := os.path.dirname(path)):
         raise MissingError(
             f"cannot create {os.path.basename(path)} because its parent folder {parent} does not "
             "exist; create that folder or mount its drive"
         )
-    share = create_share(path, steward, entropy)
+    share = create_share(path, steward, entropy, home)
     if share.list_names("", 1):
         check_not_a_network(path)
-        suggestion = f"{path}-2" if is_nats_url(path) else f"{path}/soma_network"
+        suggestion = f"{path}-2" if is_url(path) else f"{path}/soma_network"
         raise UsageError(f"{path} is not empty; choose a new folder, such as {suggestion}")
     return path, share
 
@@ -247,10 +251,10 @@ def check_not_a_network(path: str) -> None:
 
 
 def _has_marker(path: str) -> bool:
-    """Return whether a folder or NATS stream has a NETWORK.json marker."""
-    if not is_nats_url(path):
+    """Return whether a folder, NATS stream or git ref has a NETWORK.json marker."""
+    if not is_url(path):
         return os.path.exists(os.path.join(path, layout.MARKER))
-    with suppress(ShareError):  # The stream may not exist yet.
+    with suppress(ShareError):  # The stream or ref may not exist yet.
         return bool(fetch_marker(path))
     return False
 

@@ -169,7 +169,7 @@ def find_code_usage(share: Share, identity: Identity) -> CodeUsage | None:
         with suppress(ShareError, UsageError):
             former_share = open_share(location, identity.name)
             usage_by_location.append(
-                call_with_timeout(partial(_read_usage, former_share, identity))
+                call_with_timeout(partial(_read_usage, former_share, identity), share=former_share)
             )
     usages = [usage for usage in usage_by_location if usage is not None]
     if not usages:

@@ -80,7 +80,7 @@ def create_steward(
     """
     path = normalize_share_path(share_path)
     check_home_location(home, path)
-    share = open_share(path, name, entropy)
+    share = open_share(path, name, entropy, home=home)
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
     check_root_fingerprint(first_root.digest, root)
     check_pinned_root(home, path, first_root.digest, root)

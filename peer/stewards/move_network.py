@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peer.core.git.access import check_move_destination
 from peer.platform.drives import is_inside
 from peer.stewards.admission import sign_next_roster
 from peer.stewards.confirmations import read_member_heads
@@ -47,6 +48,7 @@ def move_network(signing: SigningSession, destination: str) -> MoveResult:
             f"{destination} is inside {previous} and would be deleted with it; choose a folder "
             "outside it"
         )
+    check_move_destination(destination, signing.identity, signing.home)
     prepare_new_location(signing, destination)
     _, changed = signing.retry_on_conflict(lambda: (None, _sign_new_location(signing, destination)))
     if changed:

@@ -116,7 +116,7 @@ class SigningSession:
         roster = newest.body if newest else None
         assert roster is None or isinstance(roster, Roster)
         try:
-            location = find_new_location(self.identity, roster, self.entropy)
+            location = find_new_location(self.identity, roster, self.entropy, self.home)
         except ShareUnavailableError:
             if not self.allow_offline:
                 raise
@@ -154,9 +154,9 @@ class SigningSession:
     def _copy_documents(self, documents: Iterable[StewardDocument], location: str) -> bool:
         """Copy documents to a location that still has the first root; return whether it worked."""
         with suppress(ShareError, UsageError):
-            share = open_share(location, self.identity.name, self.entropy)
+            share = open_share(location, self.identity.name, self.entropy, home=self.home)
             root = load_first_root(self.archive, self.identity.network)
-            if call_with_timeout(partial(steward_documents.is_published, share, root)):
+            if call_with_timeout(partial(steward_documents.is_published, share, root), share=share):
                 steward_documents.publish_missing_documents(share, documents)
                 return True
         return False

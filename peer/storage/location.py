@@ -6,21 +6,21 @@ A home must be on a local disk, where SQLite's locking works.
 from __future__ import annotations
 
 from peer.platform.drives import get_filesystem_type, is_inside, is_network_filesystem
-from peer.storage.paths import is_nats_url
+from peer.storage.paths import is_nats_url, is_url
 from soma_protocol.errors import UsageError
-
-_NATS = "nats"
 
 
 def get_storage_type(location: str) -> str:
-    """Return "nats" for a NATS URL, else the file system type of the path, or "" if unknown."""
-    return _NATS if is_nats_url(location) else get_filesystem_type(location)
+    """Return "nats" or "git" for a URL, else the path's file system type, or "" if unknown."""
+    if is_url(location):
+        return "nats" if is_nats_url(location) else "git"
+    return get_filesystem_type(location)
 
 
 def get_network_drive_type(location: str) -> str | None:
     """Return the storage type of a path or URL if it is on the network, and None otherwise."""
     storage_type = get_storage_type(location)
-    return storage_type if storage_type == _NATS or is_network_filesystem(storage_type) else None
+    return storage_type if is_url(location) or is_network_filesystem(storage_type) else None
 
 
 def check_home_location(home: str, share: str) -> str | None:

@@ -436,9 +436,23 @@ def is_nats_url(share: str) -> bool:
     return share.startswith("nats://")
 
 
+def is_url(share: str) -> bool:
+    """Return whether a shared folder's location is a NATS or git URL, valid or not.
+
+    As in git, a location is a URL if it has a colon before any slash, except after a drive letter.
+    """
+    prefix, colon, _ = share.partition(":")
+    return bool(colon) and len(prefix) > 1 and "/" not in prefix and "\\" not in prefix
+
+
+def is_git_url(share: str) -> bool:
+    """Return whether a location is meant for the git backend, which validates it."""
+    return is_url(share) and not is_nats_url(share)
+
+
 def normalize_share_path(share: str) -> str:
-    """Make a shared folder's path absolute, and leave a NATS URL unchanged."""
-    return share if is_nats_url(share) else os.path.abspath(share)
+    """Make a shared folder's path absolute, and leave a URL unchanged."""
+    return share if is_url(share) else os.path.abspath(share)
 
 
 def is_same_path(a: str, b: str) -> bool:

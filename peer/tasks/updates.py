@@ -24,6 +24,7 @@ from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Attachment, Body
 from soma_protocol.task_messages import ResultMetadata, TaskEvent
+from soma_registry.batch import get_batching
 
 # A worker reports these fields with its result. The coordinator determines all others.
 WORKER_METADATA_FIELDS = ("command", "status", "learned", "sandbox", "omitted", "changed_by_setup")
@@ -124,8 +125,12 @@ def flush_outbox(peer: Context, addresses: Sequence[str]) -> None:
 
     If the shared folder is unavailable or the local peer is halted, the messages stay queued.
     """
-    for address in dict.fromkeys(filter(None, addresses)):
-        with suppress(ShareError, HumanNeededError):
-            refresh_documents(peer)
-            if get_authorization(peer).may_act:
-                send_messages(peer, address)
+    recipients = dict.fromkeys(filter(None, addresses))
+    if not recipients:
+        return
+    with suppress(ShareError, HumanNeededError):
+        refresh_documents(peer)
+        with get_batching(peer.share).batch():
+            for address in recipients if get_authorization(peer).may_act else ():
+                with suppress(ShareError):
+                    send_messages(peer, address)

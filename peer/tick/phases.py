@@ -24,11 +24,16 @@ from peer.core.context import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.card import upgrade_card
+from peer.delivery.history import TRUNCATION_DUE_KEY, truncate_history
+from peer.delivery.progress import schedule_progress_receipts
 from peer.delivery.read_heartbeats import read_member_heartbeats
 from peer.delivery.read_receipts import read_awaited_receipts
 from peer.delivery.receive import delete_inbox_pages, receive_pages
 from peer.delivery.send import deliver_pending
-from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.delivery.write_heartbeat import (
+    is_heartbeat_due,
+    publish_current_heartbeat,
+)
 from peer.delivery.write_receipts import audit_own_receipt, write_due_receipts
 from peer.governance import refresh
 from peer.governance.answering import has_answering_agent
@@ -54,6 +59,7 @@ from soma_protocol.errors import HumanNeededError, ShareError, ShareUnavailableE
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, describe_halts
 from soma_protocol.messages import Note
 from soma_registry import peer_folder
+from soma_registry.batch import get_batching
 from soma_registry.layout import PageName
 
 LOST_KEY_NOTICE = "lost-key"
@@ -84,7 +90,8 @@ def run_locked_tick(peer: Context, report: TickReport) -> None:
     If an exception is raised, `report` still records the work done before it.
     """
     try:
-        _run_phases(peer, report)
+        with get_batching(peer.share).snapshot():
+            _run_phases(peer, report)
     except HumanNeededError as error:
         report.state = "paused"
         report.human = str(error)
@@ -250,7 +257,9 @@ def _run_preflight_checks(peer: Context, report: TickReport) -> None:
     _queue_receipts_for_new_epoch(peer, authorization)
     upgrade_card(peer, authorization)
     probe = canonical.encode_base32(peer.entropy.random_bytes(16)).encode()
-    if not peer_folder.probe_write(peer.share, peer.name, probe):
+    with get_batching(peer.share).batch():  # On a git remote, the write and the removal cancel out.
+        is_intact = peer_folder.probe_write(peer.share, peer.name, probe)
+    if not is_intact:
         raise ShareUnavailableError(
             "a test file read back from the shared folder differs from the one written; check "
             "the drive"
@@ -292,7 +301,8 @@ def _update_lost_key_notice(peer: Context, authorization: Authorization) -> None
 def _restore_folders(peer: Context, report: TickReport) -> None:
     """Recreate the peer's folders in the shared folder, removing any file in their place."""
     if not peer_folder.has_required_folders(peer.share, peer.name):
-        peer_folder.ensure_peer_folders(peer.share, peer.name)
+        with get_batching(peer.share).batch():
+            peer_folder.ensure_peer_folders(peer.share, peer.name)
         report.problems.append(
             "this peer's folders were missing from the shared folder and have been recreated"
         )
@@ -434,7 +444,6 @@ def _write_results(
             from peer.governance.remote_members import refresh_remote_rosters
 
             refresh_remote_rosters(peer)
-        deliver_pending(peer, report)
     else:
         report.state = "paused"
         if not authorization.halts:
@@ -442,17 +451,32 @@ def _write_results(
                 "paused: the charter is missing from the shared folder; any peer that has a copy "
                 "will restore it in its next tick"
             )
+    must_truncate = authorization.may_act and peer.home.state.get_int(TRUNCATION_DUE_KEY)
+    with get_batching(peer.share).batch():
+        seq = _write_files(peer, authorization, report, received_pages)
+    report.seq = seq
+    if must_truncate and peer.should_continue():
+        truncate_history(peer)
+
+
+def _write_files(
+    peer: Context, authorization: Authorization, report: TickReport, received_pages: list[PageName]
+) -> int:
+    """Write pages, receipts and the heartbeat, and return the latest heartbeat's number."""
+    batching = get_batching(peer.share)
+    if authorization.may_act:
+        deliver_pending(peer, report)
+    is_due = is_heartbeat_due(peer, halted=authorization.halted)
+    if is_due or received_pages or batching.has_deferred_writes():
+        schedule_progress_receipts(peer)  # They are not worth a push of their own.
     write_due_receipts(peer, report)
     delete_inbox_pages(peer, received_pages, report)
     if authorization.may_act:
         withdraw_compromised_pages(peer, report)
         apply_retention(peer, report)
-    lifecycle = statistics.get_busiest_lifecycle(
-        peer.home.db, peer.home.state, peer.clock.wall_ms()
-    )
-    report.seq = publish_heartbeat(
-        peer, "paused" if authorization.halted else lifecycle, halted=authorization.halted
-    )
+    if is_due or batching.has_deferred_writes():
+        return publish_current_heartbeat(peer, halted=authorization.halted)
+    return peer.home.state.get_int("beat_seq")
 
 
 def _save_report(peer: Context, report: TickReport) -> None:

@@ -16,14 +16,16 @@ from peer.core.context import Context, load_announced_interval_ms
 from peer.delivery import key_state
 from peer.delivery.announced_tasks import has_unpublished_tasks
 from peer.delivery.spending import has_unpublished_spending
-from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.delivery.write_heartbeat import (
+    publish_current_heartbeat,
+)
 from peer.governance import refresh
 from peer.governance.authorization import get_authorization
 from peer.sessions.announcements import REFRESH_INTERVAL_MS, is_announcement_due
 from peer.sessions.registry import list_live_sessions
-from peer.storage import statistics
 from peer.tick.phases import receive_only, receive_while_locked
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
+from soma_registry.batch import get_batching
 
 SHARE_TIMEOUT_MS = 2_000
 MIN_EXCHANGE_INTERVAL_MS = 2_000
@@ -59,7 +61,8 @@ class PresenceSync:
         if is_due:
             publish_presence(peer)
         if is_busy:
-            receive_only(peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS))
+            with get_batching(peer.share).snapshot(allow_cached=True):
+                receive_only(peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS))
         finished_ms = peer.clock.monotonic_ms()
         wait_ms = min(_WAIT_PER_EXCHANGE_MS * (finished_ms - started_ms), REFRESH_INTERVAL_MS // 2)
         wait_ms = max(wait_ms, MIN_EXCHANGE_INTERVAL_MS)
@@ -105,12 +108,7 @@ def _publish_if_permitted(peer: Context) -> bool:
     key_state.detect_invitation_reuse(peer)
     key_state.detect_clone_in_heartbeat(peer)
     peer.next_beat_ms = load_announced_interval_ms(peer.home)
-    lifecycle = statistics.get_busiest_lifecycle(
-        peer.home.db, peer.home.state, peer.clock.wall_ms()
-    )
-    publish_heartbeat(
-        peer, "paused" if authorization.halted else lifecycle, halted=authorization.halted
-    )
+    publish_current_heartbeat(peer, halted=authorization.halted)
     return True
 
 

@@ -256,7 +256,9 @@ def list_signature_notices(
     """
     try:
         if not call_with_timeout(
-            lambda: any(steward_documents.iter_partial_document_paths(share)), POLL_TIMEOUT_S
+            lambda: any(steward_documents.iter_partial_document_paths(share)),
+            POLL_TIMEOUT_S,
+            share=share,
         ):
             return []
 
@@ -266,7 +268,8 @@ def list_signature_notices(
         pending = call_with_timeout(
             lambda: list_pending_documents(
                 build_catalog(archived, share, first_root, now_ms), now_ms
-            )
+            ),
+            share=share,
         )
     except (ShareError, HomeError):
         text = "could not check whether documents are waiting for signatures"
@@ -326,7 +329,7 @@ def _list_admission_notices(peer: Context) -> list[Notice]:
         return []
     scan = partial(_find_pending_admissions, peer, auth.roster, _find_local_stewards(peer))
     try:
-        applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S)
+        applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
     except ShareError:
         return []  # The outage is reported separately.
     notices = [
@@ -458,7 +461,7 @@ def describe_network_for_peer(peer: Context) -> Row:
         )
         with suppress(ShareError):  # The rest of the summary does not need the shared folder.
             unmoved = call_with_timeout(
-                partial(list_unmoved_members, peer.share, roster, old_rosters)
+                partial(list_unmoved_members, peer.share, roster, old_rosters), share=peer.share
             )
     return summary | {"behind": unmoved}
 

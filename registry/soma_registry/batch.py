@@ -55,6 +55,10 @@ class Batching(Protocol):
         """Return whether the current batch has changed anything, and so needs a request."""
         ...
 
+    def truncate_history(self) -> bool:
+        """Drop the states that earlier batches left behind, and return whether that is allowed."""
+        ...
+
 
 class NoBatching:
     """The `Batching` of a backend that performs every operation immediately."""
@@ -76,6 +80,10 @@ class NoBatching:
     def has_deferred_writes(self) -> bool:
         """Return False, because no write is ever deferred."""
         return False
+
+    def truncate_history(self) -> bool:
+        """Return True, because no earlier states are kept."""
+        return True
 
 
 _NO_BATCHING = NoBatching()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, ShareError, ShareUnavailableError, WrongShareError
 from soma_registry import layout
+from soma_registry.batch import get_batching
 from soma_registry.interface import Rank, Share
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ def fetch_marker(share: Share) -> bytes:
         if not share.list_names("", 1):
             raise ShareUnavailableError(
                 "the shared folder is empty, so its drive may be unmounted",
-                "mount the drive and try again",
+                "mount the drive and try again; on a git remote, run `peer repair --remote`",
             ) from error
         raise WrongShareError(
             "this folder has no NETWORK.json, so it is not a network",
@@ -145,9 +146,10 @@ def publish_document(share: Share, document: StewardDocument) -> None:
 
 def publish_missing_documents(share: Share, documents: Iterable[StewardDocument]) -> None:
     """Write those steward documents that are missing or altered in the shared folder."""
-    for document in documents:
-        if not is_published(share, document):
-            publish_document(share, document)
+    with get_batching(share).batch():
+        for document in documents:
+            if not is_published(share, document):
+                publish_document(share, document)
 
 
 def publish_partial_document(share: Share, part: StewardDocument) -> None:

@@ -239,13 +239,14 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 
 
 # All module-level mutable state. The caches hold results of pure functions, so they cannot change
-# behaviour. The exceptions are the list of started subprocesses and the reusable NATS connections.
+# behaviour. The exceptions are the started subprocesses and the reusable NATS and git connections.
 ALLOWED_GLOBAL_STATE = {
     "peer/web/highlight.py": {"highlight_snippets", "_find_lexer"},  # Caches of pure functions.
     "peer/knowledge/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
     "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},
     "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
+    "peer/core/git/mirror.py": {"open_mirror"},
     "peer/tasks/git.py": {"_read_version"},
     "peer/tasks/launcher.py": {"_started_workers"},
     "peer/web/pages.py": {"_load_templates"},

@@ -15,7 +15,6 @@ from typing import Protocol
 
 import pytest
 
-from tests.contract.git_rig import GitRig
 from peer.simulation.drive import Drive
 from peer.simulation.faulty_share import FaultyShare
 from peer.simulation.rng import SeededRng
@@ -23,6 +22,7 @@ from soma_registry.folder import FolderShare
 from soma_registry.interface import Share
 from soma_registry.memory import MemoryShare
 from soma_registry.platform import SUPPORTS_DIR_FD
+from tests.contract.git_rig import GitRig
 
 FOLDER_ACCESS_MODES = [
     pytest.param(True, id="by descriptor", marks=pytest.mark.posix),

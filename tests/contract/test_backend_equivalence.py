@@ -16,9 +16,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from tests.contract.git_rig import GitRig
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import ShareError, ShareUnavailableError
 from soma_registry.interface import Share, content_digest
+from tests.contract.git_rig import GitRig
 from tests.contract.rigs import FolderRig, MemoryRig, Rig, make_nats_rig
 
 # With few names, the same path becomes a file, a folder and a link in turn.
@@ -125,6 +125,8 @@ class Agreement(RuleBasedStateMachine):
 def _result_or_error_type(operate: Callable[[Share], object], share: Share) -> object:
     try:
         return operate(share)
+    except ShareUnavailableError:  # A backend may give the cause as a subclass.
+        return ShareUnavailableError
     except (ShareError, ValueError) as error:
         return type(error)
 

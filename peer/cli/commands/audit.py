@@ -36,7 +36,7 @@ def command(invocation: Invocation, details: bool) -> None:
     """
     _, _, identity = invocation.find_network_identity()
     clock = SystemClock()
-    share = open_share(identity.share, identity.name)
+    share = open_share(identity.share, identity.name, home=invocation.home)
     with open_network_homes(invocation.home, identity.network) as homes:
         archived = read_steward_archives(invocation.home, identity.network)
         history = read_history(share, identity.network, clock.wall_ms(), homes, archived)

@@ -7,7 +7,9 @@ import click
 from peer.cli.arguments import id_argument
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.delivery.history import HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY
 from peer.formatting import output
+from soma_protocol.errors import HumanNeededError
 
 
 @click.command(epilog=output.format_examples("peer erase k3vab2c7", "peer erase k3va --json"))
@@ -21,7 +23,9 @@ def command(invocation: Invocation, id: str) -> None:
     cancel` cancels one that has not left this home.
     """
     erasure = invocation.open_peer().erase(id)
-    if erasure.by is None:
+    if erasure.history == "kept":
+        summary = f"{erasure.id} is withdrawn; other peers delete it at their next tick"
+    elif erasure.by is None and erasure.state != "queued":
         summary = f"{erasure.id} was already erased"
     elif erasure.state == "queued":
         summary = (
@@ -30,3 +34,7 @@ def command(invocation: Invocation, id: str) -> None:
     else:
         summary = f"{erasure.id} is erased; other peers delete it at their next tick"
     output.print_committed(invocation, erasure, lambda: [summary])
+    if erasure.history == "kept":
+        raise HumanNeededError(HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY)
+    if erasure.history == "truncated":
+        output.print_note("the git host keeps the content until it prunes unreachable objects")

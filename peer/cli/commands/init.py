@@ -21,12 +21,17 @@ from peer.formatting import output
 from peer.scheduling.install import (
     describe_cron,
 )
+from peer.storage.paths import is_git_url
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 
 
 @click.command(
-    epilog=output.format_examples("peer init /mnt/team/peers", "peer init --no-passphrase")
+    epilog=output.format_examples(
+        "peer init /mnt/team/peers",
+        "peer init git@github.com:me/team.git",
+        "peer init --no-passphrase",
+    )
 )
 @click.argument("dir", required=False)
 @click.option("--cluster", metavar="C", help="The network's name  [default: FOLDER-USER]")
@@ -43,13 +48,16 @@ def command(
 ) -> None:
     """Create a network in DIR, with you as its steward and a mailbox that syncs automatically.
 
-    DIR is a new or empty folder that all your machines can reach; it defaults to the current
-    folder. The steward's key controls membership. You are asked for its passphrase unless you give
-    one of the passphrase options.
+    DIR is a new or empty folder that all your machines can reach, or the URL of a private git
+    repository; it defaults to the current folder. The steward's key controls membership. You are
+    asked for its passphrase unless you give one of the passphrase options.
     """
     share = parse_shared_folder(dir or invocation.network or ".")
     steward = invocation.name or _get_login_name()
-    cluster = cluster or _slugify_label(f"{os.path.basename(share)}-{steward}")
+    folder_name = os.path.basename(share)
+    if is_git_url(share):
+        folder_name = re.split("[:/]", share.partition("#")[0])[-1].removesuffix(".git")
+    cluster = cluster or _slugify_label(f"{folder_name}-{steward}")
     value = create_and_describe_network(
         invocation,
         share,

@@ -16,7 +16,7 @@ from peer.formatting import output
 from peer.platform.shell import quote_argument
 from peer.stewards import invitations
 from peer.stewards.squads import check_squad_name, describe_squads, load_draft_roster
-from peer.storage.paths import is_nats_url
+from peer.storage.paths import is_url
 from soma_protocol.errors import HumanNeededError, UsageError
 
 
@@ -79,8 +79,8 @@ def command(
         signing, folder, name, lifetime_ms, link, squad
     )
     share = signing.identity.share
-    is_nats = is_nats_url(share)  # A NATS URL cannot be the current directory.
-    join_command = f"peer join {f'{quote_argument(share)} ' if is_nats else ''}--code {code}"
+    needs_location = is_url(share)  # A URL cannot be the current directory.
+    join_command = f"peer join {f'{quote_argument(share)} ' if needs_location else ''}--code {code}"
     value: dict[str, object] = {
         "name": name,
         "code": str(code),
@@ -91,7 +91,7 @@ def command(
         details = describe_squads(load_draft_roster(signing))[squad]
         value |= {"squad": squad, "coordinator": details["coordinator"]}
         output.print_note(_format_squad(squad, details, name))
-    location = "" if is_nats else ", in the shared folder"
+    location = "" if needs_location else ", in the shared folder"
     output.print_note(f"on the other machine{location}, within {time or '1d'}:")
     output.print_committed(invocation, value, lambda: [join_command])
     if pending_error is not None:

@@ -11,7 +11,7 @@ import click
 
 from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.invocation import Invocation
-from peer.cli.networks import warn_unverified_root
+from peer.cli.networks import print_git_notes, warn_unverified_root
 from peer.cli.options import common_options
 from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_peer, select_identity
 from peer.core.clock import SystemClock, SystemEntropy
@@ -58,6 +58,8 @@ def command(
 ) -> None:
     """Add a peer on this machine and ask to be admitted to the network in DIR.
 
+    DIR is a shared folder, a git URL or a NATS URL.
+
     With --root, only that network is accepted; otherwise the one in DIR is trusted on first use.
     Joining again is safe: it keeps the key and updates the location of DIR.
 
@@ -87,6 +89,7 @@ def command(
     joined = join_network(
         invocation.home, share, name, root, SystemClock(), SystemEntropy(), rekey=rekey
     )
+    print_git_notes(joined.identity.share)
     if joined.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     if not joined.pinned:
@@ -108,6 +111,7 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
     """Join with an invitation code, schedule the peer and run its first tick."""
     text = decode_text(sys.stdin.buffer.readline(), "ignore") if code == "-" else code
     joined = join_by_code(invocation.home, share, text, SystemClock(), SystemEntropy())
+    print_git_notes(joined.identity.share)
     if joined.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     cron = schedule_and_tick(invocation, joined.identity, every)

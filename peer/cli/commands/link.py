@@ -10,7 +10,7 @@ import click
 
 from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.invocation import Invocation
-from peer.cli.networks import warn_unverified_root
+from peer.cli.networks import print_git_notes, warn_unverified_root
 from peer.cli.options import common_options
 from peer.cli.scheduling import schedule_new_peer
 from peer.cli.signing import open_key_ring, open_signing, open_signing_with_ring, passphrase_option
@@ -76,6 +76,7 @@ def add_link(
     joined = create_link(
         invocation.home, local_peer, parse_shared_folder(dir), name and parse_name(name)
     )
+    print_git_notes(joined.identity.share)
     if joined.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     if joined.admit is not None:

@@ -9,7 +9,12 @@ import click
 
 from peer.cli.arguments import parse_shared_folder
 from peer.cli.invocation import Invocation
-from peer.cli.networks import create_and_describe_network, load_network_summary, network_to_json
+from peer.cli.networks import (
+    create_and_describe_network,
+    load_network_summary,
+    network_to_json,
+    print_git_notes,
+)
 from peer.cli.options import common_options
 from peer.cli.signing import (
     new_passphrase_options,
@@ -206,11 +211,12 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
 def relocate_network(invocation: Invocation, to: str, passphrase_file: str | None) -> None:
     """Move the network to another shared folder without stopping its peers.
 
-    TO is a new or empty folder, a folder that the network used before, or nats://HOST:PORT/NAME.
+    TO is a new or empty folder, one that the network used, a git URL or nats://HOST:PORT/NAME.
     Each peer follows at its next tick, and nothing is lost. Keep the old folder until `peer network
     show` reports that all peers have followed. If this command is interrupted, run it again.
     """
     move = move_network(open_signing(invocation, passphrase_file), parse_shared_folder(to))
+    print_git_notes(move.new_location)
     value = {"from": move.old_location, "to": move.new_location, "changed": move.changed}
     lines = [f"the network is now in {move.new_location}"]
     if move.changed:

@@ -11,18 +11,31 @@ from peer.cli.options import common_options
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.membership.repair import RepairResult, repair_home
+from peer.membership.repair import RepairResult, repair_home, repair_remote
+from peer.storage.paths import is_git_url
+from soma_protocol.errors import ShareError, UsageError
+
+_RESTORED = "the git remote was restored; peers add any missing files at their next tick"
 
 
-@click.command(epilog=output.format_examples("peer repair --as core"))
+@click.command(epilog=output.format_examples("peer repair --as core", "peer repair --remote"))
+@click.option("--remote", is_flag=True, help="Only restore the git remote's ref, not the home")
 @common_options
-def command(invocation: Invocation) -> None:
+def command(invocation: Invocation, remote: bool) -> None:
     """Recover a peer after its home was damaged, lost or restored from a backup.
 
     Always run this after restoring a backup, because a peer cannot always detect that. Unconfirmed
     messages are sent again, items that other peers still have are received again, and nothing is
     processed twice. A damaged database is kept, and its readable rows are recovered.
+
+    If the shared folder is a git remote, a ref that was deleted or made unusable is restored too.
     """
+    if remote:
+        with invocation.open_peer() as peer:
+            is_restored = repair_remote(peer.context)
+        summary = _RESTORED if is_restored else "the git remote needs no repair"
+        output.print_committed(invocation, {"remote_restored": is_restored}, lambda: [summary])
+        return
     folder, identity = invocation.identity()
     result = repair_home(folder, identity, SystemClock(), SystemEntropy())
     value = {
@@ -32,7 +45,22 @@ def command(invocation: Invocation) -> None:
         "salvaged": result.salvaged,
         "archived_database": result.archived_database,
     }
+    if is_git_url(identity.share):
+        value["remote_restored"] = _try_repairing_remote(invocation)
     output.print_committed(invocation, value, lambda: _format_repair(result, identity.name))
+
+
+def _try_repairing_remote(invocation: Invocation) -> bool:
+    """Restore the git remote if necessary. A failure does not undo the repair of the home."""
+    try:
+        with invocation.open_peer() as peer:
+            is_restored = repair_remote(peer.context)
+    except (ShareError, UsageError) as error:
+        output.print_note(f"peer: the remote was not repaired: {output.sanitize_line(str(error))}")
+        return False
+    if is_restored:
+        output.print_note(_RESTORED)
+    return is_restored
 
 
 def _format_repair(result: RepairResult, name: str) -> Iterator[str]:

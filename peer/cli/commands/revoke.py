@@ -15,6 +15,7 @@ from peer.formatting import output
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.delegation import resolve_keys, revoke_key
 from peer.stewards.describe import format_key_fingerprint
+from peer.storage.paths import is_git_url
 from soma_protocol.names import describe_scope
 
 
@@ -69,6 +70,10 @@ def command(
         *_format_reverted_orders(before, signing.load_catalog()),
         *format_pending_signatures(signing),
     ]
+    if is_git_url(signing.identity.share):
+        lines.append(
+            "also remove its access at the git host, or it can still read and delete files"
+        )
     output.print_committed(
         invocation,
         value,

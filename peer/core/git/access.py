@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from urllib.request import url2pathname
 
 from peer.core.clock import SystemClock
-from peer.core.git.mirror import Mirror
 from peer.core.git.repository import Repository, converting_local_errors, open_temporary_repository
 from peer.core.subprocesses import run_command
 from peer.platform.drives import is_inside
 from peer.storage.location import get_network_drive_type
+from peer.storage.paths import Identity, is_git_url
 from soma_protocol.errors import UsageError
 from soma_registry.git import objects
 from soma_registry.git.remote import GitError, LoginError, PushRefusedError
@@ -131,26 +130,46 @@ def check_push(location: GitLocation, *, is_unattended: bool) -> None:
         repository.push([f"{commit}:{location.ref}-check"], "--dry-run")
 
 
+def describe_unattended_problem(share: str) -> str | None:
+    """Return a warning if a shared folder is a git remote to which scheduled ticks cannot push."""
+    try:
+        if is_git_url(share):
+            check_push(parse_git_location(share), is_unattended=True)
+    except GitError as error:
+        return (
+            "scheduled ticks cannot push without your login session's SSH agent or tokens: "
+            f"{error.problem}; {DEPLOY_KEY_ADVICE}"
+        )
+    return None
+
+
 def get_repository_path(location: GitLocation) -> str:
     """Return the directory that a file URL names."""
     return url2pathname(location.path)
 
 
-def check_move_destination(location: GitLocation, exposed: Iterable[str]) -> None:
-    """Refuse to follow a network move to a local repository that could run commands (GIT-5).
+def check_move_destination(destination: str, identity: Identity, home: str | None) -> None:
+    """Refuse a network move to a git repository that is public or could run commands (GIT-5).
 
     A push to a file URL runs that repository's hooks, and the commands in its configuration, as the
     local user. Signing a move must not be enough for that.
 
     Args:
-        location: The destination.
-        exposed: The directories in which other members or their tasks can create files.
+        destination: The new location of the shared folder, which need not be a git URL.
+        identity: The peer or steward that would move.
+        home: Its `PEER_HOME` directory, in which other members' tasks can create files.
 
     Raises:
-        UsageError: The repository has hooks or settings, or others could add them.
+        UsageError: The repository is public, has hooks or settings, or lets others add them.
+        GitError: The remote cannot be reached.
     """
-    if location.scheme != "file":
+    if not is_git_url(destination):
         return
+    location = parse_git_location(destination)
+    if location.scheme != "file":
+        require_private(location)
+        return
+    exposed = filter(None, (identity.share, *identity.former, home))
     path = get_repository_path(location)
     is_exposed = get_network_drive_type(path) or any(is_inside(path, other) for other in exposed)
     if is_exposed or not _is_plain_bare_repository(Path(path)):

@@ -88,6 +88,7 @@ class Mirror:
         self._holds_file_lock = False
         self._reader_lock = threading.RLock()
         self._readers: dict[bool, ObjectReader] = {}  # By whether they return content.
+        self.unchanged_fetches = 0
         self.location = parse_git_location(location)
         self.repository = Repository(folder / "mirror", self.location)
         self.large_files = LargeFiles(folder, self.repository, self._clock)
@@ -222,7 +223,7 @@ class Mirror:
                 is_repeated = abs(remaining_ms) < MAX_PAUSE_MS
                 pause_ms = min(2 * pause_ms, MAX_PAUSE_MS) if is_repeated else MIN_PAUSE_MS
                 record = f"{self._clock.wall_ms() + pause_ms} {pause_ms} {error}"
-                self.repository.replace_file(_PAUSE, record.encode())
+                self.repository.write_file(_PAUSE, record.encode())
                 raise
             self._synced_ms = self._clock.monotonic_ms()
 
@@ -247,9 +248,11 @@ class Mirror:
         previous = self.get_mirrored_tip()
         if tip == previous:
             os.utime(self.repository.path / _TIP)
+            self.unchanged_fetches += 1
             return
+        self.unchanged_fetches = 0
         since_ms = read_commit(self, tip).since_ms
-        self.repository.replace_file(_TIP, f"{tip}\n".encode())
+        self.repository.write_file(_TIP, f"{tip}\n".encode())
         # Erased content must not outlive the remote's history here.
         was_truncated = previous is not None and read_commit(self, previous).since_ms != since_ms
         if was_truncated or len(list(self.repository.path.glob("objects/pack/*.pack"))) > MAX_PACKS:

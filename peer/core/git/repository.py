@@ -20,7 +20,9 @@ from typing import IO, Any
 
 from peer.core.git.errors import CONNECTION_ADVICE, REPAIR_ADVICE, classify_failure
 from peer.platform.deletion import delete_tree
-from peer.platform.processes import KILL, get_detached_options, signal_process_tree
+from peer.platform.files import replace_file
+from peer.platform.process_trees import signal_process_tree, start_process_tree
+from peer.platform.processes import KILL
 from peer.platform.programs import find_program, restrict_search_path
 from soma_protocol.errors import HomeError
 from soma_registry.git.remote import (
@@ -134,20 +136,20 @@ class Repository:
         files = {"HEAD": b"ref: refs/heads/unused\n", "config": b"[core]\nbare = true\n"}
         for name, content in files.items():
             if not (self.path / name).exists():
-                self.replace_file(name, content)
+                self.write_file(name, content)
 
-    def replace_file(self, name: str, content: bytes) -> None:
+    def write_file(self, name: str, content: bytes) -> None:
         """Write a file in the repository atomically. It is not synced, since all can be fetched."""
         descriptor, temporary = tempfile.mkstemp(prefix="tmp_", dir=self.path / "objects")
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)
-        os.replace(temporary, self.path / name)
+        replace_file(temporary, self.path / name)
 
     def store_objects(self, objects: Mapping[str, bytes]) -> None:
         """Add encoded objects, given by id, to the repository."""
         for object_id, encoded in objects.items():
             (self.path / "objects" / object_id[:2]).mkdir(exist_ok=True)
-            self.replace_file(f"objects/{object_id[:2]}/{object_id[2:]}", zlib.compress(encoded, 1))
+            self.write_file(f"objects/{object_id[:2]}/{object_id[2:]}", zlib.compress(encoded, 1))
 
     def fetch(self, ref: str) -> str:
         """Download a ref's objects and return the id of its commit.
@@ -220,12 +222,11 @@ class Repository:
         if arguments[0] in ("fetch", "push", "ls-remote") and self._uses_default_ssh:
             environment["GIT_SSH_COMMAND"] = _SSH_COMMAND
         settings = [word for setting in _SETTINGS for word in ("-c", setting)]
-        return subprocess.Popen(
+        return start_process_tree(
             [program, f"--git-dir={self.path}", *settings, *arguments],
             cwd=self.path.parent,
             env=environment | _FIXED_VARIABLES,
             **streams,
-            **get_detached_options(),
         )
 
     def measure_packs(self) -> int:

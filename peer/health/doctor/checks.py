@@ -19,7 +19,7 @@ from peer.core.clock import Clock
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.delivery.key_state import describe_pause_fix
 from peer.governance.verify_documents import verify_network_marker
-from peer.health.doctor import drives, fixes, nats, textfile
+from peer.health.doctor import drives, fixes, git, nats, textfile
 from peer.health.doctor.findings import (
     Finding,
     Findings,
@@ -38,7 +38,14 @@ from peer.storage.location import (
     get_network_drive_type,
     get_storage_type,
 )
-from peer.storage.paths import Identity, diagnose_unwritable_disk, is_nats_url, list_identities
+from peer.storage.paths import (
+    Identity,
+    diagnose_unwritable_disk,
+    get_home_root,
+    is_git_url,
+    is_url,
+    list_identities,
+)
 from soma_protocol.errors import (
     HomeError,
     ShareDeniedError,
@@ -288,7 +295,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
     """Check the shared folder and, if a peer's directory is given, that peer's files in it."""
     check = f"{identity.name}: folder"
     try:
-        drive = open_share(identity.share, identity.name)
+        drive = open_share(identity.share, identity.name, home=folder and get_home_root(folder))
         share = start_watchdog(drive, clock)
         data = steward_documents.fetch_marker(share)
         verify_network_marker(data, identity.network, identity.cluster)
@@ -297,7 +304,9 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         yield finding_ok(check, f"{document_count} steward documents are readable")
         if folder is not None:
             yield from _check_own_files(share, identity, folder, clock)
-        if is_nats_url(identity.share):
+        if is_git_url(identity.share):
+            yield from git.check_git_remote(identity)
+        elif is_url(identity.share):
             yield from nats.check_nats_stream(identity)
         else:
             yield from _check_free_space(check, identity.share)
@@ -315,7 +324,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
 def _check_own_files(share: Share, identity: Identity, folder: str, clock: Clock) -> Findings:
     yield from fixes.check_own_folders(share, identity)
     yield from fixes.check_card(share, identity, folder, clock)
-    on_drive = not is_nats_url(identity.share)
+    on_drive = not is_url(identity.share)
     if on_drive:
         yield from fixes.check_share_root(identity)
     with suppress(HomeError), closing(open_home_in(folder)) as home:

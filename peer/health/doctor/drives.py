@@ -47,6 +47,7 @@ _KINDS = {
         "an NTFS drive", "a file may briefly vanish while it is replaced", "native"
     ),
     "nats": DriveKind("a NATS stream", "", "native"),
+    "git": DriveKind("a git remote", "changes appear at the next fetch"),
     "9p": DriveKind("a folder shared by the host", "changes made by the host may appear late"),
     "fuse": DriveKind("a FUSE mount", "changes may appear late"),
 }

@@ -22,7 +22,7 @@ from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
 from peer.platform.system import get_user_id
 from peer.storage import Home
-from peer.storage.paths import Identity, is_nats_url
+from peer.storage.paths import Identity, is_url
 from soma_protocol import limits
 from soma_protocol.errors import (
     HomeError,
@@ -132,7 +132,7 @@ def check_own_folders(share: Share, identity: Identity) -> Findings:
         fix = partial(peer_folder.ensure_peer_folders, share, name)
         yield finding_warn(check, text, "the next tick recreates the missing folders", fix)
         return
-    if is_nats_url(identity.share):
+    if is_url(identity.share):
         return
     if unwritable := [
         path

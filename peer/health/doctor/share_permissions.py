@@ -27,7 +27,7 @@ from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_
 from peer.platform.files import HAS_PERMISSION_BITS, O_DIRECTORY, SAFE_OPEN_FLAGS, set_file_mode
 from peer.platform.shell import quote_argument
 from peer.platform.system import get_user_id
-from peer.storage.paths import Identity, is_nats_url
+from peer.storage.paths import Identity, is_url
 from soma_protocol.errors import ShareDeniedError, ShareError
 from soma_registry import layout
 from soma_registry.interface import is_listed
@@ -99,7 +99,7 @@ _LAYOUT = {
 def check_share_permissions(identity: Identity) -> Findings:
     """Report the paths in an identity's shared folder that other accounts cannot use."""
     root = identity.share
-    if not HAS_PERMISSION_BITS or is_nats_url(root):
+    if not HAS_PERMISSION_BITS or is_url(root):
         return
     try:
         with suppress(ShareDeniedError):  # The marker's own mode may be the defect.

@@ -89,8 +89,10 @@ class Remote(Protocol):
 
     Attributes:
         on_progress: Called regularly during a transfer, which has its own timeout.
+        unchanged_fetches: How many of this process's fetches in a row have found no new commit.
     """
 
+    unchanged_fetches: int
     on_progress: Callable[[], object]
 
     @property

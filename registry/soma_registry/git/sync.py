@@ -35,7 +35,11 @@ from soma_registry.git.remote import (
 T = TypeVar("T")
 Edit = Callable[[Tree], object]
 
-MAX_READ_AGE_MS = 1_000  # Applies outside snapshots and batches.
+# Outside a snapshot, reads reuse a fetch for a period that grows while nothing changes. This is the
+# backoff of every command that polls while it waits.
+MIN_READ_AGE_MS = 1_000
+MAX_READ_AGE_MS = 8_000
+READ_AGE_STEP_MS = 250
 MAX_HISTORY_COMMITS = 1_000
 MAX_HISTORY_AGE_MS = DAY_MS
 MAX_PUSH_ATTEMPTS = 20
@@ -190,7 +194,8 @@ class TreeSync:
 
     def _get_fresh_tree(self) -> Tree:
         is_pinned = self._snapshot_depth or self._edits
-        max_age_ms = SNAPSHOT_LIFETIME_MS if is_pinned else MAX_READ_AGE_MS
+        backoff_ms = min(self._remote.unchanged_fetches * READ_AGE_STEP_MS, MAX_READ_AGE_MS)
+        max_age_ms = SNAPSHOT_LIFETIME_MS if is_pinned else max(backoff_ms, MIN_READ_AGE_MS)
         if self._is_expired and not self._allow_cached:
             return self._fetch()
         is_young = self._clock.monotonic_ms() - self._synced_ms < max_age_ms

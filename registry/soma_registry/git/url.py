@@ -53,14 +53,15 @@ def parse_git_location(location: str) -> GitLocation:
     url, separator, ref = location.partition("#")
     if re.match(_CREDENTIAL, url):
         raise UsageError(
-            "the git URL contains a password or token, which other members would see",
+            "the URL contains a password or token, which other members would see",
             "remove it, and use a git credential helper or an SSH key",
         )
     match = next(filter(None, (re.fullmatch(form, url, re.ASCII) for form in _FORMS)), None)
     if match is None or not url.isprintable():
         raise UsageError(
-            f"{url.rpartition('@')[2].partition('?')[0]!r} is not a supported git URL",
-            "use USER@HOST:PATH, ssh://HOST/PATH, https://HOST/PATH or file:///PATH",
+            f"{url.rpartition('@')[2].partition('?')[0]!r} is not a supported location",
+            "use a folder, nats://HOST:PORT/NAME, or a git URL: USER@HOST:PATH, ssh://HOST/PATH, "
+            "https://HOST/PATH or file:///PATH",
         )
     if separator and not re.fullmatch(_REF, ref, re.ASCII):
         raise UsageError(

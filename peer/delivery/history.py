@@ -1,0 +1,39 @@
+"""Truncate the history of a git remote after an erasure, since old commits still have the item."""
+
+from __future__ import annotations
+
+from peer.core.context import Context
+from peer.storage.paths import is_git_url
+from soma_registry.batch import get_batching
+
+TRUNCATION_DUE_KEY = "truncate_history"
+HISTORY_NOTICE_KEY = "git-history"
+HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host refuses force pushes"
+HISTORY_KEPT_REMEDY = "allow force pushes to the ref, then repeat `peer erase`"
+
+
+def request_truncation(peer: Context) -> None:
+    """Record that the history must be truncated. Must be called inside a transaction."""
+    if is_git_url(peer.identity.share):
+        peer.home.state.put(TRUNCATION_DUE_KEY, 1)
+
+
+def truncate_history(peer: Context) -> bool:
+    """Truncate the history, and return False if the host refused (GIT-8).
+
+    Call this after the redacted pages have been written. A refusal also opens a notice.
+
+    Raises:
+        ShareError: The remote is unavailable, so the request stays.
+    """
+    is_truncated = get_batching(peer.share).truncate_history()
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction():
+        peer.home.state.delete(TRUNCATION_DUE_KEY)
+        if is_truncated:
+            peer.home.notices.resolve(HISTORY_NOTICE_KEY, now_ms)
+        else:
+            peer.home.notices.open_or_update(
+                HISTORY_NOTICE_KEY, "warn", HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY, now_ms
+            )
+    return is_truncated
