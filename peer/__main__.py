@@ -29,10 +29,10 @@ def main() -> int:
                 os._exit(0)  # All is committed and flushed, and a shutdown is slow.
             gc.enable()
     from peer.cli import main
-    from peer.platform.programs import restrict_search_path
+    from peer.platform import restrict_own_search_path
 
     # Libraries such as webbrowser and matplotlib look up programs by name themselves.
-    os.environ.update(restrict_search_path({"PATH": os.environ.get("PATH", os.defpath)}))
+    restrict_own_search_path()
     try:
         return main()
     finally:

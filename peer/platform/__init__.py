@@ -16,3 +16,16 @@
 All other packages use these modules instead of `shlex`, `fcntl`, `psutil` or `isatty`, so that
 support for an operating system is added in one place. This package imports no other part of `peer`.
 """
+
+from __future__ import annotations
+
+import os
+import sys
+
+
+def restrict_own_search_path() -> None:
+    """Keep this process and its children from searching the current directory for programs."""
+    if not all(map(os.path.isabs, os.get_exec_path())) or sys.platform == "win32":
+        from peer.platform.programs import restrict_search_path  # Deferred: most PATHs are safe.
+
+        os.environ.update(restrict_search_path(os.environ))
