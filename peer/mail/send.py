@@ -289,41 +289,6 @@ class ComposedItem:
     thread: str | None = None
 
 
-def check_encryption(peer: Context, recipients: Sequence[str], *, folder_reachable: bool) -> None:
-    """Check that a message can be encrypted for every recipient.
-
-    Args:
-        peer: The sender.
-        recipients: Full addresses.
-        folder_reachable: Whether remote rosters can be refreshed from the shared folder.
-
-    Raises:
-        UsageError: The message is a broadcast.
-        HumanNeededError: A recipient's encryption key is not known.
-    """
-    from peer.mail import encryption
-
-    if ALL in recipients:
-        raise UsageError("broadcasts cannot be encrypted; name the recipients, or remove --encrypt")
-    for address in recipients:
-        name = peer.short_name(address)
-        if "@" in name:
-            from peer.delivery.cross_cluster import (
-                describe_missing_encryption_key,
-                refresh_remote_roster,
-            )
-
-            if folder_reachable:
-                refresh_remote_roster(peer, address)
-            if encryption.find_encryption_key(peer, address) is None:
-                raise HumanNeededError(describe_missing_encryption_key(peer, address))
-        elif encryption.find_encryption_key(peer, address) is None:
-            raise HumanNeededError(
-                f"no encryption key is known for {name} yet; {name} must run `peer tick`, then a "
-                f"steward must run `peer admit {name}` again"
-            )
-
-
 def compose_item(peer: Context, body: Body, options: ItemOptions) -> ComposedItem:
     """Build an unencrypted outgoing item.
 
@@ -494,6 +459,8 @@ def send_items(
             parent = _find_parent(peer, re) if is_message else None
             recipients = resolve_recipients(peer, authorization, to, parent)
             if encrypt:
+                from peer.mail.encryption import check_encryption
+
                 addresses = [recipient.address for recipient in recipients]
                 check_encryption(peer, addresses, folder_reachable=reachable)
             options = ItemOptions(

@@ -1,17 +1,7 @@
 """Snapshots and write batches, for backends on which every access is a rate-limited request.
 
 `get_batching` works for every `Share`. On a backend without batches, each write is durable when it
-returns, so callers need no second code path.
-
-  SHARE-22  Inside `batch`, a write MAY be deferred. The caller's own reads MUST show it. Outside a
-            batch, SHARE-10 applies.
-  SHARE-23  When `batch` ends without an exception, all earlier writes MUST be durable, even if it
-            is nested in another batch. Deferred writes MUST become visible in order, or together.
-  SHARE-24  When the outermost batch ends with an exception, its deferred writes MUST NOT be sent
-            later. Each `after_batch` callback MUST be called once, with True only if the writes
-            are durable.
-  SHARE-25  Inside `snapshot` or `batch`, reads MAY show an earlier state. That state MUST be
-            renewed after `SNAPSHOT_LIFETIME_MS`, so that a long tick sees a halt.
+returns, so callers need no second code path. The rules are SHARE-22 to SHARE-25 in `interface`.
 """
 
 from __future__ import annotations

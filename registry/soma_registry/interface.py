@@ -27,7 +27,8 @@ Reading
             instead. Only that check may follow a link (SHARE-2), since it returns no new bytes.
   SHARE-21  `read_range` MUST return the bytes from `offset`, fewer than `bytes_max` only at the
             end, and hold no more in memory. SHARE-2 and SHARE-6 apply. Two ranges may come from
-            different versions.
+            different versions. (git: a file in the tree is read whole. A file over 256 KiB from
+            `write_chunks` is stored outside the tree, and can be read only in ranges.)
 
 Writing
   SHARE-9   `write` MUST be atomic: a reader sees either the complete old or the complete new
@@ -47,6 +48,17 @@ Writing
   SHARE-20  `write_chunks` MUST behave like `write` (SHARE-9 to SHARE-12) with one chunk in memory
             at a time. If producing the chunks fails, nothing changes.
 
+Batches (see `soma_registry.batch`)
+  SHARE-22  Inside `batch`, a write MAY be deferred. The caller's own reads MUST show it. Outside a
+            batch, SHARE-10 applies.
+  SHARE-23  When `batch` ends without an exception, all earlier writes MUST be durable, even if it
+            is nested in another batch. Deferred writes MUST become visible in order, or together.
+  SHARE-24  When the outermost batch ends with an exception, its deferred writes MUST NOT be sent
+            later. Each `after_batch` callback MUST be called once, with True only if the writes
+            are durable.
+  SHARE-25  Inside `snapshot` or `batch`, reads MAY show an earlier state. That state MUST be
+            renewed after `SNAPSHOT_LIFETIME_MS`, so that a long tick sees a halt.
+
 Errors (see `soma_protocol.errors`)
   SHARE-15  MissingError MUST mean that the name or one of its parent folders does not exist.
   SHARE-16  SpecialFileError MUST be raised if a parent is not a folder, or if the final component
@@ -54,7 +66,8 @@ Errors (see `soma_protocol.errors`)
   SHARE-17  If the root is missing, every operation MUST raise ShareUnavailableError and MUST NOT
             create it. (NATS: servers without a leader for 8 s count as missing.)
   SHARE-18  Lack of space or quota MUST raise ShareFullError, lack of permission or a read-only
-            drive ShareDeniedError, and any other drive error ShareUnavailableError.
+            drive ShareDeniedError, and any other drive error ShareUnavailableError. (git: always
+            ShareUnavailableError, because a refusal never concerns a single path.)
 
 The interface has no locking, appending, watching or file times, and does not interpret files.
 Callers handle case-folding collisions and check the network marker.
