@@ -189,7 +189,7 @@ BUGS = (
         "Leaves messages in the inbox after acknowledging them.",
         (
             Edit(
-                "peer.tick.phases:_write_results",
+                "peer.tick.phases:_write_files",
                 "delete_inbox_pages(peer, received_pages, report)",
                 "pass",
             ),

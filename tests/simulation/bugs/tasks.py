@@ -64,8 +64,8 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.updates:flush_outbox",
-                "if get_authorization(peer).may_act:",
-                "if get_authorization(peer):",
+                "recipients if get_authorization(peer).may_act else ()",
+                "recipients",
             ),
         ),
         scenario="squads",
