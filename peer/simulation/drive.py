@@ -68,6 +68,7 @@ class Lag:
 # The normal propagation delays of each drive type, without any fault.
 DRIVE_LAGS: dict[str, tuple[Lag, ...]] = {
     "direct": (),
+    "git": (),
     "synced": (Lag(max_ms=600_000, new=True, replaced=True, in_listings=True, in_reads=True),),
     "cached": (
         Lag(max_ms=30_000, new=False, replaced=True, in_listings=False, in_reads=True),
@@ -80,6 +81,7 @@ class Drive:
     """The true contents of the simulated shared folder, and the views mounted on it.
 
     Attributes:
+        defers_writes: Whether peers write in batches; see `peer.simulation.batching`.
         changes: The number of changes so far.
         history: (path, content) of replaced and removed files, newest last.
         partitions: The separate copy used by isolated machines, if there is one.
@@ -89,6 +91,7 @@ class Drive:
         self.store = MemoryShare()
         self.now = now
         self.advance_time = advance_time
+        self.defers_writes = False
         self.changes = 0
         self.views: dict[str, DriveView] = {}
         self.history: list[tuple[str, bytes]] = []
@@ -211,6 +214,7 @@ class DriveView:
         step: Called before every call and after every write.
         skip: Asked whether a batch of reads may count as that many steps at once.
         on_write: Called with the path and content of every written file.
+        unconfirmed: The contents of the files in failed batches, until a checker has seen them.
     """
 
     def __init__(self, drive: Drive, owner: str, rng: SeededRng) -> None:
@@ -223,6 +227,7 @@ class DriveView:
         self.skip: Callable[[int], bool] | None = None
         self.on_write: Callable[[str, bytes], None] | None = None
         self.calls = self.read_bytes = self.written_bytes = 0
+        self.unconfirmed: list[bytes] = []
         self._rng = rng
         self._stale: dict[str, dict[str, StaleEntry]] = {}
 
@@ -230,7 +235,7 @@ class DriveView:
 
     def read(self, path: str, bytes_max: int) -> bytes:
         """Read a file as this machine sees it, which may be an outdated version."""
-        self._begin_call("read", path)
+        self.begin_call("read", path)
         stale = self._get_stale_entry(path) if self._stale else None
         if stale is None or not stale.in_reads:
             data = self.store.read(path, bytes_max)
@@ -267,7 +272,7 @@ class DriveView:
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """List the names and sizes in a folder as this machine sees it, possibly outdated."""
-        self._begin_call("entries", folder)
+        self.begin_call("entries", folder)
         stale = self._get_stale_listing(folder)
         if not stale:
             return self.store.list_entries(folder, names_max, rank)
@@ -283,7 +288,7 @@ class DriveView:
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         """List the names in a folder as this machine sees it, possibly outdated."""
-        self._begin_call("names", folder)
+        self.begin_call("names", folder)
         stale = self._get_stale_listing(folder)
         if not stale:
             return self.store.list_names(folder, names_max, rank)
@@ -297,7 +302,7 @@ class DriveView:
 
     def write(self, path: str, data: bytes) -> None:
         """Write a file to the simulated drive; other machines may see it only after a delay."""
-        self._begin_call("place", path, data)
+        self.begin_call("place", path, data)
         before = peek_node(self.store, path)
         self.store.write(path, data)
         self._end_write("place", path, data, before)
@@ -308,21 +313,21 @@ class DriveView:
 
     def remove(self, path: str) -> None:
         """Remove a path from the simulated drive; other machines may still see it for a while."""
-        self._begin_call("remove", path)
+        self.begin_call("remove", path)
         before = peek_node(self.store, path)
         self.store.remove(path)
         self._end_write("remove", path, b"", before)
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
         """Remove several names from a folder in one call, and return how many were removed."""
-        self._begin_call("remove", folder)
+        self.begin_call("remove", folder)
         removed = self.store.remove_many(folder, names)
         self._end_write("remove", folder, b"", {})
         return removed
 
     def make_folder(self, path: str, shared: bool = False) -> None:
         """Create a folder on the simulated drive, unless an injected fault fails the call."""
-        self._begin_call("make_folder", path)
+        self.begin_call("make_folder", path)
         self.store.make_folder(path, shared)
 
     # ---------------------------------------------------------------------------- visibility
@@ -416,8 +421,13 @@ class DriveView:
             del stale[name]
         return {name: entry for name, entry in stale.items() if entry.in_listings}
 
-    def _begin_call(self, op: str, path: str, data: bytes = b"") -> None:
+    def begin_call(self, op: str, path: str, data: bytes = b"") -> None:
+        """Count a `Share` call, then do the same as `pass_request`."""
         self.calls += 1
+        self.pass_request(op, path, data)
+
+    def pass_request(self, op: str, path: str, data: bytes = b"") -> None:
+        """Advance the time by one request, and let faults delay it, fail it or kill the process."""
         self.drive.advance_time(CALL_MS)
         if self.step is not None:
             self.step("before", op, path, data)
@@ -425,6 +435,12 @@ class DriveView:
             self.interceptors.intercept(self, op, path)
 
     def _end_write(self, op: str, path: str, data: bytes, before: Node) -> None:
+        self.record_write(op, path, data, before)
+        if self.step is not None:
+            self.step("after", op, path, data)
+
+    def record_write(self, op: str, path: str, data: bytes, before: Node) -> None:
+        """Tell the other views and the checkers about a change that replaced the node `before`."""
         if self._stale:
             folder, _, name = path.rpartition("/")
             # A machine sees its own change immediately.
@@ -433,8 +449,6 @@ class DriveView:
         self.drive.record_change(self, self.store, path, before)
         if op == "place" and self.on_write is not None:
             self.on_write(path, data)
-        if self.step is not None:
-            self.step("after", op, path, data)
 
 
 def peek_node(store: MemoryShare, path: str) -> Node:

@@ -19,6 +19,7 @@ from peer.core.context import Context, HealthCheck
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_posix
+from peer.simulation.batching import BatchingView
 from peer.simulation.drive import DriveView
 from peer.simulation.faulty_share import Killed
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
@@ -246,7 +247,7 @@ class Instance:
         return Context(
             identity=self.identity,
             home=self.home,
-            share=self.view,
+            share=BatchingView(self.view) if self.view.drive.defers_writes else self.view,
             signer=self.signer,
             clock=self.clock,
             entropy=self.entropy,

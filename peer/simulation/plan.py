@@ -15,7 +15,16 @@ from soma_protocol.records import record
 
 # These faults occur only if a scenario names them; they are never drawn from the seed.
 BRIDGE_FAULTS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")
-OPT_IN_FAULTS = ("unwell", "talkative", "lost-machine", "lost-home", "sleep", *BRIDGE_FAULTS)
+BATCH_FAULTS = ("dropped-batch", "lost-reply")
+OPT_IN_FAULTS = (
+    "unwell",
+    "talkative",
+    "lost-machine",
+    "lost-home",
+    "sleep",
+    *BRIDGE_FAULTS,
+    *BATCH_FAULTS,
+)
 # Approximately log-uniform. A table avoids floating point, which machines round differently.
 RATES_PERMILLE = (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 46, 60)
 

@@ -23,7 +23,7 @@ from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.names import check_name
 from soma_protocol.records import record
 
-DRIVE_TYPES = ("direct", "synced", "cached")
+DRIVE_TYPES = ("direct", "synced", "cached", "git")
 TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task", "plan", "command")
 USER_TRAFFIC_KINDS = ("plan", "command")  # These come only from the first peer.
 KEYS = (

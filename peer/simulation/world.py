@@ -92,6 +92,7 @@ class World:
         self.quiet = False
         self.ledger = Ledger()
         self.drive = Drive(lambda: self.now_ms, self.advance_time)
+        self.drive.defers_writes = plan.scenario.drive == "git"
         self.instances: dict[str, Instance] = {}
         self.clones: dict[str, Instance] = {}
         self.checkers: Sequence[Checker] = ()
@@ -334,11 +335,13 @@ class World:
         may_encrypt = not any(
             member.reuses_name for member in self.instances.values() if member.name in to
         )
-        self.run_observed(
-            instance,
-            "send",
-            lambda: send_with_random_options(instance.get_context(), to, body, rng, may_encrypt),
-        )
+
+        def send() -> None:
+            sent = send_with_random_options(instance.get_context(), to, body, rng, may_encrypt)
+            for checker in self.checkers:
+                checker.on_sent(instance, sent)
+
+        self.run_observed(instance, "send", send)
         self.round_totals["sends"] += 1
 
     def run_observed(

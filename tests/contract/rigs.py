@@ -15,6 +15,7 @@ from typing import Protocol
 
 import pytest
 
+from peer.simulation.batching import BatchingView
 from peer.simulation.drive import Drive
 from peer.simulation.faulty_share import FaultyShare
 from peer.simulation.rng import SeededRng
@@ -72,11 +73,12 @@ class FaultyRig(MemoryRig):
 class ViewRig(MemoryRig):
     """One machine's view of a healthy simulated drive."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, defers_writes: bool = False) -> None:
         super().__init__()
         drive = Drive(lambda: 0, lambda ms: None)
         drive.store = self.memory
-        self.share = drive.mount("core", SeededRng("contract"))
+        view = drive.mount("core", SeededRng("contract"))
+        self.share = BatchingView(view) if defers_writes else view
 
 
 class FolderRig:
@@ -140,6 +142,7 @@ RIG_FACTORIES: dict[str, Callable[[Path], Rig]] = {
     "memory": lambda home: MemoryRig(),
     "faulty": lambda home: FaultyRig(),
     "simulated view": lambda home: ViewRig(),
+    "simulated batches": lambda home: ViewRig(defers_writes=True),
     "folder": FolderRig,
     "folder by path": lambda home: FolderRig(home, by_descriptor=False),
     "git": GitRig,

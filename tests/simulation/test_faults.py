@@ -15,7 +15,7 @@ from peer.simulation.faults import files, membership
 from peer.simulation.faults.files import restore_steward_documents
 from peer.simulation.faulty_share import Killed
 from peer.simulation.instance import Instance
-from peer.simulation.plan import Plan
+from peer.simulation.plan import BATCH_FAULTS, Plan
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import Scenario, parse_scenario
 from peer.simulation.world import World
@@ -110,6 +110,8 @@ def test_each_fault_can_be_injected_and_is_undone_by_the_end_of_the_simulation(
 ) -> None:
     rates = dict.fromkeys((fault, PREREQUISITES.get(fault, fault)), 200)
     scenario = replace(make_scenario(8), links=(("lab", "eu"),) if fault in BRIDGE_FAULTS else ())
+    if fault in BATCH_FAULTS:
+        scenario = replace(scenario, drive="git")
     for seed in range(1, 5):  # Some faults need another one to have been injected first.
         result = run.run_simulation(Plan(scenario, seed, faults=rates))
         if injected := [entry for entry in result.injected_faults if entry.fault == fault]:

@@ -198,6 +198,7 @@ def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
         "five-at-home",
         "flaky-drive",
         "flash-crowd",
+        "git-remote",
         "hostile-guest",
         "mail-abroad",
         "night",

@@ -13,6 +13,7 @@ from functools import cache
 from importlib import import_module
 from typing import NoReturn
 
+from peer.mail.send import Sent
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message
 from peer.simulation.world import LARGE_NETWORK_PEERS, InvariantViolation, World
@@ -20,6 +21,7 @@ from soma_protocol import DAY_MS
 from soma_protocol.messages import Item
 
 CHECKER_MODULES = (
+    "batches",
     "bounds",
     "effects",
     "health",
@@ -67,6 +69,9 @@ class Checker:
             path: The path in the shared folder.
             data: The content of the file.
         """
+
+    def on_sent(self, instance: Instance, sent: Sent) -> None:
+        """Observe the result that a send reports to its caller."""
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
         """Observe that a peer signs a document; `message` is the exact bytes being signed."""

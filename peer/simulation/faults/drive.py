@@ -365,6 +365,51 @@ def inject_lost_write(world: World, instance: Instance, rng: SeededRng) -> str |
     return f"writes from step {step} on are lost{f', {remaining} times' if remaining > 1 else ''}"
 
 
+@register_fault("dropped-batch")
+def inject_dropped_batch(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Make a git remote fail pushes for a while, so that whole batches of writes are dropped.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if the drive has no batches.
+    """
+    return _fail_batches(world, instance, rng, "flush")
+
+
+@register_fault("lost-reply")
+def inject_lost_reply(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Make a git remote apply batches of writes but lose its replies, so that they seem to fail.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if the drive has no batches.
+    """
+    return _fail_batches(world, instance, rng, "reply")
+
+
+def _fail_batches(world: World, instance: Instance, rng: SeededRng, stage: str) -> str | None:
+    """Make some or all batches of one machine fail at the stage "flush" or "reply"."""
+    if not world.drive.defers_writes:
+        return None
+    permille = rng.choice((500, 1_000))
+    failure_rng = rng.fork("failures")
+
+    def fail_batch(op: str, path: str) -> None:
+        if op == stage and failure_rng.roll_permille(permille):
+            raise ShareUnavailableError("the connection to the git remote was lost")
+
+    install_interceptor(world, [instance.view.owner], draw_duration_ms(world, rng, 3), fail_batch)
+    return f"{permille // 10}% of the batches fail at the {stage}"
+
+
 @register_fault("late-files")
 def inject_late_files(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Make new files reach other machines late and out of order, as with Syncthing.

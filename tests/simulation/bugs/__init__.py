@@ -23,6 +23,7 @@ from unittest.mock import patch
 PRODUCT_PREFIXES = ("peer.", "soma_registry.", "soma_protocol.")
 BUG_MODULES = (
     "sending",
+    "batches",
     "receiving",
     "processing",
     "approvals",

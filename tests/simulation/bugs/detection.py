@@ -74,6 +74,11 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"half-done": 100, "full": 150, "read-only": 60},
         "traffic": {"note": 300, "insight": 60},
     },
+    "failed-batches": {
+        "drive": "git",
+        "faults": {"dropped-batch": 200, "lost-reply": 100},
+        "traffic": {"note": 120, "insight": 30},
+    },
     "forgers": {"faults": {"forge": 250, "kill": 20}},
     "receipt-forgers": {"faults": {"forge": 600}, "traffic": {"note": 120}},
     "approvals": {

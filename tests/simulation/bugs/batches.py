@@ -1,0 +1,32 @@
+"""Planted bugs in handling a batch of writes that fails."""
+
+from __future__ import annotations
+
+from tests.simulation.bugs import Bug, Edit
+
+BUGS = (
+    Bug(
+        "delivered-before-flush",
+        "Reports a message as delivered although its batch failed.",
+        (Edit("peer.mail.send:_write_batch", "return False", "return all(results)"),),
+        scenario="failed-batches",
+    ),
+    Bug(
+        "receipt-recorded-before-flush",
+        "Records a receipt as written although its batch failed.",
+        (Edit("peer.delivery.write_receipts:_record_receipt", "if is_durable:", "if True:"),),
+        scenario="failed-batches",
+    ),
+    Bug(
+        "dropped-page-stays-written",
+        "Keeps showing a page as written after its batch failed.",
+        (
+            Edit(
+                "peer.delivery.send:write_pages",
+                "_mark_unwritten_if_dropped(peer, missing)",
+                "pass",
+            ),
+        ),
+        scenario="failed-batches",
+    ),
+)
