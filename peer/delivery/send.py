@@ -344,7 +344,9 @@ def write_pages(
     missing = [
         page
         for page in pages
-        if not listing or listing.get(get_page_name(peer, page)) != len(page.data)
+        if page.placed_at is None  # A write that reported an error may still have left the file.
+        or not listing
+        or listing.get(get_page_name(peer, page)) != len(page.data)
     ]
     pulled_by_page: dict[int, bool] = {}
     try:
@@ -452,9 +454,13 @@ def _clean_pull_outbox(peer: Context, audience: str, report: TickReport) -> None
         if acknowledged:
             outbox.remove_page(peer.share, recipient, name)
         has_remaining = has_remaining or not (acknowledged or removed)
-    if not has_remaining:
-        with peer.home.transaction(durable=False):
-            peer.home.state.delete(f"mail:{audience}")
+
+    def record_outcome(is_durable: bool) -> None:
+        if is_durable and not has_remaining:
+            with peer.home.transaction(durable=False):
+                peer.home.state.delete(f"mail:{audience}")
+
+    get_batching(peer.share).after_batch(record_outcome)
 
 
 def get_page_name(peer: Context, page: SentPage) -> PageName:

@@ -116,11 +116,16 @@ def _upload_missing(
             reuploaded.add(sha256)
         if remaining_bytes is not None:
             remaining_bytes -= size
-    if reuploaded:
+
+    def record_outcome(is_durable: bool) -> None:
+        if not (is_durable and reuploaded):
+            return
         with peer.home.transaction(durable=False):
             peer.home.attachments.mark_reuploaded(sorted(reuploaded))
             page_ids = sorted({file.page_id for file in damaged if file.sha256 in reuploaded})
             peer.home.sent.mark_written(page_ids, peer.clock.wall_ms())
+
+    get_batching(peer.share).after_batch(record_outcome)
     return lost, problems
 
 

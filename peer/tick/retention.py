@@ -33,6 +33,7 @@ from soma_protocol.errors import (
 )
 from soma_protocol.page import ALL
 from soma_registry import inbox, layout, outbox
+from soma_registry.batch import get_batching
 from soma_registry.layout import PageName
 
 DEFAULT_TTL_DAYS = 30  # For messages without their own time to live.
@@ -297,12 +298,18 @@ def _prune_lost_epochs(peer: Context, day: int, report: TickReport) -> None:
 
 
 def _withdraw_pages(peer: Context, pages: list[PageRef], report: TickReport) -> list[PageRef]:
-    """Remove pages from the shared folder and return those removed, skipping failures."""
+    """Remove pages from the shared folder and return those removed, skipping failures.
+
+    The removals are flushed, because the home is about to forget the pages and could not retry.
+    """
+    if not pages:
+        return []
     withdrawn = []
-    for page in pages:
-        with _report_file_errors(report):
-            _withdraw_page(peer, page)
-            withdrawn.append(page)
+    with get_batching(peer.share).batch():
+        for page in pages:
+            with _report_file_errors(report):
+                _withdraw_page(peer, page)
+                withdrawn.append(page)
     return withdrawn
 
 

@@ -1,0 +1,18 @@
+"""Tests of whole runs on a drive that defers writes."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.simulation.plan import BATCH_FAULTS, Plan
+from peer.simulation.run import run_simulation
+from peer.simulation.scenario import load_scenario
+
+
+@pytest.mark.slow
+def test_network_converges_after_dropped_batches_and_lost_replies() -> None:
+    result = run_simulation(Plan(load_scenario("git-remote"), 1, ticks=20))
+    assert not result.violations
+    assert all(
+        result.reactions[fault]["ended with ShareUnavailableError"] for fault in BATCH_FAULTS
+    )
