@@ -144,7 +144,7 @@ class Git:
                 [find_git(), *arguments],
                 cwd=self._directory,
                 env=self._environment | variables,
-                input=encode_losslessly(stdin),
+                input=stdin if isinstance(stdin, bytes) else encode_losslessly(stdin),
                 capture_output=True,
                 check=False,
                 timeout=COMMAND_TIMEOUT_S,
