@@ -33,7 +33,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help demo test test-all test-latest coverage lint format format-check types layers sample \
-        sample-is-current schemas reference bench sim years floods bugs fuzz soak drives crash \
+        sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
         networks sandbox agents check constraints clean
 
 help:  ## List the targets
@@ -112,6 +112,9 @@ years: $(DEV)  ## Simulate two years and check that storage stays bounded
 floods: $(DEV)  ## Test with 200,000 junk files and every kind of special file
 	JUNK=200000 $(BIN)/python -m pytest tests/delivery/test_special_files.py \
 	  -k "thousands_of_junk or in_place_of_a_document"
+
+git-load: $(DEV)  ## Exchange 1,000 messages through a git server, with kills and an outage
+	GIT_MESSAGES=1000 $(BIN)/python -m pytest -s tests/git_remote/test_concurrent_peers.py
 
 bugs: $(DEV)  ## Report which checker catches each planted bug
 	$(BIN)/python -m tests.simulation.bugs

@@ -32,6 +32,7 @@ BENCHMARKS = (
     "links",
     "forwarding",
     "backends",
+    "git_remote",
     "simulation",
 )
 

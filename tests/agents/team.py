@@ -32,7 +32,7 @@ _QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)
 
 @contextmanager
 def set_up_team(
-    programs: Path, extra_programs: Collection[str] = ()
+    programs: Path, extra_programs: Collection[str] = (), share: str = ""
 ) -> Iterator[tuple[AgentAccount, AgentAccount]]:
     """Yield the accounts of the steward kay and the peer `desktop`, with their programs connected.
 
@@ -41,6 +41,7 @@ def set_up_team(
     Args:
         programs: The directory of the agent programs.
         extra_programs: The programs to install besides Claude Code and Codex.
+        share: The shared folder's location, by default a new directory.
     """
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
         installed = Path(base, "programs")
@@ -49,7 +50,7 @@ def set_up_team(
             (installed / program).symlink_to(programs / program)
         laptop = AgentAccount.create_empty(Path(base, "laptop"), installed)
         desktop = AgentAccount.create_empty(Path(base, "desktop"), installed)
-        share = str(Path(base, "share"))
+        share = share or str(Path(base, "share"))
         laptop("init", share, "--cluster", "lab", "--as", "kay", "--no-passphrase")
         code = laptop("invite", "desktop", "--json").json["code"]
         desktop("join", share, "--code", code)

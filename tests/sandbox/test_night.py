@@ -1,6 +1,7 @@
 """A plan is submitted in the evening, runs in the sandbox on two other machines, and is merged.
 
-Each machine has its own home. They share only the folder, and the laptop is gone during the night.
+Each machine has its own home. They share only a directory or a git remote, and the laptop is gone
+during the night.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ import pytest
 
 from tests.sandbox.support import stop_workers
 from tests.support.git_repositories import run_git
+from tests.support.git_servers import https_server
 from tests.support.peer_cli import PeerCli
+
+__all__ = ["https_server"]
 
 pytestmark = pytest.mark.slow
 
@@ -66,7 +70,7 @@ MORNING_STATES = dict.fromkeys(PREDECESSORS, "done") | {"colour": "needs_input"}
 class Team:
     """A laptop with a repository, and the squad dev, which the server coordinates."""
 
-    def __init__(self, base: Path, search_path: str) -> None:
+    def __init__(self, base: Path, search_path: str, share: str) -> None:
         self.base = base
         self.repository = base / "laptop/shop"
         self.repository.mkdir(parents=True)
@@ -80,7 +84,6 @@ class Team:
         (base / "laptop/.gitconfig").write_text("[user]\nname = kay\nemail = kay@example.org\n")
         self.git("init", "--quiet", "--initial-branch=main")
         self.commit("Begin")
-        share = str(base / "drive")
         self.laptop("init", share, "--as", "kay", "--no-passphrase", "--every", "never")
         for name in ("server", "desktop"):
             code = self.laptop("invite", name, "--squad", "dev", "--json").json["code"]
@@ -159,10 +162,13 @@ class Team:
         assert len(self.git("worktree", "list").splitlines()) == 1
 
 
-@pytest.fixture
-def team(account: PeerCli) -> Iterator[Team]:
+@pytest.fixture(params=["directory", "git"])
+def team(account: PeerCli, request: pytest.FixtureRequest) -> Iterator[Team]:
     base = account.base / "team"
-    yield Team(base, account.env["PATH"])
+    share = str(base / "drive")
+    if request.param == "git":
+        share = request.getfixturevalue("https_server").create_repository()
+    yield Team(base, account.env["PATH"], share)
     for name in ("laptop", "server", "desktop"):
         stop_workers(base / name / "home")
 

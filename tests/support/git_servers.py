@@ -134,6 +134,7 @@ class HttpsGitServer(GitServer):
         helper = f"!cat {shlex.quote(self.credentials_file.as_posix())} 2>/dev/null; :"
         self.config_file = directory / "gitconfig"
         self.config_file.write_text(
+            "[include]\npath = ~/.gitconfig\n"
             f'[http]\nsslCAInfo = "{ca_file.as_posix()}"\nproxy = ""\n'
             f'[credential "{self.base_url}"]\nhelper = "{helper}"\n'
         )

@@ -1,13 +1,16 @@
-"""Two homes that share only a repository on a real git server."""
+"""Homes that share only a repository on a real git server."""
 
 from __future__ import annotations
 
+import os
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
-from tests.support.git_servers import HttpsGitServer
+from tests.support.git_servers import GitServer, HttpsGitServer
 from tests.support.peer_cli import PeerCli
+from tests.support.scheduler_tools import FakeSchedulerTools
 
 INIT_OPTIONS = ("--as", "kay", "--no-passphrase", "--every", "never")
 
@@ -44,3 +47,28 @@ class GitTeam:
 @pytest.fixture
 def team(tmp_path: Path, https_server: HttpsGitServer) -> GitTeam:
     return GitTeam(tmp_path, https_server.create_repository())
+
+
+def create_scheduled_team(
+    base: Path, server: GitServer, names: Sequence[str]
+) -> dict[str, PeerCli]:
+    """Create the cluster `lab` with the default schedule, and return its machines by peer name.
+
+    Args:
+        base: The directory for the machines.
+        server: The server, which gets the repository `team`.
+        names: The peers, of which the first is the steward. Their schedulers are fake.
+    """
+    url = server.create_repository()
+    machines = {}
+    for name in names:
+        variables = FakeSchedulerTools(base / name / "tools").environment
+        variables["PATH"] += os.pathsep + os.environ["PATH"]
+        machines[name] = PeerCli(base / name, variables | server.environment)
+    steward = machines[names[0]]
+    steward("init", url, "--cluster", "lab", "--as", names[0], "--no-passphrase")
+    for name in names[1:]:
+        machines[name]("join", url, "--code", steward("invite", name, "--json").json["code"])
+    for machine in [*machines.values()] * 2:
+        machine("tick")
+    return machines
