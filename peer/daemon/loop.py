@@ -22,7 +22,7 @@ from peer.storage import outages
 from peer.storage.sent import UnsentMonitor
 from peer.tick.runner import record_failed_tick, record_outage, run_monitored_tick
 from soma_protocol.errors import ShareError
-from soma_registry.batch import get_batching
+from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
 
 EmitEvent = Callable[..., None]
 MIN_COOLDOWN_MS = 20
@@ -121,6 +121,13 @@ class DaemonLoop:
         """The current time between periodic scans of the shared folder."""
         return self._scan_interval_ms if self._polling_reason is None else self._poll_interval_ms
 
+    @property
+    def refresh_interval_ms(self) -> int:
+        """The time between scans that can see other machines' writes, instead of a cached state."""
+        if get_batching(self._peer.share).is_rate_limited:
+            return max(self.scan_interval_ms, SNAPSHOT_LIFETIME_MS)
+        return self.scan_interval_ms
+
     def update_watches(self) -> str | None:
         """Subscribe to changes in the folders that are currently relevant.
 
@@ -207,7 +214,7 @@ class DaemonLoop:
         previous_reason = self._polling_reason
         if self.update_watches() != previous_reason:
             self._emit(
-                "watch", watch=self._polling_reason or "native", look_ms=self.scan_interval_ms
+                "watch", watch=self._polling_reason or "native", look_ms=self.refresh_interval_ms
             )
 
     def _tick(self, reason: str) -> None:
