@@ -15,7 +15,7 @@ from peer.core.text import Row, format_timestamp
 from peer.mail.message import Message
 from peer.storage import Home
 from peer.storage.messages import StoredMessage
-from peer.storage.paths import get_home_root
+from peer.storage.paths import get_home_root, is_git_url
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, WrongShareError
 from soma_protocol.names import to_full_address, to_short_name
@@ -91,8 +91,10 @@ def poll_for_changes(home: Home, identity: Identity) -> PollResult:
     except WrongShareError:
         raise
     except ShareError as error:
-        folder = identity.share
-        return PollResult(f"cannot reach {folder} ({error}); showing locally stored messages", b"")
+        # A git error already names the remote, which may be reachable but refuse the login.
+        is_git = is_git_url(identity.share)
+        problem = str(error) if is_git else f"cannot reach {identity.share} ({error})"
+        return PollResult(f"{problem}; showing locally stored messages", b"")
     if scan.marker != home.state.get_bytes("marker"):
         from peer.governance.verify_documents import verify_network_marker
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from pathlib import Path
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
@@ -214,13 +215,20 @@ def _create_empty_share(
     path = normalize_share_path(share_path)
     check_home_location(home, path)
     if not is_url(path) and not os.path.isdir(parent := os.path.dirname(path)):
+        remedy = "create that folder or mount its drive"
+        if path.endswith(".git"):
+            remedy = "for a git remote, write USER@HOST:PATH or https://HOST/PATH"
         raise MissingError(
             f"cannot create {os.path.basename(path)} because its parent folder {parent} does not "
-            "exist; create that folder or mount its drive"
+            f"exist; {remedy}"
         )
     share = create_share(path, steward, entropy, home)
     if share.list_names("", 1):
         check_not_a_network(path)
+        if all(os.path.exists(os.path.join(path, name)) for name in ("HEAD", "objects", "refs")):
+            raise UsageError(
+                f"{path} is a git repository", f"to use it as a remote, write {Path(path).as_uri()}"
+            )
         suggestion = f"{path}-2" if is_url(path) else f"{path}/soma_network"
         raise UsageError(f"{path} is not empty; choose a new folder, such as {suggestion}")
     return path, share

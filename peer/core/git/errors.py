@@ -22,6 +22,7 @@ from soma_registry.git.remote import (
 REPAIR_ADVICE = "find out who pushed it, then run `peer repair --remote`"
 CONNECTION_ADVICE = "check the URL and your network connection"
 _MAX_DETAIL_CHARS = 200
+_PREFIXES = re.compile(r"^(?:(?:remote|fatal|error): *)+")
 _PROGRESS = re.compile(r"\b(?:objects|deltas): +\d|^(?:remote: )?Total \d|^Delta compression")
 
 # The pattern of a line, then the error's type, problem and remedy. The first match applies.
@@ -36,13 +37,20 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
         r"couldn't find remote ref",
         MissingRefError,
         "the git remote has no shared folder",
-        "check the URL; if the ref was deleted, a member restores it with `peer repair --remote`",
+        "check the URL, including any #REF at its end; "
+        "if the ref was deleted, a member restores it with `peer repair --remote`",
     ),
     (
         r"host key verification failed",
         LoginError,
         "the git host's SSH key is unknown or has changed",
         "run `git ls-remote {url}` in a terminal and verify the key",
+    ),
+    (
+        r"certificate (?:verification failed|problem|subject name)",
+        UnreachableError,
+        "git does not trust the host's TLS certificate",
+        "check the host name; for a private CA, set `http.sslCAInfo` in your global git settings",
     ),
     (
         r"stale info|cannot lock ref|failed to (?:update ref|lock)|incorrect old value"
@@ -52,13 +60,14 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
         "try again",
     ),
     (
-        r"\[remote rejected\]",
+        r"\[remote rejected\]|(?:is|was) archived",
         PushRefusedError,
         "the git host refused the push",
         "check the repository's permissions, rules and quota",
     ),
     (
-        r"(?:error:|HTTP) 4(?:03|13)|permission to .* denied|read.only|write access|not allowed to",
+        r"(?:error:|HTTP) 4(?:03|13)|permission to .* denied|read.only|write access"
+        r"|not (?:allowed|authorized) to",
         PushRefusedError,
         "the git host refused access",
         "give this machine's key or token read and write access to the repository",
@@ -71,7 +80,8 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
         "add an SSH key or a credential helper, so that `git ls-remote {url}` needs no prompt",
     ),
     (
-        r"repository.* not found|does not appear to be a git repository|could not be found",
+        r"repository.* not found|does not appear to be a git repository|could not be found"
+        r"|cannot find repository",
         LoginError,
         "the git repository does not exist, or this login cannot see it",
         "check the URL, or create an empty private repository at the host",
@@ -107,7 +117,7 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
 
 def classify_failure(output: str, url: str) -> GitError:
     """Return the error for a failed command's output, given the remote's URL for the advice."""
-    lines = [line for line in output.splitlines() if line.strip() and not _PROGRESS.search(line)]
+    lines = [line for line in output.splitlines() if _is_informative(line)]
     for pattern, error_type, problem, remedy in _CAUSES:
         for line in lines:
             # The repository's name could otherwise match a pattern.
@@ -121,8 +131,13 @@ def classify_failure(output: str, url: str) -> GitError:
     )
 
 
+def _is_informative(line: str) -> bool:
+    """Return whether a line is neither progress nor the padding around a host's message."""
+    return not _PROGRESS.search(line) and any(map(str.isalnum, _PREFIXES.sub("", line)))
+
+
 def _clean_detail(line: str) -> str:
     """Shorten a line of git's output, and remove credentials and control characters from it."""
-    line = re.sub(r"^(?:(?:remote|fatal|error): )*(?:unable to access '.*?': )?|^!\t\S+", "", line)
+    line = re.sub(r"^unable to access '.*?': |^!\t\S+", "", _PREFIXES.sub("", line))
     line = re.sub(r"://[^/\s]*@", "://", line).replace("`", "'")
     return "".join(filter(str.isprintable, " ".join(line.split())))[:_MAX_DETAIL_CHARS].rstrip(".")

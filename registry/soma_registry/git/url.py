@@ -18,7 +18,8 @@ _HOST = r"(?P<host>[A-Za-z0-9][\w.-]*|\[[0-9A-Fa-f:]+\])"
 _PATH = r"[\w.~/][\w.~/%+@=,-]*"
 _FORMS = (
     rf"(?P<scheme>ssh|https)://{_USER}{_HOST}(?P<port>:\d{{1,5}})?(?P<path>/{_PATH})",
-    rf"{_USER}{_HOST}:(?!//)(?P<path>{_PATH})",
+    # With a slash missing, git would take the scheme for the name of an SSH host.
+    rf"(?!(?:https?|ssh|file|nats):/){_USER}{_HOST}:(?!//)(?P<path>{_PATH})",
     r"(?P<scheme>file)://(?P<path>/[^/\\].*)",
 )
 _REF = r"refs/(?:heads|soma)(?:/\w[\w-]*(?:\.(?!lock\b)[\w-]+)*)+"
