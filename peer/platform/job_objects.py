@@ -55,7 +55,7 @@ if sys.platform == "win32":
     _ntdll = ctypes.WinDLL("ntdll")
 
     class JobObject:
-        """A job whose processes end with this object at the latest. Failures raise OSError."""
+        """A job whose processes are killed when this object is freed. Failures raise OSError."""
 
         def __init__(self) -> None:
             self._handle = wintypes.HANDLE(_require_success(_kernel32.CreateJobObjectW(None, None)))
@@ -69,7 +69,7 @@ if sys.platform == "win32":
             )
 
         def adopt_process(self, pid: int) -> None:
-            """Add and resume a child that `CREATE_SUSPENDED` has kept from starting others."""
+            """Add a child that was started with `CREATE_SUSPENDED` to the job, and resume it."""
             process = wintypes.HANDLE(
                 _require_success(_kernel32.OpenProcess(_PROCESS_ACCESS, 0, pid))
             )

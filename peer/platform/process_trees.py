@@ -3,7 +3,7 @@
 On Windows, a tree is a Job Object, which ends with the process that started it. Windows cannot ask
 a program without a window to exit, so both signals end the tree at once.
 
-Elsewhere, a tree is a process group, which survives its starter. It can be recorded in an empty
+Elsewhere, a tree is a process group, which outlives its parent. It can be recorded in an empty
 file named `PREFIX.PID:START`, which the tree inherits open and locked. The data is in the name
 because the tree cannot change that. PIDs are reused, so `find_recorded_groups` requires evidence
 that a group is still the recorded one.
@@ -100,7 +100,7 @@ def start_process_tree(
 
 
 def format_windows_command(command: Sequence[str]) -> str:
-    """Return the command line of a Windows process. Only cmd.exe knows no escaped quotes."""
+    """Return a Windows command line. A script for cmd.exe keeps its quotes unescaped."""
     if tuple(command[1:-1]) == CMD_OPTIONS:
         return f'{subprocess.list2cmdline(command[:-1])} "{command[-1]}"'
     return subprocess.list2cmdline(command)
@@ -127,7 +127,7 @@ def start_background_process(
 def replace_process(command: Sequence[str]) -> NoReturn:
     """Run a command in place of this process, so that the parent gets its exit code."""
     if sys.platform == "win32":
-        # There, `execv` would report success at once, and split arguments at their spaces.
+        # On Windows, `execv` would report success at once, and split arguments at their spaces.
         flags = 0 if sys.__stderr__ else NO_WINDOW
         os._exit(subprocess.call(command, creationflags=flags))
     else:
@@ -170,7 +170,7 @@ def find_recorded_groups(record_prefix: str, known_pids: Collection[int] = ()) -
     """Return the IDs of the recorded process groups that are still running.
 
     A group counts if its leader has the recorded start time, or if a member has the record open or
-    is known. Where the process table is hidden, it counts while the record's lock is held.
+    is in `known_pids`. Where the process table is hidden, it counts while the record is locked.
 
     Args:
         record_prefix: The prefix that was passed to `start_process_tree`.
@@ -209,7 +209,7 @@ def _list_records(prefix: str) -> list[str]:
 
 
 def _create_record(path: str) -> int | None:
-    """Create and lock a record. Return None if that fails, since a full disk must stop no task."""
+    """Create and lock a record, or return None, so that a task can start on a full disk."""
     try:
         os.makedirs(os.path.dirname(path), 0o700, exist_ok=True)
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)

@@ -27,6 +27,9 @@ _MAX_MSYS_ARGUMENT_CHARS = 8_000  # Git's `sh` silently drops the end of a longe
 _BARE_WINDOWS_WORD = r"[\w./\\][\w./\\:@+~-]*|--?\w[\w-]*"
 # One of the two shells interprets these inside double quotes. PowerShell accepts curly quotes.
 _SPECIAL_IN_DOUBLE_QUOTES = r'["“”„$`%\r\n]|\\\Z'
+_CMD_OPERATOR = r"[&|<>\r\n]"
+# In cmd.exe, a comment, condition or loop extends over every command that is joined to its line.
+_CMD_REST_OF_LINE = r"(?i)(?:^|[&|(])[\s@]*(?::|(?:rem|if|for)\b)"
 
 
 def quote_posix(argument: str) -> str:
@@ -56,15 +59,17 @@ def join_powershell(arguments: Iterable[str]) -> str:
 def quote_argument(argument: str) -> str:
     """Quote a string so that the user's shell reads it as exactly one argument.
 
-    On Windows, the result suits both PowerShell and cmd.exe, or PowerShell if no spelling does.
+    On Windows, the result always works in PowerShell, and also in cmd.exe where that is possible.
     """
     if not HAS_WINDOWS_SHELLS:
         return quote_posix(argument)
     if re.fullmatch(_BARE_WINDOWS_WORD, argument):
         return argument
-    if re.search(_SPECIAL_IN_DOUBLE_QUOTES, argument):
+    if re.search(_SPECIAL_IN_DOUBLE_QUOTES, argument) and not re.search(_CMD_OPERATOR, argument):
         return quote_powershell(argument)
-    return f'"{argument}"'
+    # cmd.exe ignores single quotes, so it would run the text after an operator as a command.
+    escaped = re.sub(_SPECIAL_IN_DOUBLE_QUOTES, lambda match: f"$([char]{ord(match[0])})", argument)
+    return f'"{escaped}"'
 
 
 def join_command(arguments: Iterable[str]) -> str:
@@ -93,7 +98,8 @@ def split_command(command_line: str) -> list[str]:
 def find_git_shell(name: str) -> str | None:
     """Return the path of `sh` or `bash` in Git for Windows, which does not put them on PATH."""
     git = find_program("git")
-    if git is None:
+    # For a copy in `C:\tools`, the search would reach `C:\bin`, which any user can create.
+    if git is None or os.path.basename(os.path.dirname(git)).lower() not in ("bin", "cmd"):
         return None
     root = os.path.dirname(os.path.dirname(git))
     if os.path.basename(root).lower() in ("mingw32", "mingw64", "ucrt64", "clangarm64"):
@@ -112,12 +118,15 @@ def build_shell_command(script: str) -> list[str]:
     """Return the command that runs a script. Start it with `start_process_tree`.
 
     Raises:
-        OSError: The script is too long.
+        OSError: The shell would skip part of the script.
     """
     shell = find_posix_shell()
     if shell is None:
         # cmd.exe would ignore all lines but the first.
-        lines = filter(None, map(str.strip, script.split("\n")))
+        lines = [line.strip() for line in script.split("\n") if line.strip()]
+        if any(re.search(_CMD_REST_OF_LINE, line) for line in lines[:-1]):
+            reason = "the lines after a comment, `if` or `for` could be skipped; use a batch file"
+            raise OSError(errno.EINVAL, reason, "cmd.exe")
         return [os.path.join(get_system_directory(), "cmd.exe"), *CMD_OPTIONS, "&& ".join(lines)]
     return [shell, "-c", _protect_from_msys(script) if HAS_WINDOWS_SHELLS else script]
 

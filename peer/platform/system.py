@@ -1,4 +1,4 @@
-"""Describe the surroundings of this process: its user, data directory, signals and boot."""
+"""Look up the current user, the data directory, the boot ID, stop signals and the keychain."""
 
 from __future__ import annotations
 
@@ -48,11 +48,11 @@ def get_user_data_directory() -> str:
 
 def read_boot_id() -> str | None:
     """Return the kernel's identifier of the current boot, or None if it publishes none."""
-    try:
-        with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+    # On Windows, the path would be on the current drive, where another user can plant it.
+    if sys.platform == "linux":
+        with suppress(OSError), open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
             return file.read().strip()
-    except OSError:
-        return None
+    return None
 
 
 def list_stop_signals() -> list[int]:

@@ -38,7 +38,7 @@ def build_relay_command(path: str) -> list[str]:
 
 @contextmanager
 def shorten_socket_path(path: str) -> Iterator[str]:
-    """Yield another name of a Unix socket, whose address is limited to about 100 bytes."""
+    """Yield a short path to a Unix socket, because an address is limited to about 100 bytes."""
     directory, name = os.path.split(os.path.abspath(path))
     with tempfile.TemporaryDirectory(prefix="peer-link-", dir="/tmp") as temporary:
         link = os.path.join(temporary, "d")

@@ -15,10 +15,7 @@ from peer.core.context import Context
 from peer.core.notification_scan import is_scan_due
 from peer.core.settings import AGENT_MARKERS, effective_environment
 from peer.core.version import PEER_COMMAND
-from peer.platform.process_trees import (
-    CAN_LEAVE_PROCESS_TREE,
-    start_background_process,
-)
+from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
 from peer.storage.paths import get_home_root, write_private
 from peer.tasks.awake import is_awake_worker_needed
 from peer.tasks.environment import (
@@ -88,7 +85,7 @@ def start_worker(peer: Context, attached_task_id: str = "") -> bool:
 
 
 def start_requested_worker(peer: Context) -> None:
-    """Start a worker if a task's process has needed one and could not start it."""
+    """Start a worker that was requested from inside a task's process tree; see `start_worker`."""
     if peer.folder is not None:
         with suppress(OSError):
             os.unlink(os.path.join(peer.folder, _WORKER_REQUEST))

@@ -4,7 +4,7 @@ The mirror is only a cache: if it is damaged, it is deleted and fetched again. O
 fetches or pushes, under a file lock. Reading needs no lock, because objects never change.
 
     git/HASH/lock
-             mirror/refs/tip    the last commit that was fetched or pushed, and by its time, when
+             mirror/refs/tip    the last commit that was fetched or pushed; its mtime says when
              mirror/pause       the end of the backoff after a rate limit or an oversized fetch
              uploads/, transfers/   see `large_files`
 """
