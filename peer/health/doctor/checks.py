@@ -31,6 +31,7 @@ from peer.health.doctor.findings import (
 from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.share_permissions import check_share_permissions
 from peer.health.doctor.sleep import check_sleep_inhibitor
+from peer.platform.files import HAS_PERMISSION_BITS
 from peer.storage import Home, open_home_in
 from peer.storage.location import (
     check_home_location,
@@ -221,7 +222,8 @@ def _check_key(folder: str, identity: Identity) -> Findings:
         yield finding_from_error(check, error)
         return
     if signer.key == identity.key:
-        yield finding_ok(check, "only its owner can read the key")
+        text = "only its owner can read the key" if HAS_PERMISSION_BITS else "the key is valid"
+        yield finding_ok(check, text)
     else:
         text = f"the key in {folder} is not the one that {identity.name} joined with"
         yield finding_bad(check, text, "restore the key from a backup")
