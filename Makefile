@@ -74,8 +74,10 @@ format: $(DEV)  ## Format the code and apply safe lint fixes
 format-check: $(DEV)  ## Check the formatting
 	$(BIN)/ruff format --check .
 
-types: $(DEV)  ## Check types with mypy in strict mode
-	$(BIN)/mypy
+types: $(DEV)  ## Check types with mypy in strict mode, for Linux, Windows and macOS
+	$(BIN)/mypy --platform linux
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
 layers: $(DEV)  ## Check the import contracts
 	$(BIN)/lint-imports --no-logo

@@ -219,7 +219,7 @@ def _format_expiry(timestamp_ms: float) -> str:
     """Format an expiry time in UTC, or as "never" if it is out of range."""
     if timestamp_ms > MAX_TIMESTAMP_MS:
         return "never"
-    return format_utc(timestamp_ms, "%Y-%m-%d %H:%M UTC")
+    return format_utc(int(timestamp_ms), "%Y-%m-%d %H:%M UTC")
 
 
 def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -> list[str]:
