@@ -10,6 +10,7 @@ from peer.simulation.drive import Drive
 from peer.simulation.rng import SeededRng
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import ShareUnavailableError
+from tests.support import homes
 from tests.support.network import Network, fail_always, make_network
 
 
@@ -45,7 +46,7 @@ def test_message_is_no_longer_queued_one_tick_after_a_lost_reply() -> None:
     tick_with_failing_batches(network, "reply")
     assert network.list_files("peers/scout/inbox")
     network.tick("core")
-    assert network.peers["core"].home.messages.get(sent.ids[0]).placed_at is not None
+    assert homes.is_marked_written(network.peers["core"], sent.ids[0])
 
 
 def test_acknowledged_page_leaves_the_outbox_after_a_dropped_batch() -> None:

@@ -190,3 +190,8 @@ def requeue_quarantined(owner: HomeOwner, item_id: str) -> bool:
     """Queue a quarantined item for processing again, and return whether it existed."""
     with _get_home(owner).db.atomic():
         return _get_home(owner).received.requeue_quarantined(item_id)
+
+
+def is_marked_written(owner: HomeOwner, item_id: str) -> bool:
+    """Return whether the home records a sent item's page as written to the shared folder."""
+    return _get_home(owner).messages.get(item_id).placed_at is not None
