@@ -62,7 +62,7 @@ class RuntimeApi(PeerBase):
         try:
             return run_monitored_tick(peer)
         except ShareUnavailableError:
-            if not peer.identity.for_link:
+            if not peer.identity.is_removable:
                 raise
             return TickReport(self.name, state="away")
 

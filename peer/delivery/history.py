@@ -8,8 +8,8 @@ from soma_registry.batch import get_batching
 
 TRUNCATION_DUE_KEY = "truncate_history"
 HISTORY_NOTICE_KEY = "git-history"
-HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host refuses force pushes"
-HISTORY_KEPT_REMEDY = "allow force pushes to the ref, then repeat `peer erase`"
+HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host refuses to drop it"
+HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer erase`"
 
 
 def request_truncation(peer: Context) -> None:

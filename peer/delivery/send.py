@@ -356,19 +356,23 @@ def write_pages(
             pulled_by_page[page.row_id] = not pushed and _write_to_outbox(peer, recipient, page)
     finally:
         _record_write_results(peer, missing, pulled_by_page)
-        _mark_unwritten_if_dropped(peer, missing)
+        _queue_until_durable(peer, list(pulled_by_page))
     return WriteResult(len(missing), sum(pulled_by_page.values()))
 
 
-def _mark_unwritten_if_dropped(peer: Context, pages: list[SentPage]) -> None:
-    """Show pages as queued again if the batch that holds their writes fails."""
+def _queue_until_durable(peer: Context, row_ids: list[int]) -> None:
+    """Show written pages as queued until their batch has succeeded, in case the process dies."""
 
     def record_outcome(is_durable: bool) -> None:
-        if pages and not is_durable:
+        if is_durable:
             with peer.home.transaction(durable=False):
-                peer.home.sent.mark_unwritten([page.row_id for page in pages])
+                peer.home.sent.mark_written(row_ids, peer.clock.wall_ms())
 
-    get_batching(peer.share).after_batch(record_outcome)
+    batching = get_batching(peer.share)
+    if row_ids and batching.is_rate_limited:
+        with peer.home.transaction(durable=False):
+            peer.home.sent.mark_unwritten(row_ids)
+        batching.after_batch(record_outcome)
 
 
 def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> None:
@@ -497,7 +501,7 @@ def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
         with peer.home.transaction(durable=False):
             peer.home.sent.mark_unwritten([page.row_id for page in pages])
         raise
-    _mark_unwritten_if_dropped(peer, pages)
+    _queue_until_durable(peer, [page.row_id for page in pages])
 
 
 def repair_feed(peer: Context, report: TickReport) -> None:
@@ -534,7 +538,7 @@ def repair_feed(peer: Context, report: TickReport) -> None:
         if not is_intact or size < 0:  # A write that reported an error may still have succeeded.
             with peer.home.transaction(durable=False):
                 peer.home.sent.mark_written([page.row_id], peer.clock.wall_ms())
-            _mark_unwritten_if_dropped(peer, [page])
+            _queue_until_durable(peer, [page.row_id])
 
 
 def _select_audited(peer: Context, file_count: int) -> set[int]:

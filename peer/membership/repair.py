@@ -25,6 +25,7 @@ from peer.delivery.card import publish_card
 from peer.delivery.key_state import load_pending_key
 from peer.delivery.local_epochs import EpochHistory, load_epoch_history, start_new_epoch
 from peer.governance.refresh import refresh_documents
+from peer.governance.verify_documents import verify_network_marker
 from peer.storage import create_home, open_home
 from peer.storage.database import Database
 from peer.storage.paths import (
@@ -43,6 +44,7 @@ from soma_protocol.errors import (
     OversizedError,
     SpecialFileError,
     UsageError,
+    WrongShareError,
 )
 from soma_protocol.records import record
 from soma_registry import layout, peer_folder, steward_documents
@@ -195,20 +197,42 @@ def repair_remote(peer: Context) -> bool:
         raise UsageError(f"{peer.identity.share} is not a git remote", "remove --remote")
     is_restored = restore_ref(open_mirror(peer.identity.share, peer.home_root))
     with get_batching(peer.share).batch():
-        try:
-            peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
-        except (MissingError, OversizedError, SpecialFileError):
-            marker = peer.home.state.get_bytes("marker")
-            if marker is None:
-                raise
-            peer.share.remove_many("", [layout.MARKER])
-            peer.share.write(layout.MARKER, marker)
-            steward_documents.create_network_folders(peer.share)
+        _restore_marker(peer, may_replace_network=is_restored)
+        for folder in (*steward_documents.FOLDERS, layout.PEERS):
+            try:
+                peer.share.list_names(folder, 1)
+            except (MissingError, SpecialFileError):
+                peer.share.remove_many("", [folder])
+                peer.share.make_folder(folder, shared=True)
+        if get_batching(peer.share).has_deferred_writes():
             peer_folder.ensure_peer_folders(peer.share, peer.name)
             publish_card(peer.identity, peer.share, peer.signer, peer.clock, load_pending_key(peer))
             is_restored = True
         refresh_documents(peer)
     return is_restored
+
+
+def _restore_marker(peer: Context, *, may_replace_network: bool) -> None:
+    """Rewrite a missing or invalid `NETWORK.json`; raise `WrongShareError` for another network."""
+    try:
+        data = peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
+        cluster, root = verify_network_marker(data, None)
+    except (MissingError, OversizedError, SpecialFileError, WrongShareError):
+        obstacles = [layout.MARKER]
+    else:
+        if (root.digest, cluster) == (peer.identity.network, peer.identity.cluster):
+            return
+        if not may_replace_network:
+            raise WrongShareError(
+                "the git remote holds another network or cluster",
+                "to replace it, delete the ref at the host and repeat this command",
+            )
+        obstacles = [layout.MARKER, layout.PEERS, *steward_documents.FOLDERS]
+    marker = peer.home.state.get_bytes("marker")
+    if marker is None:
+        raise MissingError("this peer has no copy of NETWORK.json", "ask another member to repair")
+    peer.share.remove_many("", obstacles)
+    peer.share.write(layout.MARKER, marker)
 
 
 def _repair_database(

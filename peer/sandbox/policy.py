@@ -27,7 +27,14 @@ from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.ports import relay_ports
-from peer.storage.paths import get_default_home, get_home_root, list_identities
+from peer.storage.paths import (
+    SANDBOX_FOLDER_PREFIX,
+    get_default_home,
+    get_home_root,
+    get_share_directory,
+    is_git_url,
+    list_identities,
+)
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
@@ -143,7 +150,10 @@ def open_sandbox(
     git_directories = [_resolve_parent(git_directory)] if git_directory else []
     git_files = [os.path.join(directory, ".git")] if git_directory else []
 
-    with _temporary_directory(f"peer-{name}-") as temporary, ExitStack() as relays:
+    with (
+        _temporary_directory(f"{SANDBOX_FOLDER_PREFIX}{name}-") as temporary,
+        ExitStack() as relays,
+    ):
         scratch = os.path.join(temporary, "t")
         control = os.path.join(temporary, "s")
         os.mkdir(scratch)
@@ -220,7 +230,10 @@ def _peer_paths(peer: Context) -> list[str]:
     for home in homes:
         for part in ("peers", "stewards"):
             shares += [identity.share for _, identity in list_identities(home, part, errors=[])]
-    return _resolve_existing([*homes, *shares])
+    directories = [get_share_directory(share) for share in shares]
+    # git finds a repository whose URL lacks this suffix.
+    directories += [f"{get_share_directory(share)}.git" for share in shares if is_git_url(share)]
+    return _resolve_existing([*homes, *directories])
 
 
 def _credential_paths(peer: Context) -> list[str]:

@@ -192,6 +192,7 @@ def diagnose_unwritable_disk(path: str) -> str | None:
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
 MAX_FORMER_PATHS = 8
+SANDBOX_FOLDER_PREFIX = "peer-box-"  # Of the temporary directories that tasks can write.
 DOCUMENTS_FOLDER = "documents"  # A steward's copies of the documents that it signed.
 
 
@@ -206,7 +207,7 @@ class Identity:
         share: The path or URL of the shared folder.
         key: The public signing key.
         for_link: Whether this is a bridge's second identity or a mailbox on a removable drive. It
-            is selected only by name, and its shared folder may be unavailable.
+            is selected only by name.
         former: Earlier locations of the shared folder, which schedules and scripts may still use.
         followed: The location that stewards last announced, which may have another path here.
     """
@@ -224,6 +225,11 @@ class Identity:
     def address(self) -> str:
         """The full address, `name@cluster`."""
         return f"{self.name}@{self.cluster}"
+
+    @property
+    def is_removable(self) -> bool:
+        """Whether the shared folder may be on a removable drive, so that an outage is no error."""
+        return self.for_link and not is_git_url(self.share)
 
     def uses_share(self, path: str) -> bool:
         """Return whether a path is this identity's current or former shared folder."""
@@ -448,6 +454,15 @@ def is_url(share: str) -> bool:
 def is_git_url(share: str) -> bool:
     """Return whether a location is meant for the git backend, which validates it."""
     return is_url(share) and not is_nats_url(share)
+
+
+def get_share_directory(share: str) -> str:
+    """Return the directory of a shared folder's path or file URL, or "" for any other URL."""
+    if not share.startswith("file://"):
+        return "" if is_url(share) else share
+    from urllib.request import url2pathname
+
+    return url2pathname(share.removeprefix("file://").partition("#")[0])
 
 
 def normalize_share_path(share: str) -> str:

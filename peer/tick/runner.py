@@ -6,7 +6,7 @@ tick lock, so two processes of one identity cannot conflict. Pings run in the ba
 awaited after the tick.
 
 An unavailable folder of a bridge identity raises no alarm, because it may be on a removable drive.
-`peer link` shows since when it has been unavailable.
+`peer link` shows since when it has been unavailable. This does not apply to a git remote.
 """
 
 from __future__ import annotations
@@ -242,7 +242,7 @@ class _TickRecorder:
         if self._is_retry:
             return self
         # A bridge's folder may be absent, which must not look like a failed run.
-        if not self.peer.identity.for_link:
+        if not self.peer.identity.is_removable:
             self.monitors.ping("start")
         if isinstance(self.peer.share, WatchdogShare):
             self._previous_hang_callback = self.peer.share.on_fatal_stall
@@ -291,14 +291,14 @@ class _TickRecorder:
         The log and the ping come first, because the hung thread may hold the database lock.
         """
         text = _escape_surrogates(text)
-        if self.peer.identity.for_link:
+        if self.peer.identity.is_removable:
             self.try_write(lambda: _begin_outage(self.peer, text, reported=False))
             return
         self.monitors.report_error(error_type, text, ShareError.exit_code, **log_fields)
         self._update_counters("failed", text, 0, ShareError(text))
 
     def _is_expected(self, error: BaseException | None) -> bool:
-        return self.peer.identity.for_link and isinstance(error, ShareUnavailableError)
+        return self.peer.identity.is_removable and isinstance(error, ShareUnavailableError)
 
     def _get_outage(self) -> outages.Outage | None:
         try:

@@ -336,7 +336,7 @@ def test_stored_login_works_without_configuration_and_leaves_no_copy(
     assert credential in proxy.requests[-1].headers
     assert {request.host for request in proxy.requests} <= {host, "oauth2.googleapis.com"}
     assert {name: (home / name).read_bytes() for name in files} == before
-    leftovers = Path("/tmp").glob(f"peer-{task['id'][:8]}-*")
+    leftovers = Path("/tmp").glob(f"peer-box-{task['id'][:8]}-*")
     assert list_files_with(LOGIN, rig.account.home, *leftovers) == []
 
 

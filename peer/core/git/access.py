@@ -6,17 +6,16 @@ import os
 import re
 from contextlib import suppress
 from pathlib import Path
-from urllib.request import url2pathname
 
 from peer.core.clock import SystemClock
 from peer.core.git.repository import Repository, converting_local_errors, open_temporary_repository
 from peer.core.subprocesses import run_command
 from peer.platform.drives import is_inside
 from peer.storage.location import get_network_drive_type
-from peer.storage.paths import Identity, is_git_url
+from peer.storage.paths import SANDBOX_FOLDER_PREFIX, Identity, get_share_directory, is_git_url
 from soma_protocol.errors import UsageError
 from soma_registry.git import objects
-from soma_registry.git.remote import GitError, LoginError, PushRefusedError
+from soma_registry.git.remote import GitError, LoginError, PushRefusedError, RateLimitError
 from soma_registry.git.url import GitLocation, parse_git_location
 
 DEPLOY_KEY_ADVICE = (
@@ -29,6 +28,8 @@ _CONNECTION_SETTING = r"http\.(?:ssl(?:cainfo|capath|verify|backend)|schannel\w+
 _LOGIN_VARIABLES = ("GIT_CONFIG_", "GIT_SSL_CERT", "GIT_SSL_KEY", "NETRC", "XDG_CONFIG_HOME")
 # A scheduler sets none of these.
 _SESSION_VARIABLE = r"(?:SSH|GIT|GCM|DBUS)_.*|.*(?:TOKEN|DISPLAY|PASSWORD)|XDG_RUNTIME_DIR"
+# git reads brackets as a host name, and does not replace invalid UTF-8 as Python does.
+_AMBIGUOUS_PATH = r"[\[\ufffd]"
 # The lines that `git init --bare` may write.
 _DEFAULT_CONFIG_LINE = (
     r"\[core\]|bare = true"
@@ -65,24 +66,31 @@ def is_public(location: GitLocation) -> bool | None:
     with open_temporary_repository(location) as repository:
         # The user's `insteadOf` settings may change the host or add a token.
         url = repository.read_output("ls-remote", "--get-url", "--", location.url)
-        url = re.sub(r"^https://[^/]*@", "https://", url)
         is_guess = not url.startswith("https://")
         if is_guess:
-            with suppress(UsageError):
-                location = parse_git_location(url)
-            url = f"https://{_resolve_ssh_alias(location.host)}/{location.path.lstrip('/')}"
+            url = _guess_https_url(location, url)
             repository.stall_timeout_s = _GUESS_TIMEOUT_S
+        url = re.sub(r"^https://[^/]*@", "https://", url)
         settings = _list_connection_options(repository, url)
         repository.environment = _build_anonymous_environment(str(repository.path))
         try:
             repository.run([*settings, "ls-remote", "--", url, location.ref])
         except (LoginError, PushRefusedError):
             return False
-        except GitError:
-            if is_guess:
+        except GitError as error:
+            if is_guess and not isinstance(error, RateLimitError):
                 return None
             raise
     return True
+
+
+def _guess_https_url(location: GitLocation, rewritten_url: str) -> str:
+    """Return the likely HTTPS URL of a repository that this machine reaches in another way."""
+    if location.scheme == "https":
+        return location.url
+    with suppress(UsageError):
+        location = parse_git_location(rewritten_url)
+    return f"https://{_resolve_ssh_alias(location.host)}/{location.path.lstrip('/')}"
 
 
 def _resolve_ssh_alias(host: str) -> str:
@@ -143,11 +151,6 @@ def describe_unattended_problem(share: str) -> str | None:
     return None
 
 
-def get_repository_path(location: GitLocation) -> str:
-    """Return the directory that a file URL names."""
-    return url2pathname(location.path)
-
-
 def check_move_destination(destination: str, identity: Identity, home: str | None) -> None:
     """Refuse a network move to a git repository that is public or could run commands (GIT-5).
 
@@ -169,15 +172,33 @@ def check_move_destination(destination: str, identity: Identity, home: str | Non
     if location.scheme != "file":
         require_private(location)
         return
-    exposed = filter(None, (identity.share, *identity.former, home))
-    path = get_repository_path(location)
-    is_exposed = get_network_drive_type(path) or any(is_inside(path, other) for other in exposed)
-    if is_exposed or not _is_plain_bare_repository(Path(path)):
+    exposed = [
+        get_share_directory(share)
+        for share in (identity.share, *identity.former, home)
+        if share and share != destination
+    ]
+    path = get_share_directory(destination)
+    if (
+        re.search(_AMBIGUOUS_PATH, path)
+        or not _is_plain_bare_repository(Path(path))
+        or _is_exposed(Path(path), list(filter(None, exposed)))
+    ):
         raise UsageError(
-            f"{path} is not a local bare repository without hooks and settings, so a push to it "
-            "could run commands",
+            f"{location.url} is not a local bare repository without hooks and settings, so a push "
+            "to it could run commands",
             "move the network to an SSH or HTTPS URL, or to a folder",
         )
+
+
+def _is_exposed(path: Path, exposed: list[str]) -> bool:
+    """Return whether other members or their tasks can change a directory, or a link to it."""
+    return any(
+        step.name.lower().startswith(SANDBOX_FOLDER_PREFIX)
+        or get_network_drive_type(str(step))
+        or any(is_inside(str(step), folder) for folder in exposed)
+        for spelling in (path, path.resolve())
+        for step in (spelling, *spelling.parents)
+    )
 
 
 def _is_plain_bare_repository(path: Path) -> bool:

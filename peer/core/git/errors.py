@@ -21,12 +21,27 @@ from soma_registry.git.remote import (
 
 REPAIR_ADVICE = "find out who pushed it, then run `peer repair --remote`"
 CONNECTION_ADVICE = "check the URL and your network connection"
+REF_CONFLICT_PROBLEM = "another ref's name conflicts with that of the shared folder"
+REF_CONFLICT_ADVICE = "find it with `git ls-remote {url}`, and delete it"
 _MAX_DETAIL_CHARS = 200
 _PREFIXES = re.compile(r"^(?:(?:remote|fatal|error): *)+")
 _PROGRESS = re.compile(r"\b(?:objects|deltas): +\d|^(?:remote: )?Total \d|^Delta compression")
 
 # The pattern of a line, then the error's type, problem and remedy. The first match applies.
 _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
+    # This comes first, because git quotes the malformed object, whose text could match any pattern.
+    (
+        r"fsck error|attempting to allocate|maximum (?:allowed )?tree depth",
+        InvalidRefError,
+        "the git remote has a malformed or oversized object",
+        REPAIR_ADVICE,
+    ),
+    (
+        r"matches more than one|exists; cannot create",
+        PushRefusedError,
+        REF_CONFLICT_PROBLEM,
+        REF_CONFLICT_ADVICE,
+    ),
     (
         r"(?:error:|HTTP) 429|too many requests|rate limit",
         RateLimitError,
@@ -91,12 +106,6 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
         GitError,
         "the git repository does not use SHA-1",
         "create one with the default object format",
-    ),
-    (
-        r"fsck error|attempting to allocate|maximum (?:allowed )?tree depth",
-        InvalidRefError,
-        "the git remote has a malformed or oversized object",
-        REPAIR_ADVICE,
     ),
     (
         r"^(?:fatal|error): .*(?:bad (?:tree |config )?(?:object|line)|is corrupt|is empty"

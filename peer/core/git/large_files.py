@@ -18,6 +18,7 @@ from soma_registry.git import objects
 from soma_registry.git.remote import InvalidRefError, LargeFile, Upload
 
 _CONTENT = "content"  # The only file in the commit's tree.
+_REFUSED = ".refused"
 _MAX_TRANSFER_MS = HOUR_MS  # An older leftover belongs to no running transfer.
 
 
@@ -67,18 +68,30 @@ class LargeFiles:
     def track(self, commit: str, path: str) -> None:
         """Remember to delete a ref once its file is unused; see `LargeFileStore.track`."""
         self._uploads.mkdir(exist_ok=True)
+        (self._uploads / commit).with_suffix(_REFUSED).unlink(missing_ok=True)
         (self._uploads / commit).write_bytes(path.encode())
 
     def untrack(self, commits: Iterable[str]) -> None:
-        """Forget files whose refs are deleted, or cannot be."""
+        """Forget files whose refs are deleted."""
         for commit in commits:
             (self._uploads / commit).unlink(missing_ok=True)
+            (self._uploads / commit).with_suffix(_REFUSED).unlink(missing_ok=True)
+
+    def mark_refused(self, commits: Iterable[str]) -> None:
+        """Record that the host refused a push that would have deleted these files' refs."""
+        for commit in commits:
+            (self._uploads / commit).with_suffix(_REFUSED).touch()
 
     @converting_local_errors()
     def list_uploads(self) -> list[Upload]:
         """Return the tracked files; see `LargeFileStore.list_uploads`."""
         return [
-            Upload(file.name, file.read_bytes().decode(errors="replace"), self._is_recent(file))
+            Upload(
+                file.name,
+                file.read_bytes().decode(errors="replace"),
+                self._is_recent(file),
+                file.with_suffix(_REFUSED).exists(),
+            )
             for file in sorted(self._uploads.glob("[0-9a-f]" * 40))
         ]
 

@@ -140,7 +140,7 @@ class Mirror:
                 self.discard_mirror()
                 raise
             except PushRefusedError:
-                self.large_files.untrack(unused)  # Otherwise, every later push would be refused.
+                self.large_files.mark_refused(unused)
                 raise
             self.large_files.untrack(unused)
             self._set_tip(commit)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import suppress
 
 from peer.core.clock import SystemClock
 from peer.core.git.access import require_private
+from peer.core.git.errors import REF_CONFLICT_ADVICE, REF_CONFLICT_PROBLEM
 from peer.core.git.mirror import Mirror
 from soma_protocol.errors import UsageError
 from soma_registry.git import objects
@@ -63,6 +65,10 @@ def restore_ref(mirror: Mirror) -> bool:
         # The ref is read first, so that another member's repair is not overwritten.
         listing = mirror.repository.read_output("ls-remote", "--", location.url, location.ref)
         tips = {line[41:]: line[:40] for line in listing.splitlines()}
+        if any(f"refs/{prefix}{location.ref}" in tips for prefix in ("", "heads/", "tags/")):
+            raise PushRefusedError(
+                REF_CONFLICT_PROBLEM, REF_CONFLICT_ADVICE.format(url=location.url)
+            )
         with suppress(MissingRefError, InvalidRefError):
             _read_usable_tree(mirror, mirror.fetch())
             return False
@@ -79,10 +85,18 @@ def restore_ref(mirror: Mirror) -> bool:
 def _read_usable_tree(mirror: Mirror, tip: str) -> objects.Folder:
     """Return a commit's root folder, or raise `InvalidRefError` if any folder is unreadable."""
     root_id = objects.read_commit(mirror, tip).tree
-    level = {root_id}
+    level = Counter([root_id])  # The number of paths that lead to each tree.
+    entry_count = 0
     for _ in range(_LAYOUT_DEPTH):
-        nodes = (node for tree in level for node in objects.read_tree(mirror, tree).values())
-        level = {node.id for node in nodes if node.mode == objects.FOLDER}
+        next_level = Counter[str]()
+        for tree, path_count in level.items():
+            nodes = objects.read_tree(mirror, tree).values()
+            entry_count += path_count * len(nodes)
+            objects.check_entry_count(entry_count)
+            for node in nodes:
+                if node.mode == objects.FOLDER:
+                    next_level[node.id] += path_count
+        level = next_level
     return dict(objects.read_tree(mirror, root_id))
 
 

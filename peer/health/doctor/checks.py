@@ -313,7 +313,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         else:
             yield from _check_free_space(check, identity.share)
     except (ShareError, UsageError) as error:
-        if identity.for_link and isinstance(error, ShareUnavailableError):
+        if identity.is_removable and isinstance(error, ShareUnavailableError):
             yield finding_warn(
                 check,
                 f"{identity.share} is unavailable",

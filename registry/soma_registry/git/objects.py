@@ -18,8 +18,10 @@ POINTER = b"100755"  # The blob names a large file instead of holding the conten
 FOLDER = b"40000"
 MAX_OBJECT_BYTES = 16 * 1024 * 1024
 MAX_POINTER_BYTES = 100
+MAX_TREE_ENTRIES = 500_000  # In all folders. A small push can repeat one folder at every path.
 
-_TREE_ENTRY = re.compile(rb"([0-7]{5,6}) ([^\0]+)\0(.{20})", re.DOTALL)
+_MODES = (FILE, POINTER, FOLDER, b"120000", b"160000")  # The last two are links and submodules.
+_TREE_ENTRY = re.compile(rb"([0-7]+) ([^\0]+)\0(.{20})", re.DOTALL)
 _TRAILERS = re.compile(rb"\nSoma-Depth: (\d{1,15})\nSoma-Since: (\d{1,15})\n\Z")
 _POINTER = re.compile(rb"soma-file ([0-9a-f]{40}) (\d{1,15})\n")
 
@@ -107,11 +109,24 @@ def read_commit(remote: Remote, commit_id: str) -> Commit:
 
 
 def read_tree(remote: Remote, tree_id: str) -> dict[str, Node]:
-    """Read the entries of a tree from the mirror, by name."""
+    """Read the entries of a tree from the mirror, by name.
+
+    Entries with an unusual mode are dropped. git may accept them but sort them as folders, so that
+    the edited tree would be malformed.
+    """
     return {
         name.decode("utf-8", "surrogateescape"): Node(mode, raw_id.hex())
         for mode, name, raw_id in _TREE_ENTRY.findall(remote.read_object(tree_id, "tree"))
+        if mode in _MODES
     }
+
+
+def check_entry_count(count: int) -> None:
+    """Raise `InvalidRefError` if a commit has too many files and folders to keep in memory."""
+    if count > MAX_TREE_ENTRIES:
+        raise InvalidRefError(
+            f"the git remote has over {MAX_TREE_ENTRIES} files", "run `peer repair --remote`"
+        )
 
 
 def encode_pointer(file: LargeFile) -> bytes:
@@ -132,6 +147,7 @@ class Tree:
         self.commit = commit
         self._remote = remote
         self._stored_ids: set[str] = set()
+        self._entry_count = 0
         self.root = self._read_folder(commit.tree)
 
     def open_folder(self, parent: Folder, name: str) -> Folder | None:
@@ -177,4 +193,7 @@ class Tree:
 
     def _read_folder(self, tree_id: str) -> Folder:
         self._stored_ids.add(tree_id)
-        return dict(read_tree(self._remote, tree_id))
+        entries = read_tree(self._remote, tree_id)
+        self._entry_count += len(entries)
+        check_entry_count(self._entry_count)
+        return dict(entries)

@@ -57,11 +57,13 @@ class Upload(NamedTuple):
 
     Attributes:
         is_recent: Whether another process may still be about to add the file to the tree.
+        is_refused: Whether the host has refused a push that would have deleted the ref.
     """
 
     commit: str
     path: str
     is_recent: bool
+    is_refused: bool
 
 
 class LargeFileStore(Protocol):

@@ -126,7 +126,7 @@ class TreeSync:
         return bool(self._edits) and self.read(lambda tree: tree.encode()[0] != tree.commit.tree)
 
     def truncate_history(self) -> bool:
-        """Replace the ref's history by one commit, and return whether the host allowed that."""
+        """Drop the ref's history and unused large files; return whether the host allowed that."""
         self.read(lambda tree: None)
         try:
             self._push(must_truncate=True)
@@ -258,7 +258,7 @@ class TreeSync:
             started_ms = self._clock.monotonic_ms()
             base = tree.commit
             truncate = may_delete and (must_truncate or self._is_truncation_due(base))
-            unused = self._list_unused_uploads(tree) if may_delete and not must_truncate else []
+            unused = self._list_unused_uploads(tree, with_refused=truncate) if may_delete else []
             try:
                 self._push_once(tree, unused, truncate=truncate)
             except PushRefusedError:
@@ -301,17 +301,21 @@ class TreeSync:
         is_old = self._clock.wall_ms() - base.since_ms >= MAX_HISTORY_AGE_MS
         return is_old or base.depth + 1 >= MAX_HISTORY_COMMITS
 
-    def _list_unused_uploads(self, tree: Tree) -> list[str]:
-        """Return the commits of this home's large files that the edited tree does not name."""
+    def _list_unused_uploads(self, tree: Tree, *, with_refused: bool) -> list[str]:
+        """Return the commits of this home's large files that the edited tree does not name.
+
+        A refused deletion is retried only with a truncation, or it would fail every push.
+        """
         uploads = self._remote.large_files.list_uploads()
         if not uploads:
             return []
         unedited = Tree(self._remote, tree.commit)
         unused = [
             commit
-            for commit, path, is_recent in uploads
+            for commit, path, is_recent, is_refused in uploads
             if not self._has_large_file(tree, path, commit)
-            and (not is_recent or self._has_large_file(unedited, path, commit))
+            and (with_refused or not is_refused)
+            and (is_refused or not is_recent or self._has_large_file(unedited, path, commit))
         ]
         return unused[:MAX_DELETED_REFS]
 

@@ -52,7 +52,7 @@ def parse_git_location(location: str) -> GitLocation:
         UsageError: The URL contains a credential or has an unsupported form, or the ref is invalid.
     """
     url, separator, ref = location.partition("#")
-    if re.match(_CREDENTIAL, url):
+    if re.match(_CREDENTIAL, location):
         raise UsageError(
             "the URL contains a password or token, which other members would see",
             "remove it, and use a git credential helper or an SSH key",
@@ -60,7 +60,7 @@ def parse_git_location(location: str) -> GitLocation:
     match = next(filter(None, (re.fullmatch(form, url, re.ASCII) for form in _FORMS)), None)
     if match is None or not url.isprintable():
         raise UsageError(
-            f"{url.rpartition('@')[2].partition('?')[0]!r} is not a supported location",
+            f"{location.rpartition('@')[2].partition('?')[0]!r} is not a supported location",
             "use a folder, nats://HOST:PORT/NAME, or a git URL: USER@HOST:PATH, ssh://HOST/PATH, "
             "https://HOST/PATH or file:///PATH",
         )

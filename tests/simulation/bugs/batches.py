@@ -23,7 +23,7 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.send:write_pages",
-                "_mark_unwritten_if_dropped(peer, missing)",
+                "_queue_until_durable(peer, list(pulled_by_page))",
                 "pass",
             ),
         ),
