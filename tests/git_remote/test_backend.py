@@ -9,7 +9,8 @@ import pytest
 
 from peer.core.clock import SystemClock
 from peer.core.git import repository
-from peer.core.git.mirror import MIN_PAUSE_MS, Mirror
+from peer.core.git.backoff import MIN_PAUSE_MS
+from peer.core.git.mirror import Mirror
 from peer.core.git.refs import create_ref, restore_ref
 from soma_protocol import DAY_MS
 from soma_protocol.errors import MissingError, UsageError
@@ -201,6 +202,16 @@ def test_rate_limit_pauses_the_whole_home_with_exponential_backoff(lab: Lab) -> 
     assert requests == [1, 1, 0, 1, 0, 0, 0]
     lab.server.is_rate_limited = False
     assert lab.open_share("a").list_names("", 9) == []
+
+
+def test_rate_limit_during_an_upload_starts_the_pause(lab: Lab) -> None:
+    """GIT-7."""
+    share = lab.open_share("a")
+    share.list_names("", 9)
+    for is_rate_limited in (True, False):
+        lab.server.is_rate_limited = is_rate_limited
+        with pytest.raises(RateLimitError):
+            share.write_chunks("large", [LARGE_CONTENT])
 
 
 def test_silent_host_times_out(lab: Lab) -> None:

@@ -90,6 +90,7 @@ def test_failures_queue_messages_with_a_reason_and_lose_none(team: GitTeam, http
         sent = team.kay("send", "scout", text, "--json").json
         assert sent["state"] == "queued"
         errors.add(sent["error"].partition(" (")[0])
+        assert team.kay("status", "--json").json["outage_error"]
         team.kay("tick", code=5)
         assert {message["state"] for message in team.kay("outbox", "--json").json} == {"queued"}
 

@@ -2,6 +2,7 @@
 
     errors        turning git's messages into errors with advice
     repository    running git in a private bare repository, without prompts and with limits
+    backoff       pausing after a rate limit
     large_files   attachments on refs of their own
     mirror        the home's copy of the ref, which implements `soma_registry.git.remote.Remote`
     access        checks of who can read the remote, and whether a scheduled tick can push

@@ -11,11 +11,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from peer.core.clock import Clock
+from peer.core.git.backoff import pausing_after
 from peer.core.git.repository import Repository, converting_local_errors, open_temporary_repository
 from peer.platform.deletion import delete_tree
 from soma_protocol import HOUR_MS, limits
 from soma_registry.git import objects
-from soma_registry.git.remote import InvalidRefError, LargeFile, Upload
+from soma_registry.git.remote import InvalidRefError, LargeFile, RateLimitError, Upload
 
 _CONTENT = "content"  # The only file in the commit's tree.
 _REFUSED = ".refused"
@@ -119,7 +120,7 @@ class LargeFiles:
 
     @contextmanager
     def _open_transfer(self) -> Iterator[Repository]:
-        with converting_local_errors():
+        with converting_local_errors(), pausing_after(self._mirror, self._clock, RateLimitError):
             self._transfers.mkdir(exist_ok=True)
             with open_temporary_repository(self._mirror.location, self._transfers) as repository:
                 repository.on_progress = self._mirror.on_progress

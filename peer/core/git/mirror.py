@@ -25,6 +25,7 @@ from pathlib import Path
 
 from peer.core import lock
 from peer.core.clock import SystemClock, SystemEntropy, sleep_ms
+from peer.core.git.backoff import pausing_after
 from peer.core.git.errors import REPAIR_ADVICE
 from peer.core.git.large_files import LargeFiles
 from peer.core.git.repository import (
@@ -45,14 +46,11 @@ from soma_registry.git.remote import (
 )
 from soma_registry.git.url import parse_git_location
 
-MIN_PAUSE_MS = 15_000
-MAX_PAUSE_MS = 15 * 60_000
 MAX_MIRROR_BYTES = 1024 * 1024 * 1024
 MAX_PACKS = 50  # Each fetch adds one.
 _LOCK_TIMEOUT_MS = 60_000
 _LOCK_RETRY_MS = 20
 _TIP = "refs/tip"
-_PAUSE = "pause"
 
 
 @lru_cache(maxsize=8)
@@ -191,10 +189,6 @@ class Mirror:
             while self._readers:
                 self._readers.popitem()[1].close()
 
-    def end_pause(self) -> None:
-        """Allow requests again, and reset the backoff."""
-        (self.repository.path / _PAUSE).unlink(missing_ok=True)
-
     @contextmanager
     def _lock_file(self) -> Iterator[None]:
         make_private_folder(str(self._folder))
@@ -212,28 +206,9 @@ class Mirror:
         """Hold the lock for one request, with exponential backoff after costly failures (GIT-7)."""
         with self.lock():
             self._synced_ms = -math.inf
-            until_ms, pause_ms, reason = self._read_pause()
-            remaining_ms = until_ms - self._clock.wall_ms()
-            if 0 < remaining_ms <= pause_ms:
-                raise RateLimitError(f"{reason} (next attempt in {remaining_ms // 1000 + 1} s)")
-            try:
+            with pausing_after(self.repository, self._clock, RateLimitError, FetchTooLargeError):
                 yield
-            except (RateLimitError, FetchTooLargeError) as error:
-                # Time resets the backoff. A success does not, since a host may limit only pushes.
-                is_repeated = abs(remaining_ms) < MAX_PAUSE_MS
-                pause_ms = min(2 * pause_ms, MAX_PAUSE_MS) if is_repeated else MIN_PAUSE_MS
-                record = f"{self._clock.wall_ms() + pause_ms} {pause_ms} {error}"
-                self.repository.write_file(_PAUSE, record.encode())
-                raise
             self._synced_ms = self._clock.monotonic_ms()
-
-    def _read_pause(self) -> tuple[int, int, str]:
-        """Return the last pause's end as Unix time, its length and its reason."""
-        with suppress(OSError, ValueError):
-            record = (self.repository.path / _PAUSE).read_bytes().decode()
-            until_ms, pause_ms, reason = record.split(" ", 2)
-            return int(until_ms), int(pause_ms), reason
-        return 0, 0, ""
 
     def _fetch_once(self) -> str:
         try:

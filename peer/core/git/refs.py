@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from peer.core.clock import SystemClock
 from peer.core.git.access import require_private
+from peer.core.git.backoff import end_pause
 from peer.core.git.errors import REF_CONFLICT_ADVICE, REF_CONFLICT_PROBLEM
 from peer.core.git.mirror import Mirror
 from soma_protocol.errors import UsageError
@@ -61,7 +62,7 @@ def restore_ref(mirror: Mirror) -> bool:
     """
     location = mirror.location
     with mirror.lock():
-        mirror.end_pause()
+        end_pause(mirror.repository)
         # The ref is read first, so that another member's repair is not overwritten.
         listing = mirror.repository.read_output("ls-remote", "--", location.url, location.ref)
         tips = {line[41:]: line[:40] for line in listing.splitlines()}
@@ -72,7 +73,7 @@ def restore_ref(mirror: Mirror) -> bool:
         with suppress(MissingRefError, InvalidRefError):
             _read_usable_tree(mirror, mirror.fetch())
             return False
-        mirror.end_pause()
+        end_pause(mirror.repository)
         require_private(location)
         root: objects.Folder = {}
         if tip := mirror.get_mirrored_tip():
