@@ -18,6 +18,7 @@ from peer.platform.programs import (
 )
 from peer.scheduling.host import Host
 
+pytestmark = pytest.mark.posix
 RELATIVE_ENTRIES = ["", ".", "planted", "./planted"]
 
 
