@@ -171,7 +171,16 @@ def export_statements(sandbox: Sandbox) -> str:
     return "".join(exports) + wait + build_listener_script(sandbox.control, sandbox.ports)
 
 
-def in_directory(directory: str) -> list[str]:
+def launch_from_trusted_directory(launch: Launch, trusted_directory: str) -> Launch:
+    """Return a launch that enters its directory only after the `work.wrap` command has run."""
+    if sys.platform == "win32":  # It has no `work.wrap`.
+        return launch
+    else:
+        command = [*_enter_directory(launch.directory), *launch.command]
+        return Launch(command, trusted_directory, launch.environment)
+
+
+def _enter_directory(directory: str) -> list[str]:
     """Return a prefix that starts a command in another directory."""
     return ["/bin/sh", "-c", 'cd "$0" && exec "$@"', directory]
 
@@ -212,7 +221,7 @@ def offline_prefix(sandbox: Sandbox, readable: Sequence[str], writable: Sequence
     )
     launch = launch_in_sandbox(narrowed, [], {})
     variables = [f"{name}={value}" for name, value in srt_variables(sandbox).items()]
-    return [*in_directory(launch.directory), "/usr/bin/env", *variables, *launch.command]
+    return [*_enter_directory(launch.directory), "/usr/bin/env", *variables, *launch.command]
 
 
 def _bubblewrap_prefix(

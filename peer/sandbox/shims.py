@@ -10,7 +10,11 @@ import os
 import subprocess
 from pathlib import PurePath
 
-from peer.platform.programs import absolute_path_entries, find_program, require_program
+from peer.platform.programs import (
+    absolute_path_entries,
+    find_program,
+    resolve_command,
+)
 from soma_protocol.errors import UsageError
 
 _TIMEOUT_S = 60
@@ -31,7 +35,9 @@ def resolve_shim(program: str, trusted_directory: str) -> str:
     if manager is None:
         return program
     try:
-        command = [require_program(manager), "which", name]
+        command = resolve_command(
+            [manager, "which", name.removesuffix(".exe").removesuffix(".cmd")]
+        )
         output = subprocess.check_output(command, cwd=trusted_directory, timeout=_TIMEOUT_S)
     except (OSError, subprocess.SubprocessError):
         output = b""
@@ -50,5 +56,7 @@ def remove_shims(search_path: str | None) -> str:
 def _find_manager(directory: str) -> str | None:
     """Return the version manager that owns a directory, such as `asdf` for `~/.asdf/shims`."""
     path = PurePath(directory)
-    manager = path.parent.name.lstrip(".")
+    manager = path.parent.name.lstrip(".").lower()
+    if manager == "scoop":  # Its shims have fixed targets.
+        return None
     return manager if path.name == "shims" or manager == "volta" else None

@@ -63,13 +63,14 @@ _OUTPUT = re.compile(
 )
 _SUBMODULE_OUTPUT = re.compile(rb"(?P<entries>(?:[^\0]+\0)*+)\0(?P<modified>(?:[^\0]+\0)*+)")
 _MARKER = ".peer-submodule"
-# As an alias, a script runs in git's own shell, which also exists on Windows.
+# As an alias, a script runs in git's own shell, which also exists on Windows. There, `find` may be
+# an unrelated program that prints an error instead of a path.
 _PREAMBLE = r"""!set -e
 echo snapshot started
 cd "$GIT_WORK_TREE"
 ulimit -f 2097152 2>/dev/null || :
 pipe=$(find . -type p -ipath '*/.git*' 2>/dev/null | head -n 1)
-if [ -n "$pipe" ]; then echo "fatal: $pipe is a named pipe" >&2; exit 1; fi
+case $pipe in ./*) echo "fatal: $pipe is a named pipe" >&2; exit 1 ;; esac
 """
 # This script prints nothing if the directory is no repository with the submodule's commit.
 _SUBMODULE_SCRIPT = r"""

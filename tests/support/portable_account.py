@@ -10,11 +10,12 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
+from peer import Peer
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import KILL, find_processes_by_variable, signal_process
 from peer.platform.shell import join_posix
+from peer.storage.tasks import Task
 from tests.support.polling import wait_until
 
 # The grandchild has no parent, no inherited descriptor and no task ID, so only its tree reveals it.
@@ -70,16 +71,15 @@ class PortableAccount:
         (self.base / name).write_text(source, encoding="utf-8")
         return join_posix([sys.executable, str(self.base / name)])
 
-    def run_task(self, *arguments: str) -> Any:
+    def run_task(self, *arguments: str) -> Task:
         """Submit a task, and return its details once it has ended or an attempt has failed."""
         task_id = json.loads(self("do", "--json", *arguments).stdout)["id"]
-        for _ in range(90):
-            task = json.loads(self("task", "show", task_id, "--json").stdout)
-            if task["state"] in ("done", "failed") or (
-                task["state"] == "waiting" and task["tries"]
-            ):
-                return task
-            time.sleep(2)
+        with Peer.open(home=self.env["PEER_HOME"], name="kay") as peer:
+            for _ in range(400):
+                task = peer.task(task_id)
+                if task.is_finished or (task.state == "waiting" and task.reason):
+                    return task
+                time.sleep(0.5)
         raise AssertionError(task)
 
     def start_job(self) -> str:

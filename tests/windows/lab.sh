@@ -92,6 +92,7 @@ install_git() {
   python3 -m pip install -qq --no-deps --target "$scratch/brush" --only-binary=:all: \
     --platform win_amd64 brush-bin==0.4.0
   cp "$scratch/brush/bin/brush.exe" "$drive_c/Git/bin/sh.exe"
+  cp "$scratch/brush/bin/brush.exe" "$drive_c/Git/bin/bash.exe"
   run_program git config --system core.autocrlf true # The default of the Git for Windows installer.
 }
 

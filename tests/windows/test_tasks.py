@@ -72,9 +72,9 @@ def test_shell_task_and_check_run_in_cmd_without_git(account: PortableAccount) -
     account.env["PATH"] = os.path.dirname(sys.executable)
     check = f'''{sys.executable} -c "assert 'Windows_NT' in open('a b').read()"'''
     task = account.run_task("--method=shell", "--check", check, 'echo %OS%> "a b"\necho 1\necho 2')
-    assert (task["state"], task["result"]) == ("done", "1\n2"), task
+    assert (task.state, task.result) == ("done", "1\n2"), task.reason
     task = account.run_task("--method=shell", "--check", "exit 3", "echo 1")
-    assert "exit code 3" in json.dumps(task)
+    assert "exit code 3" in str(task.reason)
 
 
 def test_own_task_runs_unconfined_with_a_warning(account: PortableAccount) -> None:
@@ -89,11 +89,10 @@ def test_npm_installed_claude_gets_its_tools_and_a_shell_only_for_the_users_task
 ) -> None:
     install_with_npm_shim(account, "claude", Path(__file__).with_name("claude_stand_in.js"))
     if is_by_agent:
-        account("tick")
         account.env["PEER_AGENT"] = "kay"
     task = account.run_task("--engine=claude", "List your arguments.")
-    assert task["state"] == "done", task
-    arguments = json.loads(task["result"])
+    assert task.state == "done", task.reason
+    arguments = json.loads(task.result or "")
     assert ("Bash" in arguments[arguments.index("--allowedTools") + 1]) is not is_by_agent
 
 
@@ -110,7 +109,7 @@ def test_built_in_agent_uses_its_shell_and_the_tasks_tools(account: PortableAcco
         account("config", "set", "api.paid", "yes")
         account("config", "set", "api.url", model.url)
         task = account.run_task("--engine=api", "Multiply.")
-    assert task["result"] == "café 42\n[Exit status 0]", task
+    assert task.result == "café 42\n[Exit status 0]", task.reason
 
 
 def test_worker_that_a_task_asks_for_outlives_that_task(account: PortableAccount) -> None:
@@ -126,7 +125,7 @@ while peer("task", "show", task_id)["state"] != "running":
 """
     account("config", "set", "methods.submit", account.write_script("submit.py", source))
     task = account.run_task("--method=submit", "Start another task.")
-    assert task["state"] == "done", task
+    assert task.state == "done", task.reason
     (lock_file,) = account.base.glob("home/**/worker-1.lock")
     assert lock.is_held(str(lock_file.parent), lock_file.name)
 
@@ -138,13 +137,13 @@ def test_acp_agent_configured_with_windows_paths_answers(
     agent.write_script([{"say": "Café 🙂"}])
     account("config", "set", "acp.fake", agent.command)
     task = account.run_task("--engine=fake", "Answer.")
-    assert task["result"] == "Café 🙂", task
+    assert task.result == "Café 🙂", task.reason
 
 
 def test_features_that_windows_lacks_fail_with_a_remedy(account: PortableAccount) -> None:
     install_with_npm_shim(account, "claude", Path(__file__).with_name("claude_stand_in.js"))
-    assert "WSL" in account("do", "--terminal", "Fix it.", exit_code=4).stderr
+    assert "WSL" in account("do", "--terminal", "Fix it.", exit_code=6).stderr
     account("config", "set", "work.wrap", sys.executable)
     task = account.run_task("--method=shell", "echo 1")
-    assert task["state"] == "failed"
-    assert "work.wrap is not supported on Windows" in json.dumps(task)
+    assert task.state == "failed"
+    assert "work.wrap is not supported on Windows" in str(task.reason)

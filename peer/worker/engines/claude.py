@@ -17,7 +17,13 @@ from typing import Any
 from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.environment import select_variables
-from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
+from peer.sandbox.launch import (
+    Launch,
+    export_statements,
+    launch_from_trusted_directory,
+    srt_settings,
+    srt_variables,
+)
 from peer.sandbox.shims import remove_shims, resolve_shim
 from peer.tasks.environment import TASK_VARIABLE
 from peer.tasks.transcript import (
@@ -153,7 +159,9 @@ class ClaudeEngine:
         # Claude Code itself starts there.
         command[0] = resolve_shim(require_program(self.program), turn.sandbox.control)
         environment["PATH"] = remove_shims(environment.get("PATH"))
-        return Launch([*in_directory(turn.folder), *command], turn.sandbox.control, environment)
+        return launch_from_trusted_directory(
+            Launch(command, turn.folder, environment), turn.sandbox.control
+        )
 
     def login_environment(self) -> dict[str, str]:
         """Return Claude Code's login variables, including those in the user's settings.
