@@ -28,11 +28,13 @@ CAN_LEAVE_PROCESS_TREE = sys.platform != "win32"
 CAN_INHERIT_LOCKS = sys.platform != "win32"
 
 if sys.platform == "win32":
+    import ctypes
+
     from peer.platform.job_objects import CREATE_SUSPENDED, JobObject
 
     # Without these `creationflags`, each child of a process without a console opens a window.
-    NO_WINDOW = subprocess.CREATE_NO_WINDOW
-    _DETACHED = NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP
+    NO_WINDOW = 0 if ctypes.windll.kernel32.GetConsoleCP() else subprocess.CREATE_NO_WINDOW
+    _DETACHED = subprocess.CREATE_NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP
     _jobs: WeakKeyDictionary[subprocess.Popen[bytes], JobObject] = WeakKeyDictionary()
 else:
     NO_WINDOW = 0
@@ -49,8 +51,7 @@ def get_detached_options() -> dict[str, Any]:
 def get_process_group_options() -> dict[str, Any]:
     """Return the `Popen` options for a child that shares the terminal, but not its Ctrl-C."""
     if sys.platform == "win32":
-        has_console = sys.__stderr__ is not None
-        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP if has_console else _DETACHED}
+        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP | NO_WINDOW}
     else:
         return {"process_group": 0}
 
@@ -128,8 +129,7 @@ def replace_process(command: Sequence[str]) -> NoReturn:
     """Run a command in place of this process, so that the parent gets its exit code."""
     if sys.platform == "win32":
         # On Windows, `execv` would report success at once, and split arguments at their spaces.
-        flags = 0 if sys.__stderr__ else NO_WINDOW
-        os._exit(subprocess.call(command, creationflags=flags))
+        os._exit(subprocess.call(command, creationflags=NO_WINDOW))
     else:
         os.execv(command[0], list(command))
 

@@ -65,7 +65,7 @@ _SUBMODULE_OUTPUT = re.compile(rb"(?P<entries>(?:[^\0]+\0)*+)\0(?P<modified>(?:[
 _MARKER = ".peer-submodule"
 # As an alias, a script runs in git's own shell, which also exists on Windows. There, `find` may be
 # an unrelated program that prints an error instead of a path.
-_PREAMBLE = r"""!set -e
+_PREAMBLE = r"""set -e
 echo snapshot started
 cd "$GIT_WORK_TREE"
 ulimit -f 2097152 2>/dev/null || :
@@ -155,7 +155,8 @@ class _ConfinedReader:
             ChangeRefusedError: The script failed or could not read everything.
             SomaError: The sandbox did not start.
         """
-        self.staging.git.run("config", "alias.snapshot", _PREAMBLE + script)
+        # A variable arrives unchanged, whereas shells on Windows differ in parsing an argument.
+        self.staging.git.run("config", "alias.snapshot", '!eval "$SNAPSHOT_SCRIPT"')
         # The sandbox's own programs run unconfined, so they must not start in `working_tree`.
         git = Git.isolated(
             self.staging.path,
@@ -163,6 +164,7 @@ class _ConfinedReader:
             GIT_WORK_TREE=working_tree,
             GIT_INDEX_FILE=os.path.join(self.scratch, index_name),
             GIT_OBJECT_DIRECTORY=os.path.join(self.scratch, "objects"),
+            SNAPSHOT_SCRIPT=_PREAMBLE + script,
             SNAPSHOT_SCRATCH=self.scratch,
             **variables,
         )

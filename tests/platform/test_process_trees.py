@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from peer.platform.process_trees import (
-    NO_WINDOW,
     find_recorded_groups,
     signal_process_tree,
     start_process_tree,
@@ -80,7 +79,7 @@ sys.exit(background.wait())
         cwd=tmp_path,
         input=b"",
         capture_output=True,
-        creationflags=NO_WINDOW,
+        creationflags=0x0800_0000,  # CREATE_NO_WINDOW gives the script a console of its own.
     )
     assert result.returncode == 0, result.stderr
 

@@ -36,7 +36,7 @@ def list_plugins(settings: Any) -> list[Any]:
 
 def main() -> None:
     path = Path(os.environ.get("CLAUDE_CONFIG_DIR") or Path.home() / ".claude", "settings.json")
-    settings = json.loads(path.read_text()) if path.exists() else {}
+    settings = json.loads(path.read_bytes()) if path.exists() else {}
     match sys.argv[2:], os.environ.get("FAKE_CLAUDE_FAULT"):
         case ["list", "--json"], _:
             print(json.dumps(list_plugins(settings)))

@@ -11,11 +11,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from peer import Peer
+from peer import Peer, Task
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import KILL, find_processes_by_variable, signal_process
 from peer.platform.shell import join_posix
-from peer.storage.tasks import Task
 from tests.support.polling import wait_until
 
 # The grandchild has no parent, no inherited descriptor and no task ID, so only its tree reveals it.
@@ -77,7 +76,7 @@ class PortableAccount:
         with Peer.open(home=self.env["PEER_HOME"], name="kay") as peer:
             for _ in range(400):
                 task = peer.task(task_id)
-                if task.is_finished or (task.state == "waiting" and task.reason):
+                if task.state in ("done", "failed") or (task.state == "waiting" and task.reason):
                     return task
                 time.sleep(0.5)
         raise AssertionError(task)

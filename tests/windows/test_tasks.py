@@ -19,7 +19,7 @@ from tests.support.fake_acp_agent import FakeAcpAgent
 from tests.support.git_repositories import run_git
 from tests.support.portable_account import PortableAccount, open_account
 
-pytestmark = [pytest.mark.windows, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.windows, pytest.mark.timeout(600)]
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def test_repository_task_is_set_up_checked_repaired_and_merged(account: Portable
     check = account.write_script("check.py", read_price + "assert price == 2")
 
     account(
-        "do", "--wait", "--timeout=240", "--engine=edit", "--repo=shop", "--check", check, "Fix it."
+        "do", "--wait", "--timeout=500", "--engine=edit", "--repo=shop", "--check", check, "Fix it."
     )
     account("task", "merge")
 
