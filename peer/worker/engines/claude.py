@@ -83,6 +83,7 @@ _RUN_VARIABLES = {
     "ENABLE_TOOL_SEARCH": "false",  # Tool search would hide the task's tools from the model.
     "CLAUDE_CODE_MAX_RETRIES": "2",  # Otherwise a rejected key hangs for over a minute.
     "MCP_CONNECT_TIMEOUT_MS": "60000",  # Otherwise a busy machine's agent starts without tools.
+    "MCP_TIMEOUT": "60000",  # A second limit for the same connection.
 }
 
 
