@@ -74,7 +74,11 @@ def find_host_pid() -> int:
     with suppress(psutil.Error, OSError):
         process = psutil.Process().parent()
         while process is not None:
-            if re.sub(r"[\d.]*\.exe$", "", process.name().lower()) not in launchers:
+            try:
+                name = process.name()
+            except OSError:  # Wine does not report it.
+                name = os.path.basename("".join(read_command_line(process.pid)[:1]))
+            if re.sub(r"[\d.]*\.exe$", "", name.lower()) not in launchers:
                 return int(process.pid)
             process = process.parent()
     return os.getppid()

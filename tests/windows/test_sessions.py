@@ -49,7 +49,7 @@ def test_connected_session_is_woken_by_a_message_and_blocked_by_a_halt(tmp_path:
             stderr=subprocess.STDOUT,
         ) as host:
             try:
-                wait_until(lambda: "monitor" in account("sessions", "--as=claude", "--json").stdout)
+                wait_until(lambda: list(account.base.glob("home/peers/*/session-*.lock")))
                 account("send", "claude", "Why?", "--kind=question")
                 wait_until((account.base / "notice").exists)
             finally:
