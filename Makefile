@@ -27,6 +27,9 @@ EXTRA_TESTS := tests/knowledge/test_embedding.py tests/storage/test_vectors.py t
                tests/integrations/test_mcp_server.py tests/integrations/test_a2a.py \
                tests/integrations/test_notifications.py
 
+LAB           := tests/windows/lab.sh
+WINDOWS_TESTS := tests/platform tests/protocol tests/storage tests/contract tests/windows
+
 # Some environments set this, which makes every test subprocess recompile the code.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -34,7 +37,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 .PHONY: help demo test test-all test-latest coverage lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox agents check constraints clean
+        networks sandbox agents windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -147,6 +150,13 @@ agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm, tmu
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a_proxy.py
+
+windows: export WINDOWS_LAB ?= build/windows
+windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)
+	PATH="$(abspath $(BIN)):$$PATH" $(LAB) build
+	trap '$(LAB) stop' EXIT; \
+	  $(LAB) run python -m pytest -q -m 'not posix' $(WINDOWS_TESTS) </dev/null && \
+	  $(BIN)/python -m pytest -q tests/windows/test_mixed_cluster.py
 
 check: format-check lint types layers sample-is-current networks test-all  ## Run every check that a change must pass
 

@@ -55,5 +55,9 @@ def decode_losslessly(data: bytes) -> str:
 
 
 def encode_losslessly(text: str) -> bytes:
-    """Return the bytes from which `decode_losslessly` made a text."""
-    return text.encode(sys.getfilesystemencoding(), "surrogateescape")
+    """Return the bytes from which `decode_losslessly` made a text.
+
+    Raises:
+        TypeError: The value, which may come from another peer's JSON, is not a string.
+    """
+    return bytes(text, sys.getfilesystemencoding(), "surrogateescape")

@@ -235,6 +235,7 @@ class TestSpecialFiles:
 
 
 class TestSizes:
+    @pytest.mark.posix
     def test_huge_sparse_file_is_rejected_without_reading_it(self, rig: FolderRig) -> None:
         """SHARE-7."""
         with open(rig.root / "huge", "wb") as file:
@@ -286,6 +287,7 @@ class TestSizes:
         monkeypatch.setattr(os, "read", lambda fd, count: real_read(fd, min(count, 3)))
         assert rig.share.read("a", 10) == b"0123456789"
 
+    @pytest.mark.posix
     def test_listing_huge_folder_uses_bounded_memory_and_is_stable(self, rig: FolderRig) -> None:
         """SHARE-3."""
         (rig.root / "inbox").mkdir()
@@ -402,7 +404,7 @@ class TestPermissions:
             os.chmod(f"{home}/share", 0o755)
             os.chmod(f"{home}/share/closed", 0o755)
 
-    @pytest.mark.parametrize("by_descriptor", [True, False])
+    @pytest.mark.parametrize("by_descriptor", FOLDER_ACCESS_MODES)
     @pytest.mark.posix
     def test_permission_error_is_raised_without_retries(
         self, guarded: Path, by_descriptor: bool
@@ -429,7 +431,7 @@ class TestPermissions:
         assert [type(answer) for answer in answers] == [ShareDeniedError, ShareDeniedError]
         assert pauses == []
 
-    @pytest.mark.parametrize("by_descriptor", [True, False])
+    @pytest.mark.parametrize("by_descriptor", FOLDER_ACCESS_MODES)
     @pytest.mark.posix
     def test_inaccessible_shared_folder_raises_access_denied_error(
         self, guarded: Path, by_descriptor: bool
@@ -457,11 +459,11 @@ class TestRoot:
 
     def test_creating_a_shared_folder_does_not_make_parent_folders(self, tmp_path: Path) -> None:
         """SHARE-17."""
-        with pytest.raises(ShareError, match="No such file"):
+        with pytest.raises(ShareError, match="No such file" if os.name == "posix" else None):
             FolderShare.create(str(tmp_path / "a/b"), "core", lambda: "1")
         assert list(tmp_path.iterdir()) == []
 
-    @pytest.mark.parametrize("by_descriptor", [True, False])
+    @pytest.mark.parametrize("by_descriptor", FOLDER_ACCESS_MODES)
     def test_shared_folder_is_reported_unavailable_if_its_path_is_a_regular_file(
         self, tmp_path: Path, by_descriptor: bool
     ) -> None:

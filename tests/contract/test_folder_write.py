@@ -92,6 +92,7 @@ WRITE_STEPS = [
 ]
 
 
+@pytest.mark.posix
 def test_write_syncs_file_then_renames_then_syncs_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -112,6 +113,7 @@ ERRORS_BY_CODE = [
 
 @pytest.mark.parametrize(("code", "error"), ERRORS_BY_CODE)
 @pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
+@pytest.mark.posix
 def test_failure_at_any_step_of_a_write_leaves_old_or_new_content(
     rig: FolderRig,
     monkeypatch: pytest.MonkeyPatch,
@@ -140,6 +142,7 @@ def test_failure_at_any_step_of_a_write_leaves_old_or_new_content(
     assert rig.share.read("f/a", 99) == b"next content"
 
 
+@pytest.mark.posix
 def test_interrupted_write_leaves_no_temporary_file(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -153,6 +156,7 @@ def test_interrupted_write_leaves_no_temporary_file(
 
 
 @pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
+@pytest.mark.posix
 def test_kill_at_any_step_of_a_write_leaves_old_or_new_content(rig: FolderRig, step: int) -> None:
     """SHARE-9."""
     child = os.fork()
@@ -192,6 +196,7 @@ def test_write_succeeds_when_fsync_is_unsupported(
     assert rig.share.read("f/a", 99) == b"new"
 
 
+@pytest.mark.posix
 def test_make_folder_syncs_parent_of_each_new_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -201,6 +206,7 @@ def test_make_folder_syncs_parent_of_each_new_folder(
     assert tracer.calls.count("fsync folder") == 2
 
 
+@pytest.mark.posix
 def test_write_succeeds_when_file_is_removed_right_after_rename(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -210,6 +216,7 @@ def test_write_succeeds_when_file_is_removed_right_after_rename(
     assert os.listdir(rig.root / "f") == []
 
 
+@pytest.mark.posix
 def test_lost_temporary_file_is_not_reported_as_missing_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -228,6 +235,7 @@ def test_lost_temporary_file_is_not_reported_as_missing_folder(
                 rig.share.write("f/a", b"x")
 
 
+@pytest.mark.posix
 def test_write_picks_another_temporary_name_instead_of_overwriting_an_existing_file(
     tmp_path: Path,
 ) -> None:
@@ -252,6 +260,7 @@ def test_write_with_path_traversal_in_its_temporary_file_name_raises_value_error
         share.write("a", b"x")
 
 
+@pytest.mark.posix
 class TestModes:
     @pytest.fixture(params=[0o077, 0o027, 0o000], ids=oct, autouse=True)
     def umask(self, request: pytest.FixtureRequest) -> Iterator[None]:
@@ -290,6 +299,7 @@ class TestModes:
         assert self.mode(rig.root / "inbox") == "0o3777"
 
 
+@pytest.mark.posix
 def test_write_succeeds_when_drive_rejects_chmod(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -324,6 +334,7 @@ assert share.list_names("", 9) == []
 class TestWindows:
     """Windows behaviour that can be simulated elsewhere: missing calls and sharing violations."""
 
+    @pytest.mark.posix
     def test_shared_folder_works_without_posix_only_apis(self, root: Path, tmp_path: Path) -> None:
 
         command = [sys.executable, "-c", WITHOUT_POSIX_SCRIPT, str(tmp_path / "share")]
@@ -350,6 +361,7 @@ class TestWindows:
 
         return wrapped
 
+    @pytest.mark.posix
     def test_shared_folder_works_without_directory_descriptors_or_fchmod(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:

@@ -1,0 +1,119 @@
+"""Run the README's commands in cmd.exe, and compare their output with the README's."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from peer.platform.processes import KILL, find_processes_by_variable, signal_process
+from tests.docs.pages import HIDDEN_COMMAND, output_matches, parse_steps, replace_ids
+from tests.support.git_repositories import run_git
+
+pytestmark = pytest.mark.windows
+
+_CLAUDE_SCRIPT = """
+const fs = require("node:fs");
+process.stdin.once("data", () => {
+  if (fs.existsSync("price.txt")) fs.writeFileSync("price.txt", "12\\r\\n");
+  console.log(JSON.stringify({ type: "result", result: %s }));
+});
+"""
+
+
+class CommandPrompt:
+    """The working directory and variables of a reader's command prompt."""
+
+    def __init__(self, home: Path) -> None:
+        self.home = home
+        self.directory = home
+        self.environment = {**os.environ, "LOGNAME": "kay", "USERNAME": "kay"}
+        self.environment |= dict.fromkeys(("HOME", "USERPROFILE", "LOCALAPPDATA"), str(home))
+        self.environment["PATH"] = f"{home / 'bin'};{os.environ['PATH']}"
+        del self.environment["PEER_WORK_SANDBOX"]
+        (home / "bin").mkdir(parents=True)
+        # `init` and `join` must not install a schedule on a real Windows machine.
+        (home / "bin" / "schtasks.cmd").write_text("@exit /b 0\n")
+
+    def run_command(self, command: str) -> str:
+        """Run a command line that must succeed, and return its stdout and stderr."""
+        result = subprocess.run(
+            f'cmd /d /s /c "{command}"',
+            cwd=self.directory,
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            encoding="utf-8",
+        )
+        assert result.returncode == 0, f"> {command}\n{result.stdout}"
+        return result.stdout.rstrip("\n")
+
+    def run_fixture(self, command: str) -> None:
+        """Do what a hidden setup command does in bash; see `tests/docs/fixtures.sh`."""
+        match shlex.split(command):
+            case ["mkdir", name]:
+                (self.directory / name).mkdir()
+            case ["cd", path]:
+                self.directory = (self.directory / path).resolve()
+            case ["export", assignment]:
+                name, _, value = assignment.partition("=")
+                self.environment[name] = value
+            case ["unset", name]:
+                del self.environment[name]
+            case ["on_first_machine"]:
+                self.environment.pop("PEER_HOME", None)
+            case ["on_second_machine"]:
+                self.environment["PEER_HOME"] = str(self.home / "laptop")
+            case ["install_fake_claude", result]:
+                (self.home / "bin" / "claude.js").write_text(_CLAUDE_SCRIPT % json.dumps(result))
+                (self.home / "bin" / "claude.cmd").write_text('@node "%~dp0\\claude.js" %*\n')
+            case ["create_shop_repository"]:
+                shop = self.directory / "shop"
+                shop.mkdir()
+                (shop / "price.txt").write_text("1\n")
+                run_git(shop, "init", "-b", "main")
+                run_git(shop, "add", ".")
+                run_git(shop, "commit", "-m", "Add the price")
+            case _:
+                pytest.fail(f"`{command}` has no Windows version; add it to `run_fixture`")
+
+
+@pytest.fixture
+def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
+    home = tmp_path / "Kay Müller"
+    yield CommandPrompt(home)
+    for pid in find_processes_by_variable("USERPROFILE", str(home)):
+        signal_process(pid, KILL)
+
+
+def test_readme_works_in_cmd_from_the_demo_to_the_merge(prompt: CommandPrompt, root: Path) -> None:
+    markdown = (root / "README.md").read_text(encoding="utf-8")
+    hidden_commands = HIDDEN_COMMAND.findall(markdown)
+    id_map: dict[str, str] = {}
+    for step in parse_steps(markdown):
+        if step.text in hidden_commands:
+            for command in step.text.split("; "):
+                prompt.run_fixture(command)
+            continue
+        output = prompt.run_command(replace_ids(step.text, id_map))
+        expected = "\n".join(step.expected_lines)
+        assert not expected or output_matches(expected, output, id_map), f"> {step.text}\n{output}"
+
+    # The README describes the night and the morning in prose.
+    for _ in range(30):
+        for machine, name in (("on_second_machine", "scout"), ("on_first_machine", "kay")):
+            prompt.run_fixture(machine)
+            prompt.run_command(f"peer tick --as {name}")
+        [task] = json.loads(prompt.run_command("peer tasks --all --json 2>nul"))
+        if task["state"] in ("done", "failed"):
+            break
+    assert task["state"] == "done", task
+    for command in ("status", "report", "task diff", "task merge", "spend", "sessions"):
+        prompt.run_command(f"peer {command}")
+    assert (prompt.directory / "price.txt").read_text() == "12\n"
