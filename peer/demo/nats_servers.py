@@ -5,6 +5,7 @@ The servers sync every write, listen only on the loopback interface, and leave t
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 import subprocess
@@ -42,10 +43,11 @@ class LocalNatsServers:
         urls = ", ".join(f'"nats://127.0.0.1:{port}"' for port in routes)
         for index, (port, route) in enumerate(zip(self._ports, routes, strict=True)):
             cluster = f"cluster {{ name: c, listen: 127.0.0.1:{route}, routes: [{urls}] }}\n"
+            store = json.dumps(os.path.join(folder, str(index)), ensure_ascii=False)
             with open(self.config_path(index), "w", encoding="utf-8") as file:
                 file.write(
                     f"server_name: s{index}\nlisten: 127.0.0.1:{port}\n"
-                    f'jetstream {{ store_dir: "{folder}/{index}", sync_interval: always }}\n'
+                    f"jetstream {{ store_dir: {store}, sync_interval: always }}\n"
                     f"{cluster if count > 1 else ''}{extra_config}\n"
                 )
         self._running: dict[int, subprocess.Popen[bytes]] = {}

@@ -112,7 +112,7 @@ class FolderRig:
                 location.symlink_to(self.root)
 
     def put_unlisted(self, folder: str) -> None:
-        names = [".core.1f", "a b", "ä", "x" * 200]
+        names = [".core.1f", "a b", "a;b", "ä", "x" * 200]
         if os.name == "posix":
             names += ["con.json", "new\nline", os.fsdecode(b"\xff"), "dot."]
         for name in names:

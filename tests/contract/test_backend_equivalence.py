@@ -7,17 +7,19 @@ SHARE-21, defined in `soma_registry.interface`.
 
 from __future__ import annotations
 
-import shutil
+import os
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
 from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
+from peer.platform.deletion import delete_tree
 from soma_protocol.errors import ShareError, ShareUnavailableError
 from soma_registry.interface import Share, content_digest
+from soma_registry.platform import SUPPORTS_DIR_FD
 from tests.contract.git_rig import GitRig
 from tests.contract.rigs import FolderRig, MemoryRig, Rig, make_nats_rig
 
@@ -38,10 +40,10 @@ class Agreement(RuleBasedStateMachine):
 
     @initialize(by_descriptor=st.booleans())
     def start(self, by_descriptor: bool) -> None:
-        self.rigs.append(FolderRig(self.home, by_descriptor))
+        self.rigs.append(FolderRig(self.home, by_descriptor and SUPPORTS_DIR_FD))
 
     def teardown(self) -> None:
-        shutil.rmtree(self.home)
+        delete_tree(str(self.home))
 
     def assert_same(self, operate: Callable[[Share], object]) -> None:
         expected, actual = [_result_or_error_type(operate, rig.share) for rig in self.rigs]
@@ -99,6 +101,7 @@ class Agreement(RuleBasedStateMachine):
     def make_folder(self, path: str, shared: bool) -> None:
         self.assert_same(lambda share: share.make_folder(path, shared))
 
+    @precondition(lambda self: os.name == "posix" or not isinstance(self.rigs[-1], FolderRig))
     @rule(path=paths)
     def put_special(self, path: str) -> None:
         """Plant a special file as an attacker would, if the path allows it."""
@@ -144,7 +147,10 @@ class AgreementOnGit(Agreement):
 
 
 TestAgreementOnGit = AgreementOnGit.TestCase
-TestAgreementOnGit.settings = settings(stateful_step_count=40, max_examples=15)
+# Starting git is many times slower on Windows.
+TestAgreementOnGit.settings = settings(
+    stateful_step_count=40, max_examples=15 if os.name == "posix" else 3
+)
 TestAgreementOnNats = AgreementOnNats.TestCase
 TestAgreementOnNats.settings = settings(stateful_step_count=40, max_examples=15)
 TestAgreement = Agreement.TestCase

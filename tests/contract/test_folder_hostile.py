@@ -218,6 +218,7 @@ class TestSpecialFiles:
         rig.share.remove("zero")
         assert rig.share.list_names("", 9) == []
 
+    @pytest.mark.posix
     def test_folder_at_file_path_blocks_access_until_removed(self, rig: FolderRig) -> None:
         """SHARE-11, SHARE-13."""
         (rig.root / "heartbeat.json" / "deep" / "er").mkdir(parents=True)

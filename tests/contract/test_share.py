@@ -127,11 +127,11 @@ class TestListings:
     ) -> None:
         """SHARE-3."""
         share.make_folder("f")
-        for name in ("b", "a10", "a9", "B", "_", "a"):
+        for name in ("b", "a10", "a9", "C", "_", "a"):
             share.write(f"f/{name}", b"x")
-        assert share.list_names("f", 99) == ["B", "_", "a", "a10", "a9", "b"]
-        assert share.list_names("f", 2) == ["B", "_"]
-        assert share.list_entries("f", 2) == [Entry("B", 1), Entry("_", 1)]
+        assert share.list_names("f", 99) == ["C", "_", "a", "a10", "a9", "b"]
+        assert share.list_names("f", 2) == ["C", "_"]
+        assert share.list_entries("f", 2) == [Entry("C", 1), Entry("_", 1)]
         assert share.list_names("f", 0) == []
         assert share.list_entries("f", 0) == []
 
