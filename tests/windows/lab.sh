@@ -76,9 +76,13 @@ build_git() (
   sed -i '1i #undef DETECT_MSYS_TTY' compat/winansi.c # It crashes on a Linux pipe, which has no name.
   sed -i 's/^\t\tstrvec_push(&conn->args, cmd.buf);/if (protocol == PROTO_SSH) &\
     else strvec_pushl(\&conn->args, prog, path + !!has_dos_drive_prefix(path + 1), NULL);/' connect.c
-  MAKEFLAGS= make -s -j"$(nproc)" uname_S=MINGW uname_R=3 uname_O=Msys MSYSTEM=MINGW64 \
-    CC=$mingw-gcc AR=$mingw-ar RC="$mingw-windres -O coff" CFLAGS='-O0 -w' LDFLAGS=-static \
-    USE_LIBPCRE= NEEDS_LIBICONV= NO_OPENSSL=1 NO_CURL=1 NO_ICONV=1 NO_GETTEXT=1 NO_EXPAT=1 git.exe
+  unset MAKEFLAGS
+  local make=(make -s -j"$(nproc)" uname_S=MINGW uname_R=3 uname_O=Msys MSYSTEM=MINGW64
+    CC=$mingw-gcc AR=$mingw-ar RC="$mingw-windres -O coff" CFLAGS='-O0 -w' LDFLAGS=-static
+    USE_LIBPCRE= NEEDS_LIBICONV= NO_OPENSSL=1 NO_CURL=1 NO_ICONV=1 NO_GETTEXT=1 NO_EXPAT=1)
+  # Without precompiled headers, most of the time goes into parsing windows.h.
+  "${make[@]}" --eval='%.gch: % ; $(CC) $(ALL_CFLAGS) -c $<' {builtin,cache,git-compat-util}.h.gch
+  "${make[@]}" git.exe
   cp git.exe "$lab/git.exe"
 )
 
