@@ -23,7 +23,7 @@ LAB = os.environ.get("WINDOWS_LAB", "")
 TEXT = "café is open 😀"
 _ENGINE = """
 import sys
-assert "caf\\u00e9" in sys.stdin.buffer.read().decode()
+assert "caf\\u00e9" in sys.argv[-1]
 with open("systems.txt", "a") as file:
     print(sys.platform, file=file)
 print("Done.")
