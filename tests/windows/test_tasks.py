@@ -36,7 +36,7 @@ def install_with_npm_shim(account: PortableAccount, name: str, program: Path) ->
     library = Path(node).parent / "node_modules/npm/node_modules/cmd-shim"
     prefix = account.base / "npm"
     (prefix / "node_modules").mkdir(parents=True)
-    target = shutil.copy(program, prefix / "node_modules")
+    target = str(shutil.copy(program, prefix / "node_modules"))
     script = "require(process.argv[1])(...process.argv.slice(2))"
     account.run([node, "-e", script, str(library), target, str(prefix / name)]).check_returncode()
     account.env["PATH"] = f"{prefix}{os.pathsep}{account.env['PATH']}"
@@ -83,17 +83,17 @@ def test_own_task_runs_unconfined_with_a_warning(account: PortableAccount) -> No
     assert "full permissions; run the peer in WSL 2" in " ".join(result.stderr.split())
 
 
-@pytest.mark.parametrize("is_by_agent", [False, True])
 def test_npm_installed_claude_gets_its_tools_and_a_shell_only_for_the_users_task(
-    account: PortableAccount, is_by_agent: bool
+    account: PortableAccount,
 ) -> None:
     install_with_npm_shim(account, "claude", Path(__file__).with_name("claude_stand_in.js"))
-    if is_by_agent:
-        account.env["PEER_AGENT"] = "kay"
-    task = account.run_task("--engine=claude", "List your arguments.")
-    assert task.state == "done", task.reason
-    arguments = json.loads(task.result or "")
-    assert ("Bash" in arguments[arguments.index("--allowedTools") + 1]) is not is_by_agent
+    # The user goes first, because an agent's task uses the PATH that the user's commands had.
+    for agent, has_shell in (("", True), ("kay", False)):
+        account.env["PEER_AGENT"] = agent
+        task = account.run_task("--engine=claude", "List your arguments.")
+        assert task.state == "done", task.reason
+        arguments = json.loads(task.result or "")
+        assert ("Bash" in arguments[arguments.index("--allowedTools") + 1]) is has_shell
 
 
 def test_built_in_agent_uses_its_shell_and_the_tasks_tools(account: PortableAccount) -> None:
