@@ -61,8 +61,9 @@ def _describe_confirmed_state(task: Task) -> str:
         return _describe_waiting(task, start_time)
     if task.state == "open":
         return _describe_open(task)
+    reason = f": {sanitize_line(task.reason)}" if task.reason else ""
     if task.state == "done" and task.commit:
-        return "is done and merged" if task.merged else "is done, but not merged yet"
+        return "is done and merged" if task.merged else f"is done, but not merged yet{reason}"
     if task.state == "needs_input" and task.question is None:
         return f"cannot start: {sanitize_line(task.reason or 'the baseline failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
@@ -75,7 +76,6 @@ def _describe_confirmed_state(task: Task) -> str:
         progress += f", last heartbeat {format_minute(task.lease_renewed_at)} UTC"
     elif task.runner == task.worker:
         progress = f"was assigned to {sanitize_line(task.runner)}"
-    reason = f": {sanitize_line(task.reason)}" if task.reason else ""
     if not task.is_own and task.state == "review":
         return f"has a result for {sanitize_line(task.submitter)} to review"
     if not task.is_own and task.state == "cancelled":
@@ -116,7 +116,7 @@ _STATE_TEXTS = {
     "needs_input": "has a question and waits for the answer",
     "reviewing": "has a result for its reviewer{reason}",
     "review": "has a result for you to review{reason}",
-    "done": "is done",
+    "done": "is done{reason}",
     "failed": "failed{reason}",
     "cancelled": "was stopped{reason}",
 }

@@ -5,15 +5,17 @@ its recipient as the worker assigns the attempt; a later one that does not cance
 
 Only 100 pages to one peer may lack a receipt, and a sleeping submitter sends none. After 50 such
 pages, records therefore go out every half hour, and when the last active task has stopped.
+
+A submitter gets a record even if its attachments cannot be packed, with the cause in its reason. If
+the submitter's encryption key was unknown, a new revision follows once the key has arrived.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
+from peer.mail.encryption import find_encryption_key
 from peer.storage.tasks import Task
 from peer.tasks import artifacts, budgets, leases, queue, records, updates
 from peer.tasks.context_files import collect_context_files
@@ -26,6 +28,7 @@ from soma_protocol.task_messages import Assignment, ResultMetadata, TaskState
 THROTTLE_PAGES = limits.stream_pages_unreceipted_max // 2
 THROTTLED_INTERVAL_MS = 30 * 60_000
 _LAST_SENT_KEY_PREFIX = "published:"  # Followed by an address.
+_AWAITING_ENCRYPTION_KEY = "awaiting-encryption"  # Task IDs, separated by spaces.
 _MAX_CONTEXT_FILES = 50
 
 
@@ -36,6 +39,7 @@ def publish_records(peer: Context, *, may_pack: bool = True) -> list[str]:
         peer: The local peer.
         may_pack: False in a tick, which leaves the records with attachments to a worker.
     """
+    _revise_incomplete_records(peer)
     recipients = list[str]()
     for task, address in list_due_records(peer):
         if _send_record(peer, task, address, may_pack=may_pack):
@@ -53,6 +57,26 @@ def list_due_records(peer: Context) -> list[tuple[Task, str]]:
     return [
         (task, address) for task, address in rows if is_open[address] or _is_assigned(task, address)
     ]
+
+
+def _list_awaiting_encryption(peer: Context) -> set[str]:
+    return set((peer.home.state.get_text(_AWAITING_ENCRYPTION_KEY) or "").split())
+
+
+def _store_awaiting_encryption(peer: Context, task_ids: set[str]) -> None:
+    peer.home.state.put(_AWAITING_ENCRYPTION_KEY, " ".join(sorted(task_ids)))
+
+
+def _revise_incomplete_records(peer: Context) -> None:
+    """Make the records due again whose attachments can now be encrypted for their submitters."""
+    store = peer.home.tasks
+    for task_id in sorted(_list_awaiting_encryption(peer)):
+        if store.exists(task_id) and not find_encryption_key(peer, store.get(task_id).submitter):
+            continue
+        with peer.home.db.atomic(durable=True):
+            if store.exists(task_id) and not (task := store.get(task_id)).coordinator:
+                peer.home.task_sync.raise_rev(task.row_id)
+            _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) - {task_id})
 
 
 def _may_send_to(peer: Context, address: str) -> bool:
@@ -121,11 +145,18 @@ def _pack_attachments(
     if _is_assigned(task, address):
         task = artifacts.unpack_received(peer, task)
         return task, artifacts.pack_artifacts(peer, task, address, "assignment")
-    # The submitter must learn the state even if a result cannot be unpacked.
-    with suppress(OSError, SomaError):
+    has_key = find_encryption_key(peer, address) is not None
+    try:
         task = artifacts.unpack_pending(peer, task)
         return task, artifacts.pack_artifacts(peer, task, address, "replica")
-    return task, ()
+    except (OSError, SomaError) as error:
+        problem = f"{peer.name} could not send the task's files and commits: {error}"
+    if not has_key:
+        problem = f"the task's files and commits follow once {peer.name} knows your encryption key"
+        with peer.home.db.atomic(durable=True):
+            _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) | {task.id})
+    reason = "; ".join(filter(None, [one_line(task.reason, 600), problem]))
+    return task._replace(reason=reason), ()
 
 
 def _build_message(peer: Context, task: Task, address: str) -> TaskState:

@@ -10,7 +10,8 @@ import pytest
 
 from peer.core.context import Context
 from peer.core.settings_editor import update_settings
-from peer.tasks import commands, merge, takeover
+from peer.mail.encryption import find_encryption_key
+from peer.tasks import commands, dispatch, merge, takeover
 from peer.tasks.artifacts import CommitsMissingError, unpack_received
 from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import MIRRORS
@@ -184,6 +185,24 @@ def test_task_with_a_repository_is_not_sent_without_the_recipients_key(
     with pytest.raises(UsageError):
         squad.submit("true")
     assert not list(squad.shop.cli.share.glob("**/blobs/*"))
+
+
+def test_submitter_with_an_unknown_key_gets_a_reason_and_later_the_commits(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = squad.submit("echo a > a")
+    hidden_key = find_encryption_key(squad.coordinator, squad.submitter.address)
+    with monkeypatch.context() as patch:
+        patch.setattr("peer.mail.encryption.can_encrypt", lambda key: key != hidden_key)
+        squad.run_night(task)
+    assert squad.shop.reload(task).state == "done"
+    assert "encryption" in squad.shop.cli("task", "show", "--as", "core", task.id).stdout
+    run_tick(squad.coordinator)
+    assert dispatch.has_unsent_messages(squad.coordinator)
+    squad.step(squad.coordinator, squad.submitter)
+    assert not dispatch.has_unsent_messages(squad.coordinator)
+    assert not squad.shop.reload(task).reason
+    assert merge_and_read(squad, "a") == "a"
 
 
 def _is_idle(peer: Context) -> bool:

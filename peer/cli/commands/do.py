@@ -329,6 +329,8 @@ def _print_result(invocation: Invocation, peer: Peer, task: Task) -> None:
     elif task.state == "done":
         # The result is untrusted, so commands in it are not completed.
         click.echo(output.sanitize_text(task.result or ""))
+        if task.reason:
+            output.print_note(output.sanitize_line(task.reason))
         if task.engine:
             output.print_note(f"run by {output.sanitize_line(task.runner_with_engine)}")
         if task.is_unmerged:
