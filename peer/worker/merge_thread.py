@@ -8,6 +8,7 @@ from threading import Condition
 
 from peer.core.context import Context, open_peer
 from peer.tasks.launcher import list_free_merge_queues, start_parallel_worker
+from peer.worker.crash_log import log_crash
 from peer.worker.merge_queue import run_merge_queues
 
 
@@ -49,7 +50,8 @@ class MergeQueueThread:
             self._has_work = True
             self._condition.notify_all()
         if self._future is None:
-            self._future = self._executor.submit(self._run)
+            # The worker may learn of a crash only after a long attempt.
+            self._future = self._executor.submit(log_crash(self._peer, "merge thread")(self._run))
 
     def wait_for_step(self) -> bool:
         """Wait until a step has ended since the last call; return False if none will.

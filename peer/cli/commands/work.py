@@ -11,6 +11,7 @@ from peer.core.text import format_count
 from peer.formatting import output
 from peer.storage.tasks import Task
 from peer.tasks.user_environment import use_user_environment
+from peer.worker.crash_log import log_crash
 from peer.worker.loop import TaskRunner, run_worker
 from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
@@ -27,7 +28,7 @@ def command(invocation: Invocation, attached: str) -> None:
     It also stays to keep the machine awake while tasks are delayed or on other peers.
     """
     peer = open_peer(*invocation.identity())
-    with use_user_environment(peer, None):
+    with log_crash(peer, "worker"), use_user_environment(peer, None):
         task_count = run_worker(peer, _make_account_runner, attached)
     output.print_result(
         invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
