@@ -16,7 +16,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any, NoReturn
 from weakref import WeakKeyDictionary
 
@@ -38,6 +38,31 @@ if sys.platform == "win32":
     _jobs: WeakKeyDictionary[subprocess.Popen[bytes], JobObject] = WeakKeyDictionary()
 else:
     NO_WINDOW = 0
+
+
+class GroupRecord:
+    """The record of a process group that is about to start. Close it after the start.
+
+    Attributes:
+        descriptor: The locked file for the group to inherit, or None if nothing is recorded.
+    """
+
+    def __init__(self, prefix: str) -> None:
+        self._prefix = prefix
+        self.descriptor = _create_record(prefix) if prefix and CAN_INHERIT_LOCKS else None
+
+    def set_leader(self, pid: int) -> None:
+        """Name the record after the group's first process."""
+        if self.descriptor is not None:
+            with suppress(OSError):
+                os.rename(self._prefix, f"{self._prefix}.{describe_process(pid)}")
+
+    def close(self) -> None:
+        """Leave the record to its group, or delete it if none has started."""
+        if self.descriptor is not None:
+            os.close(self.descriptor)
+            with suppress(OSError):
+                os.unlink(self._prefix)
 
 
 def get_detached_options() -> dict[str, Any]:
@@ -83,20 +108,12 @@ def start_process_tree(
         _jobs[process] = job
         return process
     else:
-        record_fd = _create_record(record_prefix) if record_prefix else None
-        inherited = [descriptor for descriptor in (lock_fd, record_fd) if descriptor is not None]
-        try:
+        with closing(GroupRecord(record_prefix)) as record:
+            inherited = [fd for fd in (lock_fd, record.descriptor) if fd is not None]
             process = subprocess.Popen(
                 command, start_new_session=True, pass_fds=inherited, **options
             )
-            if record_fd is not None:
-                with suppress(OSError):
-                    os.rename(record_prefix, f"{record_prefix}.{describe_process(process.pid)}")
-        finally:
-            if record_fd is not None:
-                os.close(record_fd)
-                with suppress(OSError):
-                    os.unlink(record_prefix)
+            record.set_leader(process.pid)
         return process
 
 

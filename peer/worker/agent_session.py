@@ -27,7 +27,7 @@ from peer.tasks.engine_status import ALL_PAUSED_REASON, format_cooldown_name
 from peer.tasks.launcher import start_worker
 from peer.tasks.paths import AGENT_STATE
 from peer.tasks.permissions import get_access_level
-from peer.tasks.process import TaskProcess
+from peer.tasks.process import TaskProcess, locate_group_records
 from peer.tasks.queue import GAVE_UP
 from peer.tasks.transcript import TranscriptEntry, append_transcript
 from peer.tasks.usage_windows import get_reserve_pause
@@ -399,6 +399,7 @@ class _AgentSession:
             inputs=attempt.inputs_directory,
             state_directory=os.path.join(attempt.folder, f"{AGENT_STATE}-{self._choice.name}"),
             read_paths=split_command(peer.settings.work.read),
+            record_prefix=locate_group_records(peer.folder, attempt.name),
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,

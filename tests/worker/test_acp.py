@@ -12,16 +12,18 @@ import pytest
 
 from peer.core import settings, settings_editor
 from peer.core.version import python_command
+from peer.platform.process_trees import find_recorded_groups
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import commands, submit
 from peer.tasks.engine_status import get_cooldown
 from peer.tasks.paths import LOG, get_task_dir
+from peer.tasks.process import locate_group_records
 from peer.tasks.transcript import read_transcript
 from peer.worker.acp.agent_process import MAX_MESSAGE_BYTES
 from peer.worker.acp.permissions import build_question, decide_request
 from peer.worker.acp.tool_calls import ToolCall
-from peer.worker.attempt import Attempt
+from peer.worker.attempt import Attempt, format_attempt_id
 from peer.worker.engines.acp_job import Job, encode_job
 from peer.worker.engines.base import EngineEvent
 from peer.worker.engines.driver import decode_event
@@ -354,6 +356,26 @@ def test_stopping_a_task_cancels_the_turn(
     )
     assert harness.run_task().state == "cancelled"
     assert len(harness.agent.list_requests("session/cancel")) == 1
+
+
+@pytest.mark.posix
+def test_process_groups_of_both_the_driver_and_the_agent_are_recorded(
+    harness: AcpHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    group_ids = set[int]()
+
+    def collect_groups_and_cancel() -> None:
+        attempt_id = format_attempt_id(harness.peer, homes.get_task(harness.peer, harness.task.id))
+        group_ids.update(
+            find_recorded_groups(locate_group_records(harness.peer.folder, attempt_id))
+        )
+        commands.cancel_task(harness.peer, harness.task.id)
+
+    harness.agent.write_script([{"wait": None}])
+    act_during_first_prompt(harness, monkeypatch, collect_groups_and_cancel)
+    harness.run_task()
+    assert len(group_ids) == 2
+    assert not list(Path(harness.peer.folder or "", "process-groups").iterdir())
 
 
 def test_schema_is_part_of_the_prompt(harness: AcpHarness) -> None:

@@ -9,11 +9,12 @@ import sys
 from asyncio.subprocess import Process, SubprocessStreamProtocol
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from peer.core.text import one_line
 from peer.platform.process_trees import (
     CAN_INHERIT_LOCKS,
+    GroupRecord,
     get_detached_options,
     signal_process_tree,
 )
@@ -60,16 +61,21 @@ class AgentProcess:
             if name.startswith(AGENT_VARIABLE_PREFIX) or name == TASK_VARIABLE
         }
         loop = asyncio.get_running_loop()
-        # `create_subprocess_exec` hides the transport, which alone can close the pipes.
-        transport, protocol = await loop.subprocess_exec(
-            lambda: SubprocessStreamProtocol(MAX_MESSAGE_BYTES, loop),
-            *resolve_command(job.command),
-            cwd=job.directory,
-            env=restrict_search_path(environment),
-            close_fds=not CAN_INHERIT_LOCKS,  # The agent inherits the worker's slot lock.
-            # The signal that stops the driver must leave it the time to cancel the agent's turn.
-            **get_detached_options(),
-        )
+        # The worker may still be writing the driver's own record under the plain prefix.
+        with closing(GroupRecord(job.record_prefix and f"{job.record_prefix}.agent")) as record:
+            if record.descriptor is not None:
+                os.set_inheritable(record.descriptor, True)
+            # `create_subprocess_exec` hides the transport, which alone can close the pipes.
+            transport, protocol = await loop.subprocess_exec(
+                lambda: SubprocessStreamProtocol(MAX_MESSAGE_BYTES, loop),
+                *resolve_command(job.command),
+                cwd=job.directory,
+                env=restrict_search_path(environment),
+                close_fds=not CAN_INHERIT_LOCKS,  # The agent inherits the worker's slot lock.
+                # The signal that stops the driver must leave it time to cancel the agent's turn.
+                **get_detached_options(),
+            )
+            record.set_leader(transport.get_pid())
         return cls(transport, Process(transport, protocol, loop))
 
     async def send(self, message: Json) -> None:

@@ -52,6 +52,7 @@ class AcpEngine:
             permission_answers=dict(turn.permission_answers),
             spent_tokens=turn.spent_tokens,
             spent_micro_usd=turn.spent_micro_usd,
+            record_prefix=turn.record_prefix,
         )
         # The task's MCP server inherits the driver's own variables, and needs no login.
         environment = replace(turn, login={}).program_environment()

@@ -45,6 +45,7 @@ class Job:
     permission_answers: Mapping[str, bool]
     spent_tokens: int
     spent_micro_usd: int
+    record_prefix: str = ""
 
     @property
     def is_sandboxed(self) -> bool:

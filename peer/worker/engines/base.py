@@ -48,6 +48,7 @@ class Turn:
         spent_tokens: The session's tokens so far, for a program that counts only its own turns.
         spent_micro_usd: Its reported cost so far, in millionths of a dollar.
         read_paths: The paths that the owner lets sandboxes read (the setting `work.read`).
+        record_prefix: The path prefix for recording further process groups of the attempt.
     """
 
     prompt: str
@@ -73,6 +74,7 @@ class Turn:
     spent_tokens: int = 0
     spent_micro_usd: int = 0
     read_paths: Sequence[str] = ()
+    record_prefix: str = ""
 
     @property
     def has_shell(self) -> bool:
