@@ -309,7 +309,7 @@ class Supervisor:
             process.stdout.close()
         daemon.process = None
         if self._stop_requests or (not daemon.was_ready and daemon.killed_ms is None):
-            daemon.exit_code = code if code >= 0 else 1
+            daemon.exit_code = code if 0 <= code <= 255 else 1  # A signal, or a crash on Windows.
             return
         now_ms = self._clock.monotonic_ms()
         if now_ms - daemon.started_ms >= STABLE_UPTIME_MS:

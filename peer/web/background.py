@@ -18,12 +18,16 @@ from peer.platform.process_trees import (
 )
 
 RESTART_DELAY_S = 10
+MAX_RESTART_DELAY_S = 600
 STOP_TIMEOUT_S = 5
+# A normal exit, and reported errors such as a port in use. An uncaught exception exits with 1, and
+# so does a process that is killed on Windows.
+_FINAL_EXIT_CODES = (0, 2, 3, 4, 5, 6)
 
 
 @contextmanager
 def run_dashboard_in_background(arguments: Sequence[str]) -> Iterator[None]:
-    """Run `peer web` with these arguments during a `with` block, restarting it if killed."""
+    """Run `peer web` with these arguments during a `with` block, restarting it if it dies."""
     stop = Event()
     thread = Thread(target=_supervise_dashboard, args=(arguments, stop), daemon=True)
     thread.start()
@@ -45,6 +49,7 @@ def exit_with_parent() -> None:
 
 
 def _supervise_dashboard(arguments: Sequence[str], stop: Event) -> None:
+    delay_s = RESTART_DELAY_S
     while not stop.is_set():
         with subprocess.Popen(
             [*PEER_COMMAND, "web", "--no-open", "--kept", *arguments],
@@ -59,7 +64,6 @@ def _supervise_dashboard(arguments: Sequence[str], stop: Event) -> None:
                 process.wait(STOP_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 process.kill()
-        if process.returncode >= 0 or stop.wait(RESTART_DELAY_S):
-            # Do not restart after a normal exit, such as a reported error or another server on the
-            # port.
+        if process.returncode in _FINAL_EXIT_CODES or stop.wait(delay_s):
             return
+        delay_s = min(2 * delay_s, MAX_RESTART_DELAY_S)
