@@ -6,7 +6,7 @@ The syntax depends on the reader of the command line:
 - A particular shell runs it: `quote_posix`, `join_posix` and `join_powershell`.
 - It is a setting that names a program, and no shell runs it: `split_command`.
 - It is a check or a shell task: `build_shell_command`. These travel between machines, so Windows
-  runs them in the `sh` of Git for Windows, and in cmd.exe only if there is no `sh`.
+  runs them in the `sh` of Git for Windows. Without `sh`, only shell tasks run, in cmd.exe.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ from soma_protocol.records import record
 from soma_protocol.task_records import RepositoryConfig
 
 MAX_COPIED_FILES = 1_000
-MAX_COPIED_BYTES = 64 << 20
+MAX_COPIED_BYTES = 62 << 20  # With its index, their archive must fit into an encrypted attachment.
 
 
 @record

@@ -46,7 +46,7 @@ class CheckStoppedError(SomaError):
 
 
 class CheckBlockedError(HumanNeededError):
-    """Setup or a check cannot run until this machine's owner provides a sandbox or an approval."""
+    """Setup or a check cannot run until the owner provides `sh`, a sandbox or an approval."""
 
 
 @record
@@ -169,6 +169,8 @@ class CommandRunner:
         if self.sandbox_mode == "no-shell":
             update_sandbox_notice(self.peer, is_restricting=True)
             raise CheckBlockedError(describe_missing_sandbox(self.peer, need))
+        if find_posix_shell() is None:  # In cmd.exe, a check such as `echo x; false` would pass.
+            raise CheckBlockedError(f"{need} needs `sh`", "install Git for Windows")
 
     def run_steps(
         self,
@@ -189,7 +191,7 @@ class CommandRunner:
             additions: The sandbox's HOME, hosts and ports.
 
         Raises:
-            CheckBlockedError: The commands need a sandbox, and there is none.
+            CheckBlockedError: The commands need `sh` or a sandbox, and there is none.
             CheckStoppedError: `should_stop` returned True.
             OSError: The shell or the sandbox cannot be started.
         """
@@ -232,7 +234,7 @@ def _follow_steps(
     checked_ms = runner.peer.clock.monotonic_ms()
     deadline_ms = checked_ms + timeout_minutes * _MINUTE_MS
     has_timed_out = False
-    process = start(build_shell_command(_join_steps(steps, marker)))
+    process = start(build_shell_command("".join(_build_script(step, marker) for step in steps)))
     try:
         process.write("", last=True)
         for line in process.read_lines(_POLL_INTERVAL_S):
@@ -262,16 +264,6 @@ def _follow_steps(
     elif status == 0 and index + 1 < len(steps):
         status = 1  # A sandbox that was killed may report success.
     return StepResult(index, status, "\n".join(last_lines)[-MAX_OUTPUT_CHARS:])
-
-
-def _join_steps(steps: Sequence[Step], marker: str) -> str:
-    """Return a script that prints a marker before each step, and ends at the first failure."""
-    if find_posix_shell():
-        return "".join(_build_script(step, marker) for step in steps)
-    step, *later_steps = steps
-    if later_steps or step.before or step.after:
-        raise CheckBlockedError("a repository's commands need `sh`; install Git for Windows")
-    return f"echo {marker}\n{step.command}"
 
 
 def _build_script(step: Step, marker: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,10 +11,13 @@ from pathlib import Path
 import pytest
 
 from peer.platform.processes import is_process_running
+from peer.storage.task_options import TaskOptions
 from peer.tasks import runner
 from peer.tasks.check_slots import clean_up_checks
-from peer.tasks.checks import CheckBlockedError, CheckStoppedError
-from peer.tasks.copies import load_copies, store_received_copies
+from peer.tasks.checks import CheckBlockedError, CheckStoppedError, run_directory_check
+from peer.tasks.copies import MAX_COPIED_BYTES, MAX_COPIED_FILES, load_copies, store_received_copies
+from peer.tasks.private_attachments import MAX_PLAINTEXT_BYTES, pack_archive
+from peer.tasks.submit import add_task
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support.checks import CheckedRepository
@@ -181,3 +185,19 @@ def test_task_of_another_peer_gets_the_users_files_only_if_they_are_sent(
     assert load_copies(
         project.peer, project.queue, task._replace(options_json=options.to_json_text())
     )
+
+
+def test_check_is_blocked_without_a_posix_shell(
+    project: CheckedRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = add_task(project.peer, "count", options=TaskOptions(check="echo x; false"))
+    monkeypatch.setattr(runner, "find_posix_shell", lambda: None)
+    with pytest.raises(CheckBlockedError, match="install Git for Windows"):
+        run_directory_check(project.peer, task, str(tmp_path))
+
+
+@pytest.mark.slow
+def test_largest_allowed_copies_fit_into_an_encrypted_attachment() -> None:
+    content = random.Random(1).randbytes(MAX_COPIED_BYTES // MAX_COPIED_FILES)
+    files = {f"{number:0200}": content for number in range(MAX_COPIED_FILES)}
+    assert len(pack_archive(files)) <= MAX_PLAINTEXT_BYTES
