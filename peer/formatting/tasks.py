@@ -110,7 +110,7 @@ _LIFECYCLE_TEXTS = {
 }
 _STATE_TEXTS = {
     "submitted": "waits for {coordinator} to accept it",
-    "merging": "has a result that {coordinator} is checking",
+    "merging": "has a result that {coordinator} is checking{reason}",
     "scheduled": "repeats on a schedule; next run at {start_time}",
     "running": "{progress}",
     "needs_input": "has a question and waits for the answer",

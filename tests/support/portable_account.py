@@ -76,7 +76,9 @@ class PortableAccount:
         with Peer.open(home=self.env["PEER_HOME"], name="kay") as peer:
             for _ in range(400):
                 task = peer.task(task_id)
-                if task.state in ("done", "failed") or (task.state == "waiting" and task.reason):
+                if task.state in ("done", "failed") or (
+                    task.state in ("waiting", "merging") and task.reason
+                ):
                     return task
                 time.sleep(0.5)
         raise AssertionError(task)

@@ -10,18 +10,22 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.settings_editor import update_settings
 from peer.platform.processes import is_process_running
 from peer.storage.task_options import TaskOptions
 from peer.tasks import runner
 from peer.tasks.check_slots import clean_up_checks
-from peer.tasks.checks import CheckBlockedError, CheckStoppedError, run_directory_check
+from peer.tasks.checks import CheckBlockedError, CheckStoppedError
 from peer.tasks.copies import MAX_COPIED_BYTES, MAX_COPIED_FILES, load_copies, store_received_copies
 from peer.tasks.private_attachments import MAX_PLAINTEXT_BYTES, pack_archive
 from peer.tasks.submit import add_task
+from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
+from peer.worker.methods import make_task_runner, reload_settings
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support.checks import CheckedRepository
-from tests.support.peer_cli import make_network
+from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 
 RUN_BASELINE = """
@@ -190,10 +194,18 @@ def test_task_of_another_peer_gets_the_users_files_only_if_they_are_sent(
 def test_check_is_blocked_without_a_posix_shell(
     project: CheckedRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    task = add_task(project.peer, "count", options=TaskOptions(check="echo x; false"))
     monkeypatch.setattr(runner, "find_posix_shell", lambda: None)
-    with pytest.raises(CheckBlockedError, match="install Git for Windows"):
-        run_directory_check(project.peer, task, str(tmp_path))
+    monkeypatch.setattr("peer.tasks.launcher._is_worker_needed", lambda _: False)
+    update_settings(project.peer.folder or "", {"work.shell": "yes", "work.sandbox": "off"})
+    reload_settings(project.peer)
+    task = add_task(
+        project.peer, "echo 1", method="shell", options=TaskOptions(check="echo x; false")
+    )
+    run_slot(project.peer, 0, make_task_runner(0))
+    run_merge_queues(project.peer)
+    assert project.peer.home.tasks.get(task.id).state == "merging"
+    output = PeerCli(tmp_path)("task", "show", "--as", "core", task.id).stdout
+    assert "install Git for Windows" in " ".join(output.split())
 
 
 @pytest.mark.slow

@@ -68,13 +68,13 @@ def test_repository_task_is_set_up_checked_repaired_and_merged(account: Portable
     assert run_git(shop, "status", "--porcelain") == ""
 
 
-def test_shell_task_and_check_run_in_cmd_without_git(account: PortableAccount) -> None:
+def test_without_git_a_shell_task_runs_in_cmd_and_a_check_waits(account: PortableAccount) -> None:
     account.env["PATH"] = os.path.dirname(sys.executable)
-    check = f'''{sys.executable} -c "assert 'Windows_NT' in open('a b').read()"'''
-    task = account.run_task("--method=shell", "--check", check, 'echo %OS%> "a b"\necho 1\necho 2')
-    assert (task.state, task.result) == ("done", "1\n2"), task.reason
-    task = account.run_task("--method=shell", "--check", "exit 3", "echo 1")
-    assert "exit code 3" in str(task.reason)
+    task = account.run_task("--method=shell", 'echo %OS%> "a b"\ntype "a b"\necho 2')
+    assert (task.state, task.result) == ("done", "Windows_NT\n2"), task.reason
+    task = account.run_task("--method=shell", "--check", "echo x; false", "echo 1")
+    assert task.state == "merging"
+    assert "install Git for Windows" in str(task.reason)
 
 
 def test_own_task_runs_unconfined_with_a_warning(account: PortableAccount) -> None:
