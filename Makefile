@@ -155,8 +155,8 @@ windows: export WINDOWS_LAB ?= build/windows
 windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)
 	PATH="$(abspath $(BIN)):$$PATH" $(LAB) build
 	trap '$(LAB) stop' EXIT; \
-	  $(LAB) run python -m pytest -q -m 'not posix' $(WINDOWS_TESTS) </dev/null && \
-	  $(BIN)/python -m pytest -q tests/windows/test_mixed_cluster.py
+	  $(LAB) run python -m pytest -n $(WORKERS) --dist worksteal -m 'not posix' $(WINDOWS_TESTS) </dev/null && \
+	  $(BIN)/python -m pytest -n $(WORKERS) tests/windows/test_mixed_cluster.py
 
 check: format-check lint types layers sample-is-current networks test-all  ## Run every check that a change must pass
 

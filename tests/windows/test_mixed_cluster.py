@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
+from contextlib import chdir
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,7 +20,7 @@ import pytest
 
 from tests.support.git_repositories import run_git
 
-LAB = os.environ.get("WINDOWS_LAB", "")
+LAB = os.path.abspath(os.environ["WINDOWS_LAB"]) if "WINDOWS_LAB" in os.environ else ""
 TEXT = "café is open 😀"
 _ENGINE = """
 import sys
@@ -49,7 +50,7 @@ class Machine:
     drive: str
 
     def run(self, *command: str) -> str:
-        environment = {**os.environ, "PEER_HOME": f"{self.drive}/{self.name}"}
+        environment = {**os.environ, "WINDOWS_LAB": LAB, "PEER_HOME": f"{self.drive}/{self.name}"}
         result = subprocess.run(
             [*self.launcher, *command], env=environment, input=b"", capture_output=True
         )
@@ -117,17 +118,20 @@ def test_repository_task_is_completed_and_merged_in_each_direction(
         newline = "\r\n" if submitter is windows else "\n"
         submitter.run("git", "init", repository)
         file.write_text("start\n", newline=newline)
-        git = ("git", "-C", repository, "-c", "user.name=kay", "-c", "user.email=kay@example.org")
+        git = ("git", "-C", repository)
+        submitter.run(*git, "config", "user.name", "kay")
+        submitter.run(*git, "config", "user.email", "kay@example.org")
         submitter.run(*git, "add", ".")
         submitter.run(*git, "commit", "-m", "Start")
 
         task = submitter.run_peer("do", "--on", worker.name, "--repo", repository, TEXT)
-        for _ in range(12):
+        for _ in range(30):
             worker.run_peer("tick")
             submitter.run_peer("tick")
             task = submitter.run_peer("task", "show", task["id"])
             if task["state"] in ("done", "failed"):
                 break
         assert task["state"] == "done", json.dumps(task)
-        submitter.run_peer("task", "merge", "--repo", repository)
+        with chdir(file.parent):
+            submitter.run_peer("task", "merge")
         assert file.read_text() == f"start\n{worker.name}\n"

@@ -78,6 +78,8 @@ class CommandPrompt:
                 shop.mkdir()
                 (shop / "price.txt").write_text("1\n")
                 run_git(shop, "init", "-b", "main")
+                run_git(shop, "config", "user.name", "kay")
+                run_git(shop, "config", "user.email", "kay@example.org")
                 run_git(shop, "add", ".")
                 run_git(shop, "commit", "-m", "Add the price")
             case _:
