@@ -43,6 +43,8 @@ class Agreement(RuleBasedStateMachine):
         self.rigs.append(FolderRig(self.home, by_descriptor and SUPPORTS_DIR_FD))
 
     def teardown(self) -> None:
+        if isinstance(rig := self.rigs[-1], GitRig):
+            rig.mirror.close_readers()
         delete_tree(str(self.home))
 
     def assert_same(self, operate: Callable[[Share], object]) -> None:

@@ -70,15 +70,19 @@ def open_mirror(location: str, home: str | None) -> Mirror:
         return Mirror(location, Path(os.path.abspath(home), "git", name))
     with converting_local_errors():
         folder = tempfile.mkdtemp(prefix="peer-git-")
-    mirror = Mirror(location, Path(folder))
-    weakref.finalize(mirror, delete_tree, folder)
-    return mirror
+    return Mirror(location, Path(folder), is_temporary=True)
+
+
+def _delete_mirror(folder: Path, readers: dict[bool, ObjectReader]) -> None:
+    for reader in readers.values():  # Windows cannot delete the files that they have open.
+        reader.close()
+    delete_tree(str(folder))
 
 
 class Mirror:
     """The `Remote` that runs git; see that interface for the methods."""
 
-    def __init__(self, location: str, folder: Path) -> None:
+    def __init__(self, location: str, folder: Path, *, is_temporary: bool = False) -> None:
         self._folder = folder
         self._clock = SystemClock()
         self._synced_ms = -math.inf  # The monotonic time of this process's last fetch or push.
@@ -90,6 +94,8 @@ class Mirror:
         self.location = parse_git_location(location)
         self.repository = Repository(folder / "mirror", self.location)
         self.large_files = LargeFiles(folder, self.repository, self._clock)
+        if is_temporary:
+            weakref.finalize(self, _delete_mirror, folder, self._readers)
 
     @property
     def on_progress(self) -> Callable[[], object]:
