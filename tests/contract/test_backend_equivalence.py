@@ -62,7 +62,8 @@ class Agreement(RuleBasedStateMachine):
         def operate(share: Share) -> list[object]:
             answers = share.read_many([path for path, _ in requests], bytes_max, known)
             return [
-                type(answer) if isinstance(answer, ShareError) else answer for answer in answers
+                _classify_error(answer) if isinstance(answer, ShareError) else answer
+                for answer in answers
             ]
 
         self.assert_same(operate)
@@ -130,10 +131,13 @@ class Agreement(RuleBasedStateMachine):
 def _result_or_error_type(operate: Callable[[Share], object], share: Share) -> object:
     try:
         return operate(share)
-    except ShareUnavailableError:  # A backend may give the cause as a subclass.
-        return ShareUnavailableError
     except (ShareError, ValueError) as error:
-        return type(error)
+        return _classify_error(error)
+
+
+def _classify_error(error: Exception) -> type[Exception]:
+    # A backend may give the cause of an outage as a subclass.
+    return ShareUnavailableError if isinstance(error, ShareUnavailableError) else type(error)
 
 
 class AgreementOnNats(Agreement):
