@@ -230,7 +230,7 @@ def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Pee
     marker = account.get_peer_dir("core") / "tasks" / task_id / "work/beat"
     wait_until(marker.exists)
     account("task", "stop", task_id)
-    wait_until(lambda: not list(Path("/tmp").glob(f"peer-{task_id[:8]}-*")))
+    wait_until(lambda: not list(Path("/tmp").glob(f"peer-box-{task_id[:8]}-*")))
     marker.unlink()
     run_shell(account, "sleep 0.5")
     assert not marker.exists()
