@@ -49,6 +49,13 @@ def choose_member(peer: Context, task: Task, free_slots: Mapping[str, int]) -> W
     addresses = [peer.full_address(name) for name in names]
     seed = f"{task.id}:{task.attempt}"
     best, *others = rank_by_record(peer, addresses, derive_task_topics(task), task.text, seed=seed)
+    # The coordinator sees the tasks that were sent directly to it, but not those of other members.
+    # One such task would otherwise win it all similar ones, while the other machines stay idle.
+    is_barely_ahead = (
+        best.address == peer.address and 0 < best.good <= 1 and not best.is_exploration
+    )
+    if is_barely_ahead and others[0].good + others[0].bad == 0:
+        return WorkerChoice(peer.short_name(others[0].address))
     reason = ""
     if best.is_exploration:
         reason = "the least experience with such tasks, so it gets a chance"

@@ -13,6 +13,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import dispatch, queue, submit
 from peer.tasks.commands import submit_command
+from peer.tasks.routing import choose_member
 from peer.views.reputation import describe_reputation, list_experts
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
@@ -188,3 +189,17 @@ def test_coordinator_learns_from_the_results_of_another_peers_brain(
     network.run_rounds(2, hours=0.5)
     ranking = rank_by_record(network.peers["scout"], [ann, ben], ["sql"], "", seed="")
     assert ranking[0].address.partition("@")[0] == first_choice
+
+
+@pytest.mark.parametrize(("own_results", "worker"), [(1, "scout"), (3, "core")])
+def test_single_result_does_not_put_the_coordinator_ahead_of_an_untried_member(
+    own_results: int, worker: str
+) -> None:
+    """ROUTE-1."""
+    core = make_squad_network("core", "scout").peers["core"]
+    options = TaskOptions(labels=("sql",))
+    for number in range(own_results):
+        finished = submit.add_task(core, f"tune index {number}", options=options)
+        homes.record_result(core, finished, core.address, "done")
+    task = submit.add_task(core, "tune the next index", options=options)
+    assert choose_member(core, task, {"core": 1, "scout": 1}).name == worker
