@@ -6,6 +6,8 @@
 A home is on a local disk, never in the shared folder. Directories get mode 0700 and files 0600,
 whatever the umask. On Windows a home inherits the permissions of the user's profile instead, and
 they are not checked.
+
+`peer.platform.files` is imported on use, because importing `Peer` must not load `soma_registry`.
 """
 
 from __future__ import annotations
@@ -17,15 +19,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Literal
 
-from peer.platform.files import (
-    HAS_PERMISSION_BITS,
-    O_BINARY,
-    predict_write_errno,
-    replace_file,
-    set_file_mode,
-    sync_file,
-    sync_folder,
-)
 from peer.platform.system import get_user_data_directory, get_user_id, get_user_name
 from soma_protocol import canonical, names
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, UsageError
@@ -65,6 +58,8 @@ def make_private_folder(path: str) -> None:
 
 def open_private(path: str, flags: int) -> int:
     """Open a file, creating it with mode 0600 if needed, and return its descriptor."""
+    from peer.platform.files import O_BINARY, set_file_mode
+
     descriptor = os.open(path, flags | os.O_CREAT | O_BINARY, 0o600)
     if os.fstat(descriptor).st_mode & 0o600 != 0o600:
         set_file_mode(descriptor, 0o600)  # The umask removed some of the owner's permissions.
@@ -91,6 +86,8 @@ def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
 
     The file has mode 0600. Nothing is left behind if the block raises.
     """
+    from peer.platform.files import replace_file, sync_file, sync_folder
+
     temporary = f"{path}.{os.getpid()}.new"
     try:
         descriptor = open_private(temporary, os.O_RDWR | os.O_TRUNC)
@@ -113,6 +110,8 @@ def read_private(path: str) -> bytes:
     Raises:
         HomeError: The file is missing, unreadable, or accessible to other users.
     """
+    from peer.platform.files import HAS_PERMISSION_BITS
+
     try:
         with open(path, "rb") as file:
             mode = os.fstat(file.fileno()).st_mode
@@ -168,6 +167,8 @@ def delete_database(path: str) -> None:
 
 def replace_durably(source: str, path: str) -> None:
     """Rename `source` to `path`, and sync the directory so that the rename is durable."""
+    from peer.platform.files import replace_file, sync_folder
+
     replace_file(source, path)
     sync_folder(os.path.dirname(path))
 
@@ -185,6 +186,8 @@ def make_write_error(path: str, error: OSError) -> HomeError:
 
 def diagnose_unwritable_disk(path: str) -> str | None:
     """Return an explanation if the disk of a path is read-only or full, and None otherwise."""
+    from peer.platform.files import predict_write_errno
+
     code = predict_write_errno(path)
     return None if code is None else _FIXES_BY_ERRNO[code]
 
