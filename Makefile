@@ -151,12 +151,11 @@ agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm, tmu
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a_proxy.py
 
-windows: export WINDOWS_LAB ?= build/windows
 windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)
 	PATH="$(abspath $(BIN)):$$PATH" $(LAB) build
 	trap '$(LAB) stop' EXIT; \
 	  $(LAB) run python -m pytest -n $(WORKERS) --dist worksteal -m 'not posix' $(WINDOWS_TESTS) </dev/null && \
-	  $(BIN)/python -m pytest -n $(WORKERS) tests/windows/test_mixed_cluster.py
+	  WINDOWS_LAB=$${WINDOWS_LAB:-build/windows} $(BIN)/python -m pytest -n $(WORKERS) tests/windows/test_mixed_cluster.py
 
 check: format-check lint types layers sample-is-current networks test-all  ## Run every check that a change must pass
 

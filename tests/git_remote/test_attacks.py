@@ -21,6 +21,7 @@ from soma_registry.git import objects
 from soma_registry.git.remote import GitError, InvalidRefError, PushRefusedError
 from soma_registry.git.share import MAX_INLINE_ATTACHMENT_BYTES, GitShare
 from soma_registry.git.url import DEFAULT_REF, parse_git_location
+from tests.support import homes
 from tests.support.git_team import INIT_OPTIONS, make_machine
 
 LARGE_CONTENT = os.urandom(2 * MAX_INLINE_ATTACHMENT_BYTES)
@@ -174,8 +175,8 @@ def test_message_is_not_shown_as_delivered_before_its_push(team, https_server) -
     def record_write_times(port: int) -> None:
         peer = open_peer(*select_identity(str(team.kay.home), "peers", "kay", None))
         with closing(peer.home):
-            (page,) = peer.home.sent.list_open_pages(peer.full_address("scout"))
-            write_times.append(page.placed_at)
+            (message,) = homes.list_unacknowledged(peer)
+            write_times.append(message.placed_at)
 
     https_server.on_push = record_write_times
     team.kay("send", "scout", "hello")

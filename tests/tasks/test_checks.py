@@ -24,6 +24,7 @@ from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner, reload_settings
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.checks import CheckedRepository
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
@@ -203,7 +204,7 @@ def test_check_is_blocked_without_a_posix_shell(
     )
     run_slot(project.peer, 0, make_task_runner(0))
     run_merge_queues(project.peer)
-    assert project.peer.home.tasks.get(task.id).state == "merging"
+    assert homes.get_task(project.peer, task.id).state == "merging"
     output = PeerCli(tmp_path)("task", "show", "--as", "core", task.id).stdout
     assert "install Git for Windows" in " ".join(output.split())
 
