@@ -194,9 +194,7 @@ def _build_filter(peer: Context, scope: Scope) -> NodeFilter:
     """Return the filter that keeps inapplicable insights from filling the pool of candidates."""
     node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
     scorer = ReputationScorer(peer.home, peer.address)
-    node_filter.restrict_to_backed(
-        [peer.address, *filter(scorer.is_credible, scorer.circle.others)]
-    )
+    node_filter.restrict_to_backed([peer.address, *scorer.list_credible_others()])
     node_filter.exclude_withdrawn()
     node_filter.restrict_scope("squad", scope.squads)
     if not scope.any_repository:

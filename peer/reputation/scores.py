@@ -101,6 +101,12 @@ class ReputationScorer:
         """Return whether a peer is trusted and not discredited."""
         return self.circle.trusts(address) and not self.is_discredited(address)
 
+    def list_credible_others(self) -> list[str]:
+        """Return the full addresses of the other peers that are trusted and not discredited."""
+        ledger = self._get_ledger()
+        others = ledger.circle.others
+        return sorted(others.difference(filter(self.is_discredited, others & ledger.suspects)))
+
     def filter_credible(self, opinions: list[OpinionRecord]) -> list[OpinionRecord]:
         """Return the opinions that were verifiably given by credible peers."""
         verified = self._get_ledger().filter_trusted(opinions)
