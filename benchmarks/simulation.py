@@ -1,99 +1,131 @@
-"""Simulated ticks per second on one core, and the memory used by 1,000 simulated peers."""
+"""Speed of the simulator relative to version 0.2.0, and the memory used by 1,000 simulated peers.
+
+Version 0.2.0 is extracted from the git history. Both versions simulate the same scenario in
+alternating processes, and their CPU times are compared, so the machine matters little.
+"""
 
 from __future__ import annotations
 
-import gc
-import resource
+import io
+import os
 import subprocess
 import sys
-import time
+import tempfile
+import zipfile
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
 
 from benchmarks.measure import Trial, compare, print_verdict
-from peer.simulation import run as simulation
-from peer.simulation.plan import Plan
-from peer.simulation.results import RoundStats
-from peer.simulation.scenario import Scenario, parse_scenario
 
 ROUNDS = 5
 WARM_ROUNDS = 3  # Enough for all peers to discover each other.
 TIMED_ROUNDS = 6
-MIN_IDLE_TICKS_PER_SECOND = 1_000
-MIN_BUSY_TICKS_PER_SECOND = 200
 PEERS = 50
 MANY_PEERS = 1_000
 MAX_MEMORY_MIB = 1_024
+MIN_SPEED_RATIO = 0.8
+BASELINE = "0.2.0"
+BASELINE_COMMIT = "a394f70930869d4501369fee8184b462e0818522"  # The last change to its code.
+CURRENT = "this version"
+REPOSITORY = Path(__file__).resolve().parents[1]
 TARGETS = (
-    f"an idle cluster of {PEERS}: at least {MIN_IDLE_TICKS_PER_SECOND:,} ticks per second",
-    f"{PEERS} peers with traffic: at least {MIN_BUSY_TICKS_PER_SECOND} ticks per second",
+    f"{PEERS} peers, idle and with traffic: at least {MIN_SPEED_RATIO} of the speed of {BASELINE}",
     f"{MANY_PEERS:,} peers in at most {MAX_MEMORY_MIB} MiB",
 )
-_TRAFFIC = "[traffic]\nnote = 30\nquestion = 5\ninsight = 5\n"
+WORKLOADS = {
+    "idle": "",
+    "notes and insights": "[traffic]\nnote = 30\ninsight = 5\n",
+    "notes, insights and questions": "[traffic]\nnote = 30\nquestion = 5\ninsight = 5\n",
+}
+
+_PROGRAM = """
+import resource, sys, time
+from peer.simulation.plan import Plan
+from peer.simulation.run import {run_function} as run
+from peer.simulation.scenario import {parse_function} as parse
+run(Plan(parse(sys.argv[1], "benchmark"), 1), lambda *_: print(time.process_time()))
+print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss)
+"""
+
+
+class _Version(NamedTuple):
+    """A source tree, and its names for the functions that parse and run a scenario."""
+
+    folder: Path
+    parse_function: str = "parse_scenario"
+    run_function: str = "run_simulation"
 
 
 def run(rounds: int) -> None:
-    """Print the simulation speed and memory use."""
-    idle = _make_scenario(PEERS, "")
-    busy = _make_scenario(PEERS, _TRAFFIC)
-
-    def measure_without_cache() -> float:
-        before = simulation.MIN_CACHE_ENTRIES, simulation.CACHE_ENTRIES_PER_PEER
-        simulation.MIN_CACHE_ENTRIES = 1
-        simulation.CACHE_ENTRIES_PER_PEER = 0
-        try:
-            return _measure_rounds(idle)
-        finally:
-            simulation.MIN_CACHE_ENTRIES, simulation.CACHE_ENTRIES_PER_PEER = before
-
-    trials: dict[str, Trial] = {
-        "idle": lambda: _measure_rounds(idle),
-        "idle, no shared verification cache": measure_without_cache,
-        "with traffic": lambda: _measure_rounds(busy),
-    }
-    ticks = PEERS * TIMED_ROUNDS
-    medians = compare(f"{ticks} ticks of {PEERS} peers", "idle", trials, [], rounds)
-    for row, minimum in (
-        ("idle", MIN_IDLE_TICKS_PER_SECOND),
-        ("with traffic", MIN_BUSY_TICKS_PER_SECOND),
-    ):
-        speed = ticks / medians[row]
-        print_verdict(
-            f"{row}, ticks per second", f"at least {minimum:,}", f"{speed:,.0f}", speed >= minimum
-        )
-    mib = _measure_memory_mib()
+    """Print the relative speed and the memory use."""
+    compare_speed(rounds)
+    _, mib = _simulate(_Version(REPOSITORY), MANY_PEERS, WARM_ROUNDS, "")
     bound = f"at most {MAX_MEMORY_MIB} MiB"
-    measured = f"{mib:,.0f} MiB"
-    print_verdict(f"{MANY_PEERS:,} peers", bound, measured, mib <= MAX_MEMORY_MIB)
+    print_verdict(f"{MANY_PEERS:,} peers", bound, f"{mib:,.0f} MiB", mib <= MAX_MEMORY_MIB)
 
 
-def _make_scenario(peers: int, traffic: str) -> Scenario:
-    rounds = WARM_ROUNDS + TIMED_ROUNDS
-    return parse_scenario(
-        f'about = "A benchmark."\npeers = {peers}\nticks = {rounds}\nquiet = 0\n{traffic}', "b"
-    )
+def compare_speed(rounds: int) -> None:
+    """Print the speed of each workload as a ratio to the baseline version."""
+    with tempfile.TemporaryDirectory() as folder:
+        if not _extract_baseline(folder):
+            print(f"speed not measured: git cannot find {BASELINE}; run this in a full clone")
+            return
+        versions = {BASELINE: _Version(Path(folder), "parse", "run"), CURRENT: _Version(REPOSITORY)}
+        for workload, traffic in WORKLOADS.items():
+            trials: dict[str, Trial] = {
+                name: partial(_measure_rounds, version, traffic)
+                for name, version in versions.items()
+            }
+            title = f"CPU time for {PEERS * TIMED_ROUNDS} ticks of {PEERS} peers, {workload}"
+            medians = compare(title, BASELINE, trials, [], rounds)
+            ratio = medians[BASELINE] / medians[CURRENT]
+            print_verdict(
+                f"speed ÷ {BASELINE}",
+                f"at least {MIN_SPEED_RATIO}",
+                f"{ratio:.2f}",
+                ratio >= MIN_SPEED_RATIO,
+            )
 
 
-def _measure_rounds(scenario: Scenario) -> float:
-    """Return the time of the rounds after the warm-up, in seconds."""
-    end_times: list[float] = []
-    gc.collect()
+def _extract_baseline(folder: str) -> bool:
+    """Extract the baseline's packages into a folder; return False if git cannot provide them."""
+    command = ["git", "archive", "--format=zip", BASELINE_COMMIT, "peer", "protocol", "registry"]
+    try:
+        process = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=True)
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        return False
+    with zipfile.ZipFile(io.BytesIO(process.stdout)) as archive:
+        archive.extractall(folder)
+    return True
 
-    def record_round_end(stats: RoundStats, rounds: int) -> None:
-        end_times.append(time.perf_counter())
 
-    simulation.run_simulation(Plan(scenario, 1), record_round_end)
+def _measure_rounds(version: _Version, traffic: str) -> float:
+    """Return the CPU time of the rounds after the warm-up, in seconds."""
+    end_times, _ = _simulate(version, PEERS, WARM_ROUNDS + TIMED_ROUNDS, traffic)
     return end_times[-1] - end_times[WARM_ROUNDS - 1]
 
 
-def _measure_memory_mib() -> float:
-    """Return the peak memory of a process that simulates three ticks of `MANY_PEERS` peers."""
-    program = f"from benchmarks.simulation import print_peak_memory as run; run({MANY_PEERS})"
+def _simulate(
+    version: _Version, peers: int, rounds: int, traffic: str
+) -> tuple[list[float], float]:
+    """Simulate a cluster in a new process.
+
+    Returns:
+        The CPU time in seconds at the end of each round, and the peak memory in MiB.
+
+    Raises:
+        RuntimeError: A violation ended the run early.
+    """
+    scenario = f'about = "A benchmark."\npeers = {peers}\nticks = {rounds}\nquiet = 0\n{traffic}'
     process = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, check=True
+        [sys.executable, "-c", _PROGRAM.format_map(version._asdict()), scenario],
+        cwd=version.folder,
+        env={**os.environ, "PYTHONPATH": str(version.folder)},
+        stdout=subprocess.PIPE,
+        check=True,
     )
-    return float(process.stdout) / 1024
-
-
-def print_peak_memory(peers: int) -> None:
-    """Simulate the given number of peers and print this process's peak memory in KiB."""
-    simulation.run_simulation(Plan(_make_scenario(peers, ""), 1, ticks=3))
-    print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss)
+    *end_times, peak_kib = map(float, process.stdout.split())
+    if len(end_times) != rounds:
+        raise RuntimeError(f"the simulation ended after {len(end_times)} of {rounds} rounds")
+    return end_times, peak_kib / 1024
