@@ -27,6 +27,7 @@ BENCHMARKS = (
     "night",
     "sandbox",
     "authority",
+    "roster",
     "history",
     "neighbours",
     "links",

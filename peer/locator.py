@@ -134,6 +134,34 @@ class Locator:
             return matches[0]
         return ("peers", *self._select_one("peers", name))
 
+    def find_reader_identity(self) -> Identity:
+        """Return an identity that names the selected network and cluster, joined or not."""
+        return self.find_visitor_identity() or self.find_network_identity()[2]
+
+    def find_visitor_identity(self) -> Identity | None:
+        """Return a keyless identity for reading a shared folder that this home has not joined.
+
+        Returns:
+            None if no folder was named or a peer was. Also None if an identity of this home matches
+            the folder, so that its pinned root applies.
+
+        Raises:
+            ShareError: The folder cannot be read or holds no network.
+        """
+        if self.network is None or self.is_name_explicit:
+            return None
+        roles: tuple[IdentityRole, IdentityRole] = ("peers", "stewards")
+        known = [entry[1] for role in roles for entry in paths.list_identities(self.home, role)]
+        if any(identity.uses_share(self.network) for identity in known):
+            return None
+        network, cluster = _fetch_marker_ids(self.network)
+        if any(identity.network == network for identity in known) and any(
+            self._find_matches(role, None) for role in roles
+        ):
+            return None
+        share = paths.normalize_share_path(self.network)
+        return paths.Identity(name="reader", cluster=cluster, network=network, share=share, key="")
+
     def _select_one(self, role: IdentityRole, name: str | None) -> tuple[str, Identity]:
         """Return the single match, or raise an error that explains how to select one."""
         matches = candidates = self._find_matches(role, name)
@@ -258,11 +286,16 @@ class Locator:
 
 def _read_marker_ids(path: str) -> tuple[str | None, str]:
     """Return the network id and cluster in a folder's marker, or (None, "") if it is invalid."""
+    try:
+        return _fetch_marker_ids(path)
+    except (ShareError, UsageError):  # UsageError means that the path is not a folder.
+        return None, ""
+
+
+def _fetch_marker_ids(path: str) -> tuple[str, str]:
+    """Return the network id and cluster in a folder's marker, or raise ShareError."""
     from peer.core.shared_folder import fetch_marker
     from peer.governance.verify_documents import verify_network_marker
 
-    try:
-        cluster, root = verify_network_marker(fetch_marker(path), None)
-    except (ShareError, UsageError):  # UsageError means that the path is not a folder.
-        return None, ""
+    cluster, root = verify_network_marker(fetch_marker(path), None)
     return root.digest, cluster

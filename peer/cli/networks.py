@@ -10,6 +10,7 @@ from peer.cli.signing import (
     obtain_new_passphrase,
     open_documents,
 )
+from peer.cli.visitors import open_as_visitor
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.context import open_peer
 from peer.core.git.access import describe_unattended_problem
@@ -18,7 +19,11 @@ from peer.governance.pinning import format_root_fingerprint
 from peer.membership.join import JoinResult, create_network_with_mailbox
 from peer.stewards.create_network import CreatedNetwork, check_not_a_network
 from peer.storage.paths import is_git_url
-from peer.views.status import describe_network_for_peer, describe_network_for_steward
+from peer.views.status import (
+    describe_network_for_peer,
+    describe_network_for_steward,
+    describe_shared_folder,
+)
 
 
 def create_and_describe_network(
@@ -87,6 +92,8 @@ def load_network_summary(invocation: Invocation) -> dict[str, Any]:
 
     A steward's home reads the shared folder. A peer's home uses the state of its last tick.
     """
+    if visited := open_as_visitor(invocation):
+        return describe_shared_folder(*visited)
     role, folder, identity = invocation.find_network_identity()
     if role == "stewards":
         return describe_network_for_steward(open_documents(invocation))

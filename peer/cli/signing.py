@@ -16,6 +16,7 @@ from typing import Any
 import click
 
 from peer.cli.invocation import Invocation
+from peer.cli.visitors import open_as_visitor
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.context import open_peer
@@ -25,7 +26,7 @@ from peer.formatting import output
 from peer.governance.goals import load_effective_charters
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
-from peer.stewards.charters import read_charters
+from peer.stewards.charters import list_charters, read_charters
 from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import is_warning
 from peer.stewards.halts import resolve_scope
@@ -124,6 +125,8 @@ def load_charters(
     Returns:
         The charters and the resolved scope.
     """
+    if visited := open_as_visitor(invocation):
+        return list(list_charters(visited.catalog)), parse_scope(scope or "*")
     role, folder, identity = invocation.find_network_identity()
     if role == "stewards":
         signing = open_documents(invocation)
@@ -208,11 +211,19 @@ def open_signing_with_ring(
         root = signing.load_catalog().trust.root
         signing.identity = ring.promote_next_key([steward.key for steward in root.stewards])
     if not read_only:
+        click.get_current_context().call_on_close(lambda: _warn_about_history(signing))
         click.get_current_context().call_on_close(
             lambda: _settle_invitations_on_exit(signing, folder)
         )
         click.get_current_context().call_on_close(lambda: _warn_about_unreached_folders(signing))
     return signing
+
+
+def _warn_about_history(signing: SigningSession) -> None:
+    """Warn if superseded rosters could not be packed, which slows down later commands."""
+    if signing.history_error is not None:
+        reason = output.sanitize_line(str(signing.history_error))
+        output.print_note(f"peer: could not compact the roster history: {reason}")
 
 
 def _warn_about_unreached_folders(signing: SigningSession) -> None:

@@ -273,7 +273,13 @@ def _fetch_announced_documents(
     """Fetch the documents that unknown heads name, and record any that are being withheld."""
     report.problems += refresh.read_shared_documents(peer, [verified.head for verified in unknown])
     stored_digests = peer.home.documents.get_digests()
-    missing = [verified for verified in unknown if verified.head.hash not in stored_digests]
+    # An announced roster may have been packed in favour of one that has just been read.
+    missing = [
+        verified
+        for verified in unknown
+        if verified.head.hash not in stored_digests
+        and not withheld.is_superseded(peer, verified.head)
+    ]
     if missing and (over_quota := quotas.get_over_quota_paths(peer)):
         missing = [
             verified

@@ -115,7 +115,8 @@ def read_local_documents(peer: Context) -> list[str]:
             try:
                 _, file_problems, document = _ingest_bytes(peer, trust, path, loaders[path]())
             except HomeError as error:  # A steward's unreadable directory must not stop the peer.
-                file_problems = [str(error)]
+                was_packed = isinstance(error.__cause__, FileNotFoundError)
+                file_problems = [] if was_packed else [str(error)]
                 document = None
             round_problems += file_problems
             if document is not None:
@@ -291,6 +292,8 @@ def _ingest_file(peer: Context, trust: Trust, path: str) -> IngestResult:
     try:
         data = steward_documents.fetch_document(peer.share, path)
     except ShareError as error:
+        if isinstance(error, MissingError) and layout.parse_roster_version(path):
+            return 0, [], None  # A steward has packed it since the folder was listed.
         violation = to_rule_violation(error)
         if violation is not None:
             with peer.home.transaction(durable=False):

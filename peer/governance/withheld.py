@@ -68,7 +68,7 @@ def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[V
             head = _verify_head(peer, value)
         except (RuleError, KeyError, TypeError):
             continue  # A head without a valid steward signature proves nothing.
-        if not _is_superseded(peer, head):
+        if not is_superseded(peer, head):
             unknown[head.hash] = VerifiedHead(head, canonical.encode(value))
     return list(unknown.values())
 
@@ -80,7 +80,7 @@ def _verify_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
     return verify_announced_head(value, get_authorization(peer).trust)
 
 
-def _is_superseded(peer: Context, head: DocumentHead) -> bool:
+def is_superseded(peer: Context, head: DocumentHead) -> bool:
     """Return whether the effective document is at least as new as the one that a head names."""
     if head.of == ORDER:
         return False

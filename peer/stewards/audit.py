@@ -6,14 +6,16 @@ decision names only by its hash.
 
 A document is listed if it verifies under any root in the chain, even if its signers have since lost
 their authority; its current state is shown next to it. Files that verify under no root and missing
-predecessors are reported as problems. Votes among peers are not included.
+predecessors are reported as problems. Packed rosters are verified like the others, in bounded
+memory. Votes among peers are not included, and nothing is written to the shared folder.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import chain
+from functools import lru_cache, partial
+from itertools import chain, groupby
 from typing import Any
 
 from peer.core.text import collapse_whitespace, format_timestamp
@@ -24,13 +26,23 @@ from peer.stewards.catalog import (
     list_former_trusts,
     signing_order_key,
 )
-from peer.stewards.describe import describe_new_version
+from peer.stewards.describe import collect_labels, describe_document, describe_new_version
+from peer.stewards.document_cache import DocumentCache, VerifiedDocuments
+from peer.stewards.history import decode_pack_at
 from peer.stewards.store import FolderArchive
 from peer.storage import Home, open_home_in
 from peer.storage.paths import Identity, list_identities
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError
-from soma_protocol.governance.documents import REVOCATION, Decision, Order, Revocation
-from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.governance.documents import (
+    REVOCATION,
+    ROSTER,
+    Decision,
+    Order,
+    Revocation,
+    Roster,
+)
+from soma_protocol.governance.effective import RUN_EFFECT, is_authorized
+from soma_protocol.governance.history_pack import HistoryPack
 from soma_protocol.governance.request import get_policy_kind, parse_request
 from soma_protocol.governance.trust import StewardBody, Trust, find_authorization_error
 from soma_protocol.governance.verify import StewardDocument, verify_document
@@ -39,8 +51,10 @@ from soma_protocol.page import ALL
 from soma_protocol.records import record
 from soma_registry import layout, steward_documents
 from soma_registry.interface import Share
+from soma_registry.read_only import ReadOnlyShare
 
 OpenHomes = Sequence[tuple[Home, Identity]]
+_MAX_OPEN_PACKS = 4
 
 
 @record
@@ -92,38 +106,153 @@ def read_history(
     Raises:
         ShareError: The shared folder cannot be read or belongs to another network.
     """
-    _, first_root = verify_network_marker(steward_documents.fetch_marker(share), network)
+    share = ReadOnlyShare(share)
+    cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), network)
     catalog = build_catalog((), share, first_root, now_ms)
     trusts = list_former_trusts(catalog.documents, catalog.effective)
-    by_digest = {first_root.digest: first_root}
-    problems = []
+    reader = _HistoryReader(share, trusts)
+    reader.add_file(lambda: first_root.data)
     paths = list(steward_documents.iter_document_paths(share))
-    for path in paths:
-        try:
-            document = _verify_under_any_root(steward_documents.fetch_document(share, path), trusts)
-        except (RuleError, ShareError) as error:
-            problems.append(f"{path}: {error}")
-            continue
-        if _get_path(document) == path:
-            by_digest[document.digest] = document
-        else:
-            problems.append(
-                f"{path}: the file is a copy of {_get_path(document)} under another name"
-            )
-    problems += [
-        *_find_missing_predecessors(by_digest),
+    problems = [
+        *reader.read_documents(paths),
+        *reader.read_packs(),
+        *reader.find_gaps(cluster),
+        *reader.find_rollbacks(catalog),
         *_find_deleted_documents(
-            paths, share, first_root, now_ms, [*archived, *_read_home_documents(homes)]
+            paths, share, first_root, now_ms, chain(archived, _read_home_documents(homes))
         ),
     ]
-    documents = sorted(
-        by_digest.values(), key=lambda entry: (entry.body.at, signing_order_key(entry))
-    )
     names = {key: name for trust in trusts for key, name in _list_steward_names(trust)}
     subjects = dict(chain.from_iterable(describe_decision_subjects(*entry) for entry in homes))
-    return AuditHistory(
-        [_format_row(entry, catalog, names, subjects, documents) for entry in documents], problems
+    rows = {
+        (document.body.at, signing_order_key(document)): _format_row(
+            document, catalog, names, subjects, lines
+        )
+        for document, lines in _describe_documents(reader.documents, subjects)
+    }
+    return AuditHistory([rows[key] for key in sorted(rows)], problems)
+
+
+class _HistoryReader:
+    """A collector of the documents in a shared folder that verify under any root."""
+
+    def __init__(self, share: Share, trusts: Sequence[Trust]) -> None:
+        self.documents = VerifiedDocuments(DocumentCache())
+        self._share = share
+        self._trusts = trusts
+        self._predecessors: dict[str, str] = {}
+        self._load_pack = lru_cache(maxsize=_MAX_OPEN_PACKS)(self._fetch_pack)
+
+    def add_file(
+        self, load: Callable[[], bytes], path: str | None = None, *, is_packed: bool = False
+    ) -> None:
+        """Verify a file and add it to `documents`.
+
+        Args:
+            load: Returns the file's content, now and whenever it is needed again.
+            path: The file's path, if it has one.
+            is_packed: Whether the file comes from a pack.
+
+        Raises:
+            RuleError: The file is invalid or misplaced.
+        """
+        data = load()
+        document, trust = _verify_under_any_root(data, self._trusts)
+        if is_packed and document.type != ROSTER:
+            raise RuleError("HIST-1", "the pack contains a document that is not a roster")
+        if path not in (None, _get_path(document)):
+            raise RuleError(
+                "AUTH-13", f"the file is a copy of {_get_path(document)} under another name"
+            )
+        if is_packed and document.digest in self.documents:
+            return
+        file = self.documents.cache.add(data, load)
+        assert file is not None
+        self.documents.put(document, file, trust)
+        if (prev := getattr(document.body, "prev", None)) is not None:
+            self._predecessors[document.digest] = prev
+
+    def read_documents(self, paths: Iterable[str]) -> Iterator[str]:
+        """Add the files at these paths, and yield a problem for each invalid one."""
+        for path in paths:
+            try:
+                self.add_file(partial(steward_documents.fetch_document, self._share, path), path)
+            except (RuleError, ShareError) as error:
+                yield f"{path}: {error}"
+
+    def read_packs(self) -> Iterator[str]:
+        """Add the rosters of every pack, and yield a problem for each invalid pack or roster."""
+        for path in steward_documents.iter_pack_paths(self._share):
+            try:
+                count = len(self._load_pack(path).files)
+            except (RuleError, ShareError) as error:
+                yield f"{path}: {error}"
+                continue
+            for index in range(count):
+                try:
+                    self.add_file(partial(self._extract_file, path, index), is_packed=True)
+                except RuleError as error:
+                    yield f"{path}, file {index + 1}: {error}"
+
+    def _fetch_pack(self, path: str) -> HistoryPack:
+        return decode_pack_at(steward_documents.fetch_pack(self._share, path), path)
+
+    def _extract_file(self, path: str, index: int) -> bytes:
+        return self._load_pack(path).extract_file(index)
+
+    def find_gaps(self, cluster: str) -> Iterator[str]:
+        """Yield a problem for each document whose previous version is missing."""
+        for digest, prev in self._predecessors.items():
+            summary = self.documents.get_entry(digest).summary
+            # The history of another cluster's roster is in that cluster's folder.
+            if prev not in self.documents and (summary.type != ROSTER or summary.scope == cluster):
+                path = layout.document_path(summary.type, summary.number, digest)
+                yield f"the version before {path} ({prev[:8]}…) is missing from the shared folder"
+
+    def find_rollbacks(self, catalog: DocumentCatalog) -> Iterator[str]:
+        """Yield a problem for each cluster whose newest valid roster is only in a pack."""
+        scopes = set[str]()
+        for summary in self.documents.list_summaries():
+            if summary.type != ROSTER or summary.scope in scopes or catalog.trust.expired:
+                continue
+            newest = catalog.get_effective(ROSTER, summary.scope)
+            is_newer = newest is None or summary.number > newest.number
+            if is_newer and is_authorized(summary, catalog.trust):
+                scopes.add(summary.scope)
+                yield (
+                    f"the latest rosters of {summary.scope} are missing from the shared folder; "
+                    "any peer that has the current one restores it on its next tick"
+                )
+
+
+def _describe_documents(
+    documents: VerifiedDocuments, subjects: dict[str, str]
+) -> Iterator[tuple[StewardDocument, list[str]]]:
+    """Yield each document with its description, parsing each roster only once."""
+    summaries = sorted(
+        documents.list_summaries(), key=lambda entry: (entry.scope, entry.number, entry.digest)
     )
+    others = [documents[entry.digest] for entry in summaries if entry.type != ROSTER]
+    revoked = {entry.body.key for entry in others if isinstance(entry.body, Revocation)}
+    owners: dict[str, str] = {}
+    previous: Roster | None = None
+    rosters = (entry for entry in summaries if entry.type == ROSTER)
+    for (scope, _), group in groupby(rosters, lambda entry: (entry.scope, entry.number)):
+        base = previous if previous is not None and previous.cluster == scope else None
+        # The lowest digest comes last, because it is the base of the next version (AUTH-10).
+        for summary in reversed(list(group)):
+            document = documents[summary.digest]
+            assert isinstance(document.body, Roster)
+            previous = document.body
+            if revoked:
+                owners |= collect_labels(revoked, [document])
+            yield document, describe_document(document.body, base)
+    owners |= collect_labels(revoked, others)
+    for document in others:
+        if isinstance(document.body, Revocation):
+            yield document, describe_document(document.body, labels=owners)
+        else:
+            yield document, describe_new_version(document.body, others, labels=subjects)
 
 
 def describe_decision_subjects(home: Home, identity: Identity) -> Iterator[tuple[str, str]]:
@@ -177,28 +306,16 @@ def _get_path(document: StewardDocument) -> str:
     return layout.document_path(document.type, document.number, document.digest)
 
 
-def _verify_under_any_root(data: bytes, trusts: Iterable[Trust]) -> StewardDocument:
+def _verify_under_any_root(data: bytes, trusts: Iterable[Trust]) -> tuple[StewardDocument, Trust]:
     """Verify a document under the first root that accepts it, or raise the first root's error."""
     first_error: RuleError | None = None
     for trust in trusts:
         try:
-            return verify_document(data, trust)
+            return verify_document(data, trust), trust
         except RuleError as error:
             first_error = first_error or error
     assert first_error is not None
     raise first_error
-
-
-def _find_missing_predecessors(documents: dict[str, StewardDocument]) -> list[str]:
-    """Describe each document whose previous version is missing."""
-    return [
-        (
-            f"the version before {_get_path(document)} ({str(prev)[:8]}…)"
-            " is missing from the shared folder"
-        )
-        for document in documents.values()
-        if (prev := getattr(document.body, "prev", None)) is not None and prev not in documents
-    ]
 
 
 def _read_home_documents(homes: OpenHomes) -> Iterator[bytes]:
@@ -242,10 +359,9 @@ def _format_row(
     catalog: DocumentCatalog,
     names: dict[str, str],
     subjects: dict[str, str],
-    all_documents: list[StewardDocument],
+    lines: list[str],
 ) -> dict[str, Any]:
     """Return the JSON row that describes one document."""
-    lines = describe_new_version(document.body, all_documents, labels=subjects)
     subject = subjects.get(document.body.of) if isinstance(document.body, Decision) else None
     return {
         "at": format_timestamp(document.body.at),

@@ -187,6 +187,8 @@ def build_catalog(
     first_root: StewardDocument,
     now_ms: int,
     files: Iterable[bytes] = (),
+    *,
+    previous: DocumentCache | None = None,
 ) -> DocumentCatalog:
     """Verify all steward documents in an archive, the shared folder and extra files.
 
@@ -197,8 +199,9 @@ def build_catalog(
         first_root: Version 1 of the network's root.
         now_ms: The wall-clock time.
         files: Documents that arrived by other means, such as a USB stick.
+        previous: An earlier catalog's cache, so that unchanged rosters are not verified again.
     """
-    cache = DocumentCache()
+    cache = DocumentCache(previous)
     paths = iter(()) if share is None else steward_documents.iter_document_paths(share)
     root_file = cache.add(first_root.data)
     assert root_file is not None
@@ -236,11 +239,11 @@ def build_catalog(
         for file in archived_files.values()
         if not _add_if_valid(documents, file, effective.trust)
     ]:
-        _add_if_formerly_valid(documents, file, former_trusts)
+        add_if_formerly_valid(documents, file, former_trusts)
     confirmed = documents.keys() | set()
     for file in new_files:
         if file.is_halt:  # Peers that saw a halt obey it even after its signer lost authority.
-            _add_if_formerly_valid(documents, file, former_trusts)
+            add_if_formerly_valid(documents, file, former_trusts)
     effective = _compute_effective(documents, first_root.digest, now_ms)
     part_files = (
         ()
@@ -301,7 +304,7 @@ def _add_next_trust_documents(
         if valid and file.rank != rank:
             break
         try:
-            document = verify_document(documents.cache.read(file.key), trust)
+            document = documents.cache.verify(file.key, trust)
         except RuleError:
             continue  # Peers quarantine and report invalid files; a steward only skips them.
         rank = file.rank
@@ -321,7 +324,7 @@ def _add_next_trust_documents(
 def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) -> bool:
     """Return whether a file verifies, and add it unless a copy has at least as many signatures."""
     try:
-        document = verify_document(documents.cache.read(file.key), trust)
+        document = documents.cache.verify(file.key, trust)
     except RuleError:
         return False
     existing = documents.get_entry(document.digest) if document.digest in documents else None
@@ -330,15 +333,21 @@ def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) 
     return True
 
 
-def _add_if_formerly_valid(
+def add_if_formerly_valid(
     documents: VerifiedDocuments, file: CachedFile, former_trusts: Iterable[Trust]
 ) -> None:
-    """Add a document that verifies under an earlier trust, unless a copy is already present."""
+    """Add a document that verifies under an earlier trust, unless a copy is already present.
+
+    Args:
+        documents: The mapping to add to.
+        file: A file in its cache.
+        former_trusts: The result of `list_former_trusts`.
+    """
     if file.digest in documents:
         return
     for trust in former_trusts:
         with suppress(RuleError):
-            document = verify_document(documents.cache.read(file.key), trust)
+            document = documents.cache.verify(file.key, trust)
             documents.put(document, file, trust)
             return
 

@@ -267,6 +267,7 @@ def assemble_ready_documents(signing: SigningSession) -> list[str]:
             # invalid.
             ready = [part for part in ready if not _is_already_valid(part, catalog)]
         if not ready:
+            signing.compact_history(catalog)
             return digests
         for part in ready:
             signing.publish([part], catalog, catalog.trust)

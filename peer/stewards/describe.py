@@ -43,6 +43,7 @@ from soma_protocol.governance.trust import StewardBody, get_document_scope
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.messages import BODY_TYPES_BY_KIND
 from soma_protocol.names import are_confusable, describe_scope
+from soma_protocol.records import replace
 from soma_protocol.signing import compute_fingerprint, format_fingerprint
 
 WARNING: Final = "WARNING: "
@@ -134,22 +135,34 @@ def describe_document(
     if isinstance(body, Revocation | Order | Decision):
         return _describe_unversioned(body, labels or {})
     title = format_title(body)
-    statements = _index_statements(body)
     if previous is None:
         # The first root has nothing to be compared with, so it needs no warnings.
         is_first_root = isinstance(body, Root) and body.version == 1
         lines = [
             f"{_get_warning_prefix(statement, None) * (not is_first_root)}{statement}"
-            for statement in statements.values()
+            for statement in _index_statements(body).values()
         ]
         return [title, *(lines or ["the document is empty"]), *_warn_about_unknown_terms(body)]
+    new, old = _drop_unchanged_members(body, previous)
     lines = [
-        *_diff_statements(statements, _index_statements(previous)),
+        *_diff_statements(_index_statements(new), _index_statements(old)),
         *_warn_about_unknown_terms(body),
         *_warn_about_relaxed_rules(body, previous),
     ]
     lines += _warn_about_similar_names(body, previous)
     return [title, *(lines or [f"no changes from version {getattr(previous, 'version', 0)}"])]
+
+
+def _drop_unchanged_members(new: StewardBody, old: StewardBody) -> tuple[StewardBody, StewardBody]:
+    """Remove the members that two rosters share, because formatting their keys is slow."""
+    if not (isinstance(new, Roster) and isinstance(old, Roster)):
+        return new, old
+    before = {member.name: member for member in old.members}
+    same = {member.name for member in new.members if before.get(member.name) == member}
+    return (
+        replace(new, members=tuple(member for member in new.members if member.name not in same)),
+        replace(old, members=tuple(member for member in old.members if member.name not in same)),
+    )
 
 
 def describe_new_version(
@@ -177,13 +190,13 @@ def describe_new_version(
     previous = min(earlier, key=lambda document: (-document.number, document.digest), default=None)
     match body:
         case Revocation(key=key):
-            labels = _collect_labels({key}, chain(documents, extra_documents))
+            labels = collect_labels({key}, chain(documents, extra_documents))
         case Order(lifts=lifts) if lifts:
-            labels = _collect_labels(set(lifts), chain(documents, extra_documents))
+            labels = collect_labels(set(lifts), chain(documents, extra_documents))
     return describe_document(body, previous.body if previous else None, labels)
 
 
-def _collect_labels(wanted: set[str], documents: Iterable[StewardDocument]) -> dict[str, str]:
+def collect_labels(wanted: set[str], documents: Iterable[StewardDocument]) -> dict[str, str]:
     """Look up readable names for some keys and digests in the documents."""
     labels: dict[str, str] = {}
     for document in documents:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
-from soma_protocol.governance.documents import ORDER
+from soma_protocol.governance.documents import ORDER, ROSTER
 from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES, StoredDocument
 from soma_protocol.governance.trust import BODY_TYPES, STOP_ACTIONS, Trust
 from soma_protocol.governance.verify import StewardDocument, verify_document
@@ -22,6 +22,7 @@ from soma_protocol.governance.verify import StewardDocument, verify_document
 # A parsed document takes about six times its encoded size.
 MAX_CACHED_BYTES = 8 * 1024 * 1024
 MAX_PARSED_BYTES = 4 * 1024 * 1024
+_MAX_ROSTER_BYTES = 2 * 1024 * 1024
 
 Reloader = Callable[[], bytes]
 
@@ -32,10 +33,11 @@ class CachedFile(NamedTuple):
     Attributes:
         key: The SHA-256 of the file.
         rank: The position of its type in `TRUST_DOCUMENT_TYPES`; other types rank last.
-        version: The claimed version if it changes trust, otherwise 0.
+        version: The claimed version, or 0.
         digest: The claimed document digest.
         is_halt: Whether it claims to be a halt or a pause.
         size: The file size in bytes.
+        is_roster: Whether it claims to be a roster.
     """
 
     key: bytes
@@ -44,6 +46,7 @@ class CachedFile(NamedTuple):
     digest: str
     is_halt: bool
     size: int
+    is_roster: bool
 
     @property
     def changes_trust(self) -> bool:
@@ -54,7 +57,13 @@ class CachedFile(NamedTuple):
 class DocumentCache:
     """A size-limited, deduplicating cache of the bytes of steward document files."""
 
-    def __init__(self) -> None:
+    def __init__(self, previous: DocumentCache | None = None) -> None:
+        """Create a cache without files, which reuses the work that `previous` did on equal ones."""
+        self._metadata: dict[bytes, CachedFile] = {}
+        self._previous_metadata: dict[bytes, CachedFile] = previous._metadata if previous else {}
+        self._rosters: dict[tuple[bytes, Trust], StewardDocument] = (
+            previous._rosters if previous else {}
+        )
         self._contents: dict[bytes, bytes] = {}
         self._reloaders: dict[bytes, Reloader] = {}
         self._size = 0
@@ -67,15 +76,33 @@ class DocumentCache:
             reload: A function that reads the file again. Without one, the bytes always stay in
                 memory.
         """
-        file = _read_unverified_metadata(data)
-        if file is None or file.key in self._contents or file.key in self._reloaders:
-            return file
+        key = sha256(data).digest()
+        if key in self._metadata:
+            return self._metadata[key]
+        file = self._previous_metadata.get(key) or _read_unverified_metadata(data, key)
+        if file is None:
+            return None
+        self._metadata[key] = file
         if reload is not None and self._size + len(data) > MAX_CACHED_BYTES:
             self._reloaders[file.key] = reload
         else:
             self._contents[file.key] = data
             self._size += len(data)
         return file
+
+    def verify(self, key: bytes, trust: Trust) -> StewardDocument:
+        """Verify the file with this SHA-256, remembering the result for the last few rosters.
+
+        Raises:
+            RuleError: The file is not a valid document under `trust`.
+            ShareUnavailableError: The file has changed or disappeared since it was added.
+        """
+        document = self._rosters.get((key, trust)) or verify_document(self.read(key), trust)
+        if document.type == ROSTER:
+            self._rosters[key, trust] = document
+            while sum(len(roster.data) for roster in self._rosters.values()) > _MAX_ROSTER_BYTES:
+                del self._rosters[next(iter(self._rosters))]
+        return document
 
     def read(self, key: bytes) -> bytes:
         """Return the bytes of the file with this SHA-256, reading it again if necessary.
@@ -98,7 +125,7 @@ class DocumentCache:
         return data
 
 
-def _read_unverified_metadata(data: bytes) -> CachedFile | None:
+def _read_unverified_metadata(data: bytes, key: bytes) -> CachedFile | None:
     """Extract a file's claimed metadata, or return None if it is not a steward document."""
     try:
         value = canonical.decode(data)
@@ -112,12 +139,13 @@ def _read_unverified_metadata(data: bytes) -> CachedFile | None:
         return None
     changes_trust = type_ in TRUST_DOCUMENT_TYPES
     return CachedFile(
-        sha256(data).digest(),
+        key,
         TRUST_DOCUMENT_TYPES.index(type_) if changes_trust else len(TRUST_DOCUMENT_TYPES),
-        version if changes_trust and isinstance(version, int) else 0,
+        version if isinstance(version, int) else 0,
         digest if isinstance(digest, str) else "",
         type_ == ORDER and signed.get("order") in STOP_ACTIONS,
         len(data),
+        type_ == ROSTER,
     )
 
 
@@ -161,7 +189,7 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         document = self._parsed.get(digest)
         if document is None:
             entry = self._entries[digest]
-            document = verify_document(self.cache.read(entry.file.key), entry.trust)
+            document = self.cache.verify(entry.file.key, entry.trust)
         return document
 
     def __iter__(self) -> Iterator[str]:
@@ -176,6 +204,18 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
     def get_entry(self, digest: str) -> DocumentEntry:
         """Return a document's summary and source file without parsing the document."""
         return self._entries[digest]
+
+    def read_file(self, digest: str) -> bytes:
+        """Return a document's bytes without parsing them."""
+        return self.cache.read(self._entries[digest].file.key)
+
+    def select_type(self, type_: str) -> VerifiedDocuments:
+        """Return a separate mapping with the documents of one type."""
+        selected = VerifiedDocuments(self.cache)
+        selected._entries = {
+            digest: entry for digest, entry in self._entries.items() if entry.summary.type == type_
+        }
+        return selected
 
     def get_files_verified_under(self, trust: Trust) -> set[bytes]:
         """Return the SHA-256 of each file verified under exactly these signing permissions."""

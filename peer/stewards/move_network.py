@@ -91,11 +91,11 @@ def list_unmoved_members(share: Share, roster: Roster, earlier: Iterable[Roster]
     Args:
         share: The current shared folder.
         roster: The effective roster.
-        earlier: The earlier rosters, newest first.
+        earlier: The earlier rosters, newest first. The two around the move are never pruned.
     """
     moved_in_version = roster.version
     for previous in earlier:
-        if previous.cluster == roster.cluster and previous.version == moved_in_version - 1:
+        if previous.cluster == roster.cluster and previous.version < moved_in_version:
             if previous.share != roster.share:
                 break
             moved_in_version = previous.version

@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
+from math import inf
 from typing import TypeVar
 
 from peer.core.clock import Clock, Entropy
@@ -19,8 +20,10 @@ from peer.core.shared_folder import call_with_timeout, open_share
 from peer.governance.quotas import StewardQuota
 from peer.governance.relocation import find_new_location, relocate_stewards
 from peer.governance.verify_documents import verify_network_marker
+from peer.stewards import history
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.describe import WARNING, describe_new_version, format_title
+from peer.stewards.document_cache import DocumentCache
 from peer.stewards.reissue import MAX_VERSION, is_signed_by_stolen_key
 from peer.stewards.store import DocumentArchive, load_first_root
 from peer.storage.paths import Identity
@@ -36,7 +39,7 @@ from soma_protocol.errors import (
     WrongShareError,
 )
 from soma_protocol.governance import verify
-from soma_protocol.governance.documents import ORDER, ROSTER, Roster
+from soma_protocol.governance.documents import ORDER, ROSTER, Charter, Roster
 from soma_protocol.governance.effective import find_voting_dependencies
 from soma_protocol.governance.trust import StewardBody, Trust, find_authorization_error
 from soma_protocol.governance.verify import (
@@ -72,6 +75,7 @@ class SigningSession:
             obey them at once and publish them when the folder is back.
         is_offline: Whether the last document may not have reached the cluster's shared folder.
         unreachable_locations: Former shared folders to which an order could not be copied.
+        history_error: The reason why the roster history could not be compacted, if any.
     """
 
     home: str
@@ -86,6 +90,8 @@ class SigningSession:
     allow_offline: bool = False
     is_offline: bool = field(default=False, init=False)
     unreachable_locations: set[str] = field(default_factory=set, init=False)
+    history_error: ShareError | HomeError | None = field(default=None, init=False)
+    _cache: DocumentCache | None = field(default=None, init=False, repr=False)
     # Current or new locations whose marker could not be verified.
     _unverified_locations: set[str] = field(default_factory=set, init=False, repr=False)
     # The last document published, and one signed concurrently with the same version.
@@ -178,7 +184,11 @@ class SigningSession:
             share = None
             first_root = load_first_root(self.archive, self.identity.network)
         archived = self.archive.read_all()
-        return build_catalog(archived, share, first_root, self.clock.wall_ms(), self.files)
+        catalog = build_catalog(
+            archived, share, first_root, self.clock.wall_ms(), self.files, previous=self._cache
+        )
+        self._cache = catalog.cache
+        return catalog
 
     def _read_marker(self) -> bytes:
         """Read the marker, restoring it if it was deleted but the first root is still there."""
@@ -213,6 +223,22 @@ class SigningSession:
                 document = documents[digest]
                 if not steward_documents.is_published(self.share, document):
                     steward_documents.publish_document(self.share, document)
+        history.copy_packs(self.archive, None, self.identity.cluster, self.share)
+
+    def compact_history(self, before: DocumentCatalog) -> None:
+        """Pack superseded rosters after signing, given the catalog from before it.
+
+        The signed document is already in effect, so a failure is only kept in `history_error`.
+        """
+        if self.is_offline:
+            return
+        cluster = self.identity.cluster
+        try:
+            history.unpack_voting_rosters(before, self.archive, self.share, cluster)
+            if history.has_long_history(before):
+                history.compact_rosters(self._read_catalog(), self.archive, self.share, cluster)
+        except (ShareError, HomeError) as error:
+            self.history_error = error
 
     def retry_on_conflict(self, attempt: Callable[[], tuple[T, bool]]) -> tuple[T, bool]:
         """Run a signing step, repeating it if another machine signed the same version concurrently.
@@ -240,15 +266,20 @@ class SigningSession:
         )
 
     def _detect_conflict(self) -> bool:
-        """Return whether another valid document has the same version as the last one published."""
+        """Return whether another valid document may have displaced the last one published."""
         published = self._last_published
         if published is None or not published.number:
             return False
         path = layout.document_path(published.type, published.number, published.digest)
         prefix = path.removesuffix(f"{published.digest[:8]}.json")
+        # A conflicting roster may have been packed once two later versions exist.
+        packed_from = published.number + 2 if published.type == ROSTER else inf
         try:
-            names = steward_documents.iter_document_paths(self.share)
-            if not any(name.startswith(prefix) and name != path for name in names):
+            if not any(
+                (name.startswith(prefix) and name != path)
+                or layout.parse_roster_version(name) >= packed_from
+                for name in steward_documents.iter_document_paths(self.share)
+            ):
                 return False
         except ShareError:  # The document is published anyway, and peers report conflicts too.
             return False
@@ -266,7 +297,9 @@ class SigningSession:
             ),
             None,
         )
-        return self._conflicting is not None
+        effective = catalog.get_effective(published.type, published.scope)
+        is_overtaken = effective is not None and effective.number >= packed_from
+        return is_overtaken or self._conflicting is not None
 
     def get_base_document(
         self, catalog: DocumentCatalog, type_: str, scope: str
@@ -341,6 +374,7 @@ class SigningSession:
                 waiting_errors.append(error)
         if waiting_errors:
             raise waiting_errors[0]
+        self.compact_history(catalog)
         return published
 
     def preview(
@@ -444,6 +478,10 @@ class SigningSession:
             document = verify_document(merged.data, catalog.trust)
         except RuleError as error:
             raise HumanNeededError(f"peers would reject this document: {error.reason}") from error
+        if isinstance(document.body, Charter):
+            history.unpack_voting_rosters(
+                catalog, self.archive, self.share, self.identity.cluster, document.body
+            )
         # Publish before archiving, so that a document that never reached the shared folder counts
         # as unsigned.
         self.is_offline = bool(self._unverified_locations)
@@ -561,7 +599,11 @@ def load_current_roster(signing: SigningSession) -> StewardDocument:
 def _get_current_roster(signing: SigningSession, catalog: DocumentCatalog) -> StewardDocument:
     """Return the cluster's roster from a catalog, or raise NotFoundError."""
     cluster = signing.identity.cluster
-    roster = signing.get_base_document(catalog, ROSTER, cluster)
+    return require_roster(signing.get_base_document(catalog, ROSTER, cluster), cluster)
+
+
+def require_roster(roster: StewardDocument | None, cluster: str) -> StewardDocument:
+    """Return a cluster's roster, or raise NotFoundError if it is None."""
     if roster is None:
         raise NotFoundError(
             f"the roster of {cluster} is missing from the shared folder; restore the charter/ "

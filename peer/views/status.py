@@ -27,7 +27,7 @@ from peer.knowledge.mentoring.relations import get_mentoring_status
 from peer.mail.mailbox import POLL_TIMEOUT_S
 from peer.sessions.presence import list_cluster_sessions
 from peer.stewards.applicants import Applicant, list_applicants
-from peer.stewards.catalog import build_catalog
+from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.charters import list_charters
 from peer.stewards.confirmations import collect_confirmations, describe_confirmations
 from peer.stewards.cosigning import list_pending_documents
@@ -35,7 +35,7 @@ from peer.stewards.decisions import list_incoming_request_notices
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.invitations import InvitationReminder, list_invitation_reminders
 from peer.stewards.move_network import list_unmoved_members
-from peer.stewards.signing import SigningSession, load_current_roster
+from peer.stewards.signing import SigningSession, require_roster
 from peer.stewards.squads import describe_squads
 from peer.stewards.store import FolderArchive, load_first_root
 from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed_halts
@@ -472,13 +472,24 @@ def describe_network_for_steward(signing: SigningSession) -> Row:
     The data comes from the shared folder and the steward's archive of signed documents.
     """
     catalog = signing.load_catalog()
-    current = load_current_roster(signing)
+    return describe_shared_folder(signing.identity, signing.share, catalog)
+
+
+def describe_shared_folder(identity: Identity, share: Share, catalog: DocumentCatalog) -> Row:
+    """Describe a network's current state from its shared folder, without needing a home.
+
+    Args:
+        identity: The reader, which names the network and the cluster.
+        share: The shared folder.
+        catalog: Its verified documents.
+    """
+    current = require_roster(catalog.get_effective(ROSTER, identity.cluster), identity.cluster)
     assert isinstance(current.body, Roster)
     members = authorization.apply_revocations(catalog.trust, current.body)
     halts = catalog.effective.halts
     scopes = {digest: halt.scope for digest, halt in halts.items()}
     scopes |= {document.digest: "*" for document in catalog.documents.iter_by_type(REVOCATION)}
-    confirmations = collect_confirmations(signing.share, signing.identity.cluster, members, scopes)
+    confirmations = collect_confirmations(share, identity.cluster, members, scopes)
     halt_rows = [
         format_halt_row(halt) | confirmations[digest].to_json() for digest, halt in halts.items()
     ]
@@ -488,18 +499,16 @@ def describe_network_for_steward(signing: SigningSession) -> Row:
         if isinstance(document.body, Revocation)
     ]
     summary = _describe_network(
-        signing.identity, catalog.trust, members, list_charters(catalog), halt_rows, revoked
+        identity, catalog.trust, members, list_charters(catalog), halt_rows, revoked
     )
-    applicants = list_applicants(signing.share, signing.identity, members)
+    applicants = list_applicants(share, identity, members)
     documents = sorted(catalog.documents.list_summaries(), key=lambda document: -document.number)
     bodies = (
         catalog.documents[document.digest].body for document in documents if document.type == ROSTER
     )
     old_rosters = (body for body in bodies if isinstance(body, Roster))
     return summary | {
-        "behind": list_unmoved_members(signing.share, members, old_rosters)
-        if members.share
-        else None,
+        "behind": list_unmoved_members(share, members, old_rosters) if members.share else None,
         "waiting": [
             {
                 "name": applicant.name,

@@ -10,6 +10,8 @@ page_items_max = 4_096
 item_bytes_max = 64 * 1024
 document_bytes_max = 64 * 1024  # heartbeat, receipt, card
 steward_bytes_max = 1024 * 1024  # root, charter, roster, order
+pack_bytes_max = 8 * 1024 * 1024  # A pack of superseded rosters, compressed or not.
+pack_files_max = 128
 
 # Canonical JSON. The largest integer every JSON implementation keeps exactly (RFC 8785 §3.2.2.3).
 int_abs_max = 2**53 - 1

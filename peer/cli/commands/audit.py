@@ -8,6 +8,7 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.cli.visitors import open_as_visitor
 from peer.core.clock import SystemClock
 from peer.core.shared_folder import open_share
 from peer.core.text import format_count, format_minute
@@ -23,7 +24,9 @@ _STATE_LABELS = {"in force": "in effect", "unsure": "unconfirmed"}
 
 
 @click.command(
-    epilog=output.format_examples("peer audit", "peer audit --details", "peer audit --json")
+    epilog=output.format_examples(
+        "peer audit", "peer audit --details", "peer audit --network DIR --json"
+    )
 )
 @click.option("--details", is_flag=True, help="Show the full content of each document")
 @common_options
@@ -33,14 +36,20 @@ def command(invocation: Invocation, details: bool) -> None:
     The documents are read from the shared folder. This home's records are used to describe
     approvals and to detect missing documents. Exits with 1 if a signature is invalid or a document
     is missing. Times come from the signers' clocks.
+
+    With --network, anyone who can read the folder can audit it without joining.
     """
-    _, _, identity = invocation.find_network_identity()
-    clock = SystemClock()
-    share = open_share(identity.share, identity.name, home=invocation.home)
-    with open_network_homes(invocation.home, identity.network) as homes:
-        archived = read_steward_archives(invocation.home, identity.network)
-        history = read_history(share, identity.network, clock.wall_ms(), homes, archived)
-    value = {"history": history.rows, "problems": history.problems}
+    now_ms = SystemClock().wall_ms()
+    if visited := open_as_visitor(invocation):
+        identity = visited.identity
+        history = read_history(visited.share, identity.network, now_ms)
+    else:
+        _, _, identity = invocation.find_network_identity()
+        share = open_share(identity.share, identity.name, home=invocation.home)
+        with open_network_homes(invocation.home, identity.network) as homes:
+            archived = read_steward_archives(invocation.home, identity.network)
+            history = read_history(share, identity.network, now_ms, homes, archived)
+    value = {"network": identity.network, "history": history.rows, "problems": history.problems}
     output.print_result(invocation, value, lambda: _format_history(history, details))
     if history.problems:
         raise click.exceptions.Exit(1)

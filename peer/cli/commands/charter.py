@@ -103,7 +103,7 @@ def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
     charters, resolved_scope = load_charters(invocation, _resolve_draft_scope(draft, scope))
     current = next((charter for charter in charters if charter.scope == resolved_scope), None)
     comparison = compare_charters(
-        draft, current, invocation.find_network_identity()[2].network, resolved_scope
+        draft, current, invocation.find_reader_identity().network, resolved_scope
     )
     output.print_result(invocation, comparison, lambda: _format_diff(comparison))
 

@@ -152,7 +152,8 @@ def _format_next_steps(summary: dict[str, Any], invocation: Invocation) -> Itera
 def show_network(invocation: Invocation) -> None:
     """Show the stewards, goals, members and halts of a network.
 
-    A steward's home reads the shared folder. A peer's home shows the state of its last tick.
+    A steward's home reads the shared folder. A peer's home shows the state of its last tick. With
+    --network, anyone who can read the folder can view it without joining.
     """
     summary = load_network_summary(invocation)
     output.print_result(invocation, summary, lambda: _format_network(summary))

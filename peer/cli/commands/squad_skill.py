@@ -125,7 +125,7 @@ def show_skill(invocation: Invocation, squad: str, skill_name: str) -> None:
 
 def _load_skills(invocation: Invocation) -> list[SquadSkill]:
     charters, _ = load_charters(invocation, None, applicable_only=True)
-    cluster = invocation.find_network_identity()[2].cluster
+    cluster = invocation.find_reader_identity().cluster
     return [
         skill for charter in charters if charter.scope == cluster for skill in charter.skills or ()
     ]
