@@ -102,10 +102,28 @@ class DocumentStore:
         )
         return [StoredDocument(*row) for row in rows]
 
-    def list_metadata(self) -> list[StoredDocument]:
-        """Return all stored documents with an empty `data` field."""
-        rows = self._db.read("SELECT digest, type, scope, number, x'', keys FROM document")
+    def list_by_version(self, type_: str, scope: str, number: int) -> list[StoredDocument]:
+        """Return the documents that share one version, in order of digest.
+
+        Args:
+            type_: The document type.
+            scope: The exact scope.
+            number: The version.
+        """
+        rows = self._db.read(
+            "SELECT digest, type, scope, number, data, keys FROM document"
+            " WHERE type = ? AND scope = ? AND number = ? ORDER BY digest",
+            type_,
+            scope,
+            number,
+        )
         return [StoredDocument(*row) for row in rows]
+
+    def list_metadata(self) -> list[StoredDocument]:
+        """Return all stored documents with an empty `data` field, in order of digest."""
+        rows = self._db.read("SELECT digest, type, scope, number, x'', keys FROM document")
+        # Sorting in SQL would scan the table, with every roster, instead of its index.
+        return [StoredDocument(*row) for row in sorted(rows, key=lambda row: row[0])]
 
     def list_signers_and_sizes(self, types: Iterable[str]) -> list[tuple[str, int]]:
         """Return the signing keys and the size in bytes of every document of these types."""

@@ -78,8 +78,7 @@ def _load_electors(peer: Context, version: int) -> Electorate | None:
     # Documents with the same version are listed in order of digest.
     candidates = [
         (parse_stored_body(Roster, stored.data), stored)
-        for stored in peer.home.documents.list_by_type(ROSTER)
-        if (stored.scope, stored.number) == (cluster, version)
+        for stored in peer.home.documents.list_by_version(ROSTER, cluster, version)
     ]
     authorized = (
         (body, stored)
