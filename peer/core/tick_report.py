@@ -31,6 +31,7 @@ class TickReport:
         human: A problem that only a person can resolve, if there is one.
         health: Builds the table of other members' health on demand, since most ticks do not need
             it.
+        linked: The reports of a bridge's other identities that need no further tick, by directory.
     """
 
     peer: str
@@ -47,6 +48,7 @@ class TickReport:
     problems: list[str] = field(default_factory=list)
     human: str | None = None
     health: Callable[[], list[dict[str, Any]]] = list
+    linked: dict[str, TickReport] = field(default_factory=dict)
 
     @property
     def peers(self) -> list[dict[str, Any]]:
@@ -72,4 +74,5 @@ class TickReport:
 
     def to_stored_json(self) -> dict[str, Any]:
         """Return the report as JSON without the health table, which is stored separately."""
-        return {name: getattr(self, name) for name in field_names(self) if name != "health"}
+        names = [name for name in field_names(self) if name not in ("health", "linked")]
+        return {name: getattr(self, name) for name in names}

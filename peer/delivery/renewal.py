@@ -23,7 +23,7 @@ from soma_protocol import limits
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, Relay
 from soma_protocol.page import ALL, Page
-from soma_protocol.relay import list_knowledge_items, verify_feed_relay
+from soma_protocol.relay import list_gossip_items, verify_feed_relay
 
 MAX_LASTING_BYTES = 64 * 1024 * 1024
 WARNING_PERCENT = 80
@@ -140,7 +140,7 @@ def _recover_relay(peer: Context, relay_id: str, relay: Relay) -> bool:
         page, source = verify_feed_relay(relay, member.roles if member else ())
     except RuleError:
         return False
-    items = list_knowledge_items(page)
+    items = list_gossip_items(page)
     ids = [item.id for item in items]
     day = peer.home.state.age_days
     peer.home.relays.record_forwarded(ids, page.header.key, relay_id, peer.address, source, day)

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.gossip.forward import get_forwarding_budget
+from peer.gossip.link import get_forwarding_budget, store_forwarded_alert
 from peer.governance.authorization import get_authorization
-from peer.governance.remote_members import fetch_missing_roster
+from peer.governance.remote_members import fetch_author_roster
 from peer.storage import ingest
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.errors import RuleError
-from soma_protocol.messages import Answer, Item, Relay
+from soma_protocol.messages import Alert, Answer, Item, Relay
 from soma_protocol.page import ALL
-from soma_protocol.relay import cluster_of, list_knowledge_items, verify_feed_relay
+from soma_protocol.relay import cluster_of, list_gossip_items, verify_feed_relay
 
 # Covers a week and a day, plus the month of feed pages that a new member reads at once.
 INGEST_BUDGET_DAYS = 38
 
 
 def ingest_relay(peer: Context, relay: Item) -> list[Item]:
-    """Verify a page that a bridge forwarded from another cluster, and return its new items.
+    """Verify a page that a bridge forwarded from another cluster, and return its new knowledge.
 
     `relay` is the bridge's wrapper around that page. Must be called inside a transaction.
 
@@ -33,15 +33,16 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     page, source = verify_feed_relay(relay.body, bridge.roles if bridge else ())
     items = [
         item
-        for item in list_knowledge_items(page)
+        for item in list_gossip_items(page)
         if cluster_of(item.head.author) != peer.identity.cluster
     ]
     day = peer.home.state.age_days
     forwarded_count = peer.home.relays.count_forwarded(sender, source, day - 7) + len(items)
     if forwarded_count > get_forwarding_budget(authorization, source, days=INGEST_BUDGET_DAYS):
         raise RuleError("LINK-12", f"bridge {sender} exceeded its forwarding budget for {source}")
-    if items:
-        fetch_missing_roster(peer, cluster_of(page.header.author), sender)
+    origin = cluster_of(page.header.author)
+    if items and not peer.should_skip_poll(f"roster:{origin}:{sender}"):
+        fetch_author_roster(peer, origin, sender)
     ids = [item.id for item in items]
     stored = peer.home.knowledge.get_many(ids)
     seen_ids = peer.home.relays.filter_seen(ids)
@@ -54,7 +55,9 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     for item in new_items:
         if isinstance(item.body, Answer) and item.head.re and peer.home.sent.is_local(item.head.re):
             peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms())
-    return new_items
+        elif isinstance(item.body, Alert):
+            store_forwarded_alert(peer, item, sender)
+    return [item for item in new_items if not isinstance(item.body, Alert)]
 
 
 def convert_answers_to_broadcasts(effects: list[Effect]) -> list[Effect]:

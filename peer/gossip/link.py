@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cached_property
 from typing import NamedTuple
 
 from peer.core.context import Context, open_peer
+from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.governance import policy
-from peer.governance.authorization import get_authorization
-from peer.governance.remote_members import fetch_missing_roster
+from peer.governance.authorization import Authorization, get_authorization
+from peer.governance.muting import is_muted
+from peer.governance.refresh import refresh_documents
+from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
 from peer.storage import ingest
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.paths import get_home_root, list_identities
 from peer.storage.relays import ItemSource
 from soma_protocol import canonical, limits
-from soma_protocol.messages import Body, Item, ItemHead, build_item, item_hash
+from soma_protocol.errors import ShareError
+from soma_protocol.messages import Alert, Body, Item, ItemHead, build_item
 from soma_protocol.page import ALL
-from soma_protocol.relay import build_relay, cluster_of
+from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
 
 
 class RelayBundle(NamedTuple):
@@ -48,34 +53,64 @@ class Link:
         self.peer = peer
         self.remote = remote
         self.source = remote.identity.cluster
+        self._sources: dict[str, ItemSource | None] = {}
+        self._pages: dict[ItemSource, ItemSource] = {}
 
-    def build_relays(self, nodes: Iterable[KnowledgeNode]) -> tuple[list[RelayBundle], list[str]]:
+    @cached_property
+    def budget(self) -> int:
+        """The number of items that this bridge may forward in a week."""
+        return get_forwarding_budget(get_authorization(self.peer), self.source)
+
+    def count_forwarded(self) -> int:
+        """Count the items that are charged to `budget`."""
+        home = self.peer.home
+        return home.relays.count_forwarded(self.peer.address, self.source, home.state.age_days - 7)
+
+    def get_start_row_id(self) -> int:
+        """Return the row id of the source's newest knowledge item that predates the link."""
+        home = self.remote.home
+        row_id = home.state.get_text(LINK_STARTED_PREFIX + self.peer.identity.cluster)
+        return home.knowledge.get_newest_row_id() if row_id is None else int(row_id)
+
+    def find_source(self, item_id: str) -> ItemSource | None:
+        """Return the signed evidence for an item, or None if it is not in a signed page."""
+        if item_id not in self._sources:
+            source = self.remote.home.relays.get_source(item_id)
+            # Items of one page share one copy of it.
+            self._sources[item_id] = source and self._pages.setdefault(source, source)
+        return self._sources[item_id]
+
+    def find_unlinked_items(self, ids: Collection[str]) -> set[str]:
+        """Return the ids of the items that reached the source only over links that have ended.
+
+        They must not spread further, because a retraction or erasure could no longer follow them.
+        """
+        sources = self.remote.home.relays.get_source_clusters(ids)
+        links = _count_bridges(get_authorization(self.remote)) if sources else ()
+        return {item_id for item_id, clusters in sources.items() if clusters.isdisjoint(links)}
+
+    def build_relays(self, items: Iterable[Item]) -> list[RelayBundle]:
         """Wrap items for forwarding to another cluster, in one relay per signed page.
 
-        Returns:
-            The relays, and the ids of the items that are not in a signed page yet.
+        Items that are in no signed page, or too large for a relay, are left out.
         """
-        pages: dict[ItemSource, list[KnowledgeNode]] = defaultdict(list)
-        unpaged_ids = []
-        for node in nodes:
-            item_source = self.remote.home.relays.get_source(node.id)
-            if item_source is None:
-                unpaged_ids.append(node.id)
-            else:
-                pages[item_source].append(node)
+        pages: dict[ItemSource, list[Item]] = defaultdict(list)
+        for item in items:
+            if item_source := self.find_source(item.id):
+                pages[item_source].append(item)
         bundles = []
-        for source, page_nodes in pages.items():
+        for source, page_items in pages.items():
             page = canonical.decode(source.page)
             path = tuple[str, ...]()
             if source.bridge is not None:
                 path = (*page["body"].get("path", ()), source.bridge)
                 page = page["body"]["page"]
-            items = {item_hash(node.data): node.data for node in page_nodes}
-            relay = self.compose(build_relay(page, items, path[-limits.path_max :]))
+            included = {item.hash: item.data for item in page_items}
+            relay = self.compose(build_relay(page, included, path[-limits.path_max :]))
             if relay is not None:
                 key = page["signed"]["key"]
-                bundles.append(RelayBundle(relay, key, [node.item for node in page_nodes]))
-        return bundles, unpaged_ids
+                bundles.append(RelayBundle(relay, key, page_items))
+        return bundles
 
     def compose(self, body: Body, re: str | None = None, thread: str | None = None) -> Item | None:
         """Build an automatic item authored by the bridge.
@@ -114,15 +149,77 @@ class Link:
         home = self.peer.home
         relays = [bundle.relay for bundle in bundles]
         home.sent.add([*relays, *extra_items], ALL, self.peer.clock.wall_ms())
+        # The bridge verifies the authors like any other member (LINK-20).
+        for cluster in sorted({cluster_of(bundle.items[0].head.author) for bundle in bundles}):
+            fetch_author_roster(self.peer, cluster, self.peer.address)
         for relay, key, items in bundles:
             ids = [item.id for item in items]
             bridge = self.peer.address
             day = home.state.age_days
             home.relays.record_forwarded(ids, key, relay.id, bridge, self.source, day)
             for item in items:
+                if isinstance(item.body, Alert):
+                    store_forwarded_alert(self.peer, item, bridge)
                 ingest.ingest_knowledge(self.peer, item, ALL)
-            if items:  # The bridge verifies the author like any other member (LINK-20).
-                fetch_missing_roster(self.peer, cluster_of(items[0].head.author), bridge)
+
+
+def get_forwarding_budget(authorization: Authorization, source_cluster: str, days: int = 7) -> int:
+    """Return how many items one bridge may forward from a cluster in a period.
+
+    The budget is divided among clusters and bridges, so that the volume of gossip does not grow
+    with the number of links. Unused budget accumulates, for bridges that connect only weekly.
+
+    Args:
+        authorization: The effective documents of the destination cluster.
+        source_cluster: The cluster that the items come from.
+        days: The length of the period.
+    """
+    bridge_counts = _count_bridges(authorization)
+    return days * daily_forwarding_limit(len(bridge_counts), bridge_counts[source_cluster])
+
+
+def _count_bridges(authorization: Authorization) -> Counter[str]:
+    """Count a cluster's active bridges by the cluster that they forward from."""
+    members = authorization.roster.members if authorization.roster else ()
+    return Counter(
+        cluster for member in members if member.active for cluster in linked_clusters(member.roles)
+    )
+
+
+def store_forwarded_alert(peer: Context, alert: Item, bridge: str) -> None:
+    """Store an alert from another cluster, and open, update or resolve its notice.
+
+    The notice is only a warning, because the problem is for that cluster's people to solve. Must be
+    called inside a transaction, after the alert was recorded as forwarded.
+
+    Args:
+        peer: The local peer.
+        alert: The alert.
+        bridge: The full address of the member that forwarded it.
+    """
+    assert isinstance(alert.body, Alert)
+    home = peer.home
+    now_ms = peer.clock.wall_ms()
+    author = alert.head.author
+    if home.lasting.has_item(alert.id):
+        return
+    home.received.add_direct(alert, ALL, now_ms)
+    authors = ForwardedAuthors(home, get_authorization(peer).roster, now_ms)
+    # An unverified alert is filed under its bridge, so that it cannot replace a genuine one.
+    owner = bridge if authors.is_unverified(alert.id, author) else author
+    problem_id = alert.head.re or alert.id
+    for address in (bridge, owner):
+        home.notices.resolve(f"item:{address}:{problem_id}", now_ms)
+    if alert.body.severity != "info" and not is_muted(home, author):
+        line = " ".join(alert.body.text.split())[:300]
+        home.notices.open(
+            f"item:{owner}:{problem_id}",
+            "warn",
+            f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}",
+            f"contact its author with `peer reply {alert.id[:8]} TEXT`",
+            now_ms,
+            item=alert.id,
+        )
 
 
 @contextmanager
@@ -141,6 +238,9 @@ def open_linked_identity(peer: Context, cluster: str) -> Iterator[Context | None
         if identity.cluster == cluster:
             remote = open_peer(folder, identity, clock=peer.clock, entropy=peer.entropy)
             try:
+                if identity.for_link and not _is_linked(remote, peer):
+                    with suppress(ShareError):  # It may not have ticked since it was admitted.
+                        refresh_documents(remote, fail_fast=True)
                 if _is_linked(remote, peer):
                     yield remote
                     return

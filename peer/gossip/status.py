@@ -15,7 +15,7 @@ from peer.core.context import Context, open_peer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import PENDING_LINK_PREFIX, load_pending_key
-from peer.gossip.forward import get_forwarding_budget
+from peer.gossip.link import get_forwarding_budget
 from peer.gossip.review import select_claims_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import format_root_fingerprint

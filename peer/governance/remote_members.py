@@ -1,7 +1,7 @@
 """Track the members of other clusters, as signed by those clusters' own stewards.
 
 A bridge publishes, in its own folder, the roster of the linked cluster and of every cluster from
-which it has forwarded mail (`peer.gossip.routing`). A peer fetches a roster when it first receives
+which it has forwarded mail (`peer.gossip.routing`). A peer fetches a roster whenever it receives
 mail or knowledge from that cluster, and once a day after that.
 
 A roster is published as a chain of signed documents (`soma_protocol.governance.remote_roster`), so
@@ -75,6 +75,10 @@ class ForwardedAuthors:
         key = self._home.knowledge.get_forwarded_keys([item_id]).get(item_id)
         return key is not None and not self.is_valid_signer(author, key)
 
+    def label_author(self, item_id: str, author: str) -> str:
+        """Return the name of an item's author for display, with a mark if it is unverified."""
+        return f"{author} (unverified)" if self.is_unverified(item_id, author) else author
+
 
 def _verify_chain(peer: Context, cluster: str, data: bytes | None) -> Roster | None:
     return _verify_roster(get_authorization(peer).roster, cluster, data, peer.clock.wall_ms())
@@ -109,10 +113,19 @@ def refresh_remote_rosters(peer: Context) -> None:
             fetch_remote_roster(peer, cluster, bridge)
 
 
-def fetch_missing_roster(peer: Context, cluster: str, bridge: str) -> None:
-    """Fetch the roster that verifies the authors of forwarded items, unless it is stored."""
-    if peer.home.state.get_bytes(MEMBERS_PREFIX + cluster) is None:
-        fetch_remote_roster(peer, cluster, bridge)
+def fetch_author_roster(peer: Context, cluster: str, bridge: str) -> None:
+    """Fetch the roster that verifies a forwarded item, and retry daily if it is not there yet.
+
+    A stored roster may predate the item's author. Must be called inside a transaction. The
+    arguments are those of `fetch_remote_roster`.
+    """
+    fetch_remote_roster(peer, cluster, bridge)
+    state = peer.home.state
+    if (
+        state.get_text(MEMBERS_SOURCE_PREFIX + cluster) is None
+        and len(state.list_suffixes(MEMBERS_SOURCE_PREFIX)) < MAX_REMOTE_CLUSTERS
+    ):
+        state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{peer.short_name(bridge)} {state.age_days}")
 
 
 def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:

@@ -146,17 +146,22 @@ def _find_retracted(peer: Context, nodes: Sequence[KnowledgeNode]) -> set[str]:
 
 
 def _find_blocked_by_charter(peer: Context, nodes: Sequence[KnowledgeNode]) -> set[str]:
-    """Return the ids of the items that this peer's charters, or the author's, keep in the cluster.
+    """Return the ids of the items that a charter keeps in the cluster."""
+    pairs = {(node.author, node.kind) for node in nodes}
+    blocked = {pair for pair in pairs if is_blocked_by_charter(peer, *pair)}
+    return {node.id for node in nodes if (node.author, node.kind) in blocked}
+
+
+def is_blocked_by_charter(peer: Context, author: str, kind: str) -> bool:
+    """Return whether this peer's charters, or the author's, keep a kind of item in the cluster.
 
     The verdict `approve` blocks an item too, because no steward is asked about stored items.
     """
-    blocked: set[tuple[str, str]] = set()
-    for author, kind in {(node.author, node.kind) for node in nodes}:
-        policies = [get_authorization(peer).policy]
-        if not is_external(peer, author):
-            policies.append(load_policy(peer.home, peer.identity.network, author))
-        for policy in policies:
-            verdict = policy.evaluate("carry", kind).verdict
-            if not policy.has_network_charter or verdict not in ("free", "notice"):
-                blocked.add((author, kind))
-    return {node.id for node in nodes if (node.author, node.kind) in blocked}
+    policies = [get_authorization(peer).policy]
+    if not is_external(peer, author):
+        policies.append(load_policy(peer.home, peer.identity.network, author))
+    return any(
+        not policy.has_network_charter
+        or policy.evaluate("carry", kind).verdict not in ("free", "notice")
+        for policy in policies
+    )

@@ -297,17 +297,33 @@ class World:
 
     # ---------------------------------------------------------------------------- operations
 
-    def tick(self, instance: Instance) -> None:
-        """Run one tick of a peer while the checkers watch, and add its I/O to the totals."""
+    def tick(self, instance: Instance, *, is_alone: bool = False) -> None:
+        """Run one tick of a peer while the checkers watch, and add its I/O to the totals.
+
+        A bridge's other identities tick with it, unless `is_alone` is set.
+        """
+        calls, read, written = self._read_io_counters(instance)
+
+        def tick_linked(context: Context) -> None:
+            nonlocal calls
+            world = self.linked[context.identity.cluster]
+            other = instance.remote_identities[context.identity.cluster]
+            is_current = world.instances.get(other.name) is other and other.is_member
+            if is_current and other.powered_on and not other.running_processes:
+                calls_before = instance.view.calls
+                world.tick(other, is_alone=True)
+                calls += instance.view.calls - calls_before  # The other tick checked for halts.
+
+        def run() -> None:
+            context = instance.get_context()
+            instance.report = run_tick(context, tick_linked=None if is_alone else tick_linked)
+
         instance.snapshot_heartbeats(self.heartbeat_log)
         for checker in self.checkers:
             checker.before_operation(instance, "tick")
-        calls, read, written = self._read_io_counters(instance)
         instance.report = None
         instance.failure = None
-        self.run_operation(
-            instance, "tick", lambda: setattr(instance, "report", run_tick(instance.get_context()))
-        )
+        self.run_operation(instance, "tick", run)
         instance.pause_cause = instance.find_pause_cause()
         after = self._read_io_counters(instance)
         self.round_totals["ticks"] += 1

@@ -11,12 +11,14 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from peer.storage.database import Database
+from soma_protocol.messages import Item, load_stored_item
 from soma_protocol.page import ALL
 
 _BATCH = 500  # Bound values per query.
 WITHDRAWN_RELAY = "gone"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
 _COPY_WITH_RELAY = "INSERT OR IGNORE INTO carried SELECT id, ?, by, source, key, day FROM carried"
 ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
+_READABLE_SQL = "understood = 1 AND state NOT IN ('erased', 'cancelled', 'expired')"
 
 
 class PendingForward(NamedTuple):
@@ -250,14 +252,91 @@ class RelayStore:
             item_id,
             ALL,
         )
-        if row is not None:
-            return None if row[0] is None else ItemSource(row[0], None)
+        if row is not None and row[0] is not None:
+            return ItemSource(row[0], None)
         row = self._db.read_one(
             "SELECT item.data, carried.by FROM carried JOIN item ON item.id = carried.relay"
             " WHERE carried.id = ? AND item.state <> 'erased' ORDER BY carried.day, item.n LIMIT 1",
             item_id,
         )
         return None if row is None else ItemSource(row[0], row[1])
+
+    def get_source_clusters(self, ids: Collection[str]) -> dict[str, set[str]]:
+        """Return the linked clusters from which each forwarded item arrived, by item id."""
+        sources: dict[str, set[str]] = {}
+        for batch in _split_batches(sorted(ids)):
+            sql = f"SELECT id, source FROM carried WHERE id IN ({_make_placeholders(batch)})"
+            for item_id, source in self._db.read(sql, *batch):
+                sources.setdefault(item_id, set()).add(source)
+        return sources
+
+    def get_arrival_ms(self, item_id: str) -> int | None:
+        """Return the wall-clock time at which an item of this cluster was stored, or None."""
+        row = self._db.read_one("SELECT stored_at FROM item WHERE id = ?", item_id)
+        return None if row is None else int(row[0])
+
+    def list_ids_by_topics(self, topics: Collection[str]) -> set[str]:
+        """Return the ids of the knowledge items that have any of the topics."""
+        sql = "SELECT id FROM about JOIN node ON node.n = about.node WHERE topic = ?"
+        return {row[0] for topic in sorted(topics) for row in self._db.read(sql, topic)}
+
+    # Alerts. They are not knowledge, so forwarded ones are stored in the table `item`.
+
+    def get_newest_item_row_id(self) -> int:
+        """Return the row id of the newest item of any kind, or 0 if there is none."""
+        return int(self._db.read("SELECT coalesce(max(n), 0) FROM item")[0][0])
+
+    def list_latest_alerts(
+        self, after: int, since_ms: int, max_alerts: int
+    ) -> list[tuple[int, bytes]]:
+        """Return (row id, encoded item) for the latest published alert about each problem.
+
+        Alerts under different keys are kept apart, so that a forged one cannot hide a genuine one.
+
+        Args:
+            after: The exclusive lower bound on the row id.
+            since_ms: The earliest wall-clock time of arrival.
+            max_alerts: The limit. The authors take turns, each with its newest alerts first.
+        """
+        rows = self._db.read(
+            "SELECT n, data FROM item WHERE n IN (SELECT max(n) FROM item"
+            " LEFT JOIN carried USING (id) WHERE n > ? AND kind = 'alert' AND audience = 'all'"
+            f" AND stored_at >= ? GROUP BY author, thread, carried.key) AND {_READABLE_SQL}"
+            " ORDER BY row_number() OVER (PARTITION BY author ORDER BY n DESC), n LIMIT ?",
+            after,
+            since_ms,
+            max_alerts,
+        )
+        return [(row[0], row[1]) for row in rows]
+
+    def get_alert(self, item_id: str) -> Item | None:
+        """Return a published alert, or None if the item is unknown, erased or of another kind."""
+        row = self._db.read_one(
+            "SELECT data FROM item WHERE id = ? AND kind = 'alert' AND audience = 'all'"
+            f" AND {_READABLE_SQL}",
+            item_id,
+        )
+        return None if row is None else load_stored_item(row[0], understood=True)
+
+    def has_alert_thread(self, author: str, thread: str) -> bool:
+        """Return whether any alert that an author published in a thread is stored."""
+        row = self._db.read_one(
+            "SELECT 1 FROM item WHERE (id = ?1 OR (thread = ?1 AND thread <> id)) AND author = ?2"
+            " AND kind = 'alert' AND audience = 'all'",
+            thread,
+            author,
+        )
+        return row is not None
+
+    def list_alert_authors(self, bridge: str, day: int) -> list[str]:
+        """Return the author of each alert that a bridge forwarded on a day of the home's age."""
+        rows = self._db.read(
+            "SELECT author FROM carried CROSS JOIN item USING (id)"
+            " WHERE by = ? AND carried.day = ? AND kind = 'alert'",
+            bridge,
+            day,
+        )
+        return [row[0] for row in rows]
 
     # Pending forwards.
 
@@ -287,26 +366,28 @@ class RelayStore:
             [(source, item_id, age_ms) for item_id in ids],
         )
 
-    def list_due(
-        self, source: str, age_ms: int, max_items: int, backlog_ms: int
-    ) -> list[PendingForward]:
+    def list_due(self, source: str, age_ms: int, reasons: Sequence[str]) -> list[PendingForward]:
         """Return the pending forwards that are due, the most overdue first.
 
         Args:
             source: The cluster that has the items.
             age_ms: The home's age.
-            max_items: The maximum number of results.
-            backlog_ms: Items that were found by this home age come after all others.
+            reasons: Items that wait for one of these reasons are due at any age.
         """
         rows = self._db.read(
-            "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ? AND due_ms <= ?"
-            " ORDER BY since_ms <= ?, due_ms, id LIMIT ?",
+            "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ?"
+            f" AND (due_ms <= ? OR why IN ({_make_placeholders(reasons)})) ORDER BY due_ms, id",
             source,
             age_ms,
-            backlog_ms,
-            max_items,
+            *reasons,
         )
         return [PendingForward(*row) for row in rows]
+
+    def get_pending(self, source: str, item_id: str) -> PendingForward | None:
+        """Return the queue entry of an item from a cluster, or None if it is not waiting."""
+        sql = "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ? AND id = ?"
+        row = self._db.read_one(sql, source, item_id)
+        return None if row is None else PendingForward(*row)
 
     def filter_pending(self, source: str, ids: Collection[str]) -> list[str]:
         """Return those of the item ids that are waiting to be forwarded from a cluster."""

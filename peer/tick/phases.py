@@ -5,6 +5,7 @@
 3. Run handlers, tally votes and run the self-checks.
 4. Update the neighbours' liveness, follow up on open questions and expire task leases.
 5. Gossip, deliver, write receipts, apply retention and publish the heartbeat.
+6. On a bridge, tick the linked identities; gossip then follows them (`peer.tick.bridge`).
 
 The process may be killed at any point; the next tick works out the remaining steps from the home
 and the shared folder. A halted peer still receives and writes receipts and heartbeats, but neither
@@ -15,6 +16,7 @@ An idle tick must start quickly, so optional phases import their modules only wh
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
@@ -64,9 +66,19 @@ from soma_registry.layout import PageName
 
 LOST_KEY_NOTICE = "lost-key"
 
+LinkedTick = Callable[[Context], TickReport | None]
 
-def run_tick(peer: Context) -> TickReport:
+
+def _run_tick_alone(peer: Context) -> TickReport:
+    return run_tick(peer, tick_linked=None)
+
+
+def run_tick(peer: Context, *, tick_linked: LinkedTick | None = _run_tick_alone) -> TickReport:
     """Run one tick: receive, process and send items, then publish a heartbeat.
+
+    Args:
+        peer: The local peer.
+        tick_linked: Ticks one of a bridge's other identities. With None, the peer ticks alone.
 
     Returns:
         The report. Its state is `busy` if another tick of this peer is running, and `paused` if the
@@ -78,20 +90,24 @@ def run_tick(peer: Context) -> TickReport:
     report = TickReport(peer.name)
     with lock.try_acquire(peer.folder) as acquired:
         if acquired:
-            run_locked_tick(peer, report)
+            run_locked_tick(peer, report, tick_linked)
         else:
             report.state = "busy"
     return report
 
 
-def run_locked_tick(peer: Context, report: TickReport) -> None:
+def run_locked_tick(peer: Context, report: TickReport, tick_linked: LinkedTick | None) -> None:
     """Run one tick while the caller holds the tick lock.
 
     If an exception is raised, `report` still records the work done before it.
     """
     try:
         with get_batching(peer.share).snapshot():
-            _run_phases(peer, report)
+            _run_phases(peer, report, is_alone=tick_linked is None)
+        if tick_linked is not None and get_authorization(peer).linked_clusters:
+            from peer.tick.bridge import complete_bridge_tick
+
+            complete_bridge_tick(peer, report, tick_linked)
     except HumanNeededError as error:
         report.state = "paused"
         report.human = str(error)
@@ -164,7 +180,7 @@ def _is_unhandled_note(peer: Context, kind: str) -> bool:
     return kind == Note.kind and kind not in get_handlers(peer)
 
 
-def _run_phases(peer: Context, report: TickReport) -> None:
+def _run_phases(peer: Context, report: TickReport, *, is_alone: bool) -> None:
     _start_tick(peer, report)
     _run_preflight_checks(peer, report)
     authorization, received_pages = _receive_items(peer, report, will_process=True)
@@ -206,6 +222,8 @@ def _run_phases(peer: Context, report: TickReport) -> None:
         from peer.tasks.brain_triggers import schedule_cycle
 
         report.problems += filter(None, [schedule_cycle(peer)])
+    if watcher.authorization.may_act:
+        _gossip(peer, watcher.authorization, report, is_alone=is_alone)
     _write_results(peer, watcher.authorization, report, received_pages)
     update_wake_notices(peer)
     peer.home.erasures.erase_orphans(peer.home.state.age_days)
@@ -422,6 +440,20 @@ def _count_votes(peer: Context) -> list[str]:
     return tally_votes(peer) + advance_votes(peer)
 
 
+def _gossip(
+    peer: Context, authorization: Authorization, report: TickReport, *, is_alone: bool
+) -> None:
+    """Forward over the peer's links, unless its linked identities are about to tick."""
+    if authorization.linked_clusters:
+        is_due = is_alone
+    else:  # The state of a link that was removed must be cleared.
+        is_due = bool(peer.home.state.list_suffixes(key_state.LINK_STARTED_PREFIX))
+    if is_due:
+        from peer.gossip.forward import forward_knowledge
+
+        forward_knowledge(peer, report)
+
+
 def _write_results(
     peer: Context, authorization: Authorization, report: TickReport, received_pages: list[PageName]
 ) -> None:
@@ -434,12 +466,6 @@ def _write_results(
         return
     if authorization.may_act:
         send_escalations(peer)
-        if authorization.linked_clusters or peer.home.state.list_suffixes(
-            key_state.LINK_STARTED_PREFIX
-        ):
-            from peer.gossip.forward import forward_knowledge
-
-            forward_knowledge(peer, report)
         if peer.home.state.list_suffixes(MEMBERS_SOURCE_PREFIX):
             from peer.governance.remote_members import refresh_remote_rosters
 

@@ -15,6 +15,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, Self
 
@@ -27,6 +28,7 @@ from peer.core.settings_recovery import load_settings_leniently
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.health.log import PeerLog
+from peer.health.self_checks import enable_builtin_checks
 from peer.storage import Home, open_home, open_home_in, outages, statistics
 from peer.storage.paths import DATABASE_FILE
 from peer.tick.phases import run_locked_tick
@@ -41,7 +43,9 @@ STALLED = "Stalled"
 COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published")
 
 
-def run_monitored_tick(peer: Context, *, wait: bool = True, is_retry: bool = False) -> TickReport:
+def run_monitored_tick(
+    peer: Context, *, wait: bool = True, is_retry: bool = False, is_alone: bool = False
+) -> TickReport:
     """Run one tick and record its outcome in the log, the metrics and the monitoring pings.
 
     Returns and raises the same as `peer.tick.phases.run_tick`.
@@ -50,14 +54,16 @@ def run_monitored_tick(peer: Context, *, wait: bool = True, is_retry: bool = Fal
         peer: The local peer.
         wait: Whether to wait for the pings. A long-running process can let them finish later.
         is_retry: Whether this is a retry during a known outage, whose continuation is not reported.
+        is_alone: Whether to leave a bridge's other identities unticked.
     """
+    tick_linked = None if is_alone else partial(_run_linked_tick, wait=wait)
     report = TickReport(peer.name)
     monitors = Monitors(peer.folder, peer.name, peer.settings, peer.clock)
     try:
         with lock.try_acquire(peer.folder) as acquired:
             if acquired:
                 with _TickRecorder(peer, report, monitors, is_retry=is_retry):
-                    run_locked_tick(peer, report)
+                    run_locked_tick(peer, report, tick_linked)
             else:
                 report.state = "busy"
                 monitors.log.write("debug", "busy")
@@ -66,6 +72,13 @@ def run_monitored_tick(peer: Context, *, wait: bool = True, is_retry: bool = Fal
         if wait:
             monitors.wait()
     return report
+
+
+def _run_linked_tick(peer: Context, *, wait: bool) -> TickReport:
+    """Tick a bridge's other identity as its own scheduled job would."""
+    enable_builtin_checks(peer)
+    announce_next_tick(peer)
+    return run_monitored_tick(peer, wait=wait, is_alone=True)
 
 
 def _start_worker(peer: Context) -> None:

@@ -12,12 +12,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from math import fsum
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, scope_contains
-from soma_protocol.messages import KNOWLEDGE_KINDS, Dispute, Endorsement, Item, Relay, Retraction
+from soma_protocol.messages import (
+    KNOWLEDGE_KINDS,
+    Alert,
+    Dispute,
+    Endorsement,
+    Item,
+    Relay,
+    Retraction,
+)
 from soma_protocol.page import ALL, Page, verify_page
 from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
@@ -26,6 +34,7 @@ if TYPE_CHECKING:
     from soma_protocol.peer_documents import Card, Receipt
 
 OPINION_KINDS: Final = (Dispute.kind, Endorsement.kind, Retraction.kind)
+_GOSSIP_KINDS: Final = (*KNOWLEDGE_KINDS, Alert.kind)
 LOCAL_TOPIC: Final = "local"  # Items with this topic are never forwarded to another cluster.
 
 
@@ -98,12 +107,12 @@ def _read_network_and_hashes(page: dict[str, Any]) -> tuple[str, frozenset[str]]
     return str(signed.get("network")), frozenset(hashes)
 
 
-def list_knowledge_items(page: Page) -> list[Item]:
-    """Return the valid knowledge items of a forwarded page, such as insights and answers."""
+def list_gossip_items(page: Page) -> list[Item]:
+    """Return the valid knowledge items and alerts of a forwarded page."""
     return [
         item
         for item in page.items
-        if isinstance(item, Item) and item.body is not None and item.head.kind in KNOWLEDGE_KINDS
+        if isinstance(item, Item) and item.body is not None and item.head.kind in _GOSSIP_KINDS
     ]
 
 
@@ -194,7 +203,9 @@ def route_sort_key(link: str, destination: str, local_cluster: str) -> tuple[int
     return 2, 0
 
 
-ForwardingDecision = Literal["now", "later", "held"]
+ForwardingDecision = Literal["now", "soon", "later", "held"]
+# The bridge's tick intervals during which the author's cluster can dispute a claim.
+REVIEW_TICKS: Final = {"now": 0, "soon": 1, "later": 2}
 # Below this, an author's claims are held even if they were accurate. This stops colluding liars.
 MIN_OVERALL_REPUTATION = 0.25
 MIN_ENDORSEMENT_WEIGHT = 0.5  # The total endorser weight for immediate forwarding.
@@ -216,8 +227,10 @@ def decide_forwarding(
     author_weight: float,
     endorser_weights: Iterable[float],
     disputer_weights: Iterable[float],
+    *,
+    is_endorsed: bool = False,
 ) -> ForwardingDecision:
-    """Decide whether a claim is forwarded to other clusters `now`, `later`, or is `held` back.
+    """Decide whether a claim is forwarded `now`, `soon` or `later`, or is `held` back.
 
     Args:
         expectation: The author's reputation from its own claims.
@@ -226,16 +239,56 @@ def decide_forwarding(
         author_weight: The author's forwarding weight.
         endorser_weights: The forwarding weights of the peers that endorse the claim.
         disputer_weights: The forwarding weights of the peers that dispute it.
+        is_endorsed: Whether its `Support` is positive, even if no endorser has any weight yet.
     """
     support = fsum(endorser_weights)
-    opposition = fsum(disputer_weights)
+    disputes = list(disputer_weights)
+    opposition = fsum(disputes)
     if (
         expectation < 0.5
         or overall < MIN_OVERALL_REPUTATION
         or opposition > author_weight + support
     ):
         return "held"
-    return "now" if support >= MIN_ENDORSEMENT_WEIGHT and not opposition else "later"
+    if support >= MIN_ENDORSEMENT_WEIGHT and not opposition:
+        return "now"
+    return "soon" if is_endorsed and not disputes else "later"
+
+
+def count_review_ticks(decision: ForwardingDecision, *, at_origin: bool) -> int:
+    """Return the tick intervals for which a claim that is not `held` waits for review (LINK-21).
+
+    Args:
+        decision: The result of `decide_forwarding`.
+        at_origin: Whether the claim is about to leave its author's cluster.
+    """
+    return REVIEW_TICKS[decision] if at_origin else 0
+
+
+class Support(NamedTuple):
+    """How well a claim is endorsed. The greater value is forwarded first (LINK-24).
+
+    Attributes:
+        weight: The earned trust of its endorsers, minus that of its disputers.
+        margin: The number of endorsers minus that of disputers. It only breaks ties, so no number
+            of unknown peers outranks one that has earned trust.
+    """
+
+    weight: float
+    margin: int
+
+
+NO_SUPPORT: Final = Support(0.0, 0)
+
+
+def compute_support(endorser_trusts: Iterable[float], disputer_trusts: Iterable[float]) -> Support:
+    """Weigh the opinions on a claim by the trust in their authors, from 0 to 1.
+
+    An unknown peer has the trust 0.5. Peers below that are ignored.
+    """
+    endorsers = [2 * trust - 1 for trust in endorser_trusts if trust >= 0.5]
+    disputers = [2 * trust - 1 for trust in disputer_trusts if trust >= 0.5]
+    return Support(fsum(endorsers) - fsum(disputers), len(endorsers) - len(disputers))
 
 
 def review_sort_key(disputer_trusts: Iterable[float], author: Reputation) -> tuple[int, float]:

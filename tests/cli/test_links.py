@@ -68,7 +68,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert into_lab["active"]
     assert into_plant["active"]
     assert into_lab["last"]
-    assert into_lab["left"] == 2_799
+    assert into_lab["left"] == 2_798, "the endorsement crosses with its claim"
     page = WebClient(lab).log_in().get("/network")
     assert ">linked<" in page
     assert "plant → lab.eu" in page

@@ -30,6 +30,7 @@ from soma_protocol.messages import (
     ItemHead,
     Question,
     Relay,
+    Retraction,
     build_item,
 )
 from soma_protocol.opinion import Opinion
@@ -292,7 +293,7 @@ def test_insights_forwarded_beyond_a_bridges_budget_are_quarantined(
     ).ids
     run_all_rounds([lab, region], 5)
     assert len(homes.list_nodes(region.peers["core"], "insight")) == 7
-    monkeypatch.setattr("peer.gossip.forward.get_forwarding_budget", lambda *_: 100)
+    monkeypatch.setattr("peer.gossip.link.get_forwarding_budget", lambda *_: 100)
     run_all_rounds([lab, region], 3)
     assert len(homes.list_nodes(region.peers["to-lab"], "insight")) == len(ids)
     assert len(homes.list_nodes(region.peers["core"], "insight")) == 7
@@ -313,7 +314,7 @@ def test_claims_to_review_list_disputed_claims_first_then_unfamiliar_authors() -
     [part] = [section for section in build_briefing(gate).parts if section.name == "judge"]
     assert [node.id for node in part.entries] == [of_core, of_ada]
     lab.send("core", ALL, Dispute(because="not always"), re=of_ada)
-    lab.run_rounds(2)
+    lab.run_rounds(1)
     assert [node.id for node in select_claims_to_review(gate)] == [of_ada, of_core], (
         "disputed claims come first"
     )
@@ -440,18 +441,28 @@ def test_tick_without_links_does_not_import_gossip_package() -> None:
     assert result.stdout.strip() == "[]", result
 
 
-def test_items_queued_before_link_was_removed_are_not_forwarded_when_it_returns() -> None:
-    """LINK-10."""
+def test_returning_link_backfills_the_insights_and_retractions_that_it_missed() -> None:
+    """LINK-23."""
     lab, region = make_linked_clusters("lab", "eu")
+    retracted_id = publish_insight(lab, "ada", "a mistake")
+    run_all_rounds([lab, region], 3)
     queued_id = publish_insight(lab, "ada", "said before the break")
     run_all_rounds([lab, region], 1)
     assert homes.list_pending_forwards(region.peers["to-lab"], queued_id)
     roles = region.roles.pop("to-lab")
     region.sign_roster(region.members())
+    missed_id = publish_insight(lab, "ada", "said during the break")
+    lab.send("ada", ALL, Retraction(), re=retracted_id)
     run_all_rounds([lab, region], 1)
     region.roles["to-lab"] = roles
     region.sign_roster(region.members())
     run_all_rounds([lab, region], 1)
     fresh = publish_insight(lab, "ada", "said after it")
     run_all_rounds([lab, region], 6)
-    assert {node.id for node in homes.list_nodes(region.peers["core"], "insight")} == {fresh}
+    assert {node.id for node in homes.list_nodes(region.peers["core"], "insight")} == {
+        retracted_id,
+        queued_id,
+        missed_id,
+        fresh,
+    }
+    assert homes.list_nodes(region.peers["core"], "retraction")

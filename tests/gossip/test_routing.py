@@ -48,7 +48,7 @@ def test_cross_cluster_message_stays_pending_until_recipients_receipt_returns() 
     ada = lab.peers["ada"]
     core = region.peers["core"]
     lab.send("ada", "core@eu", "hello")
-    run_all_rounds([lab, region], 3)
+    run_all_rounds([lab, region], 1)
     assert read_inbox_texts(core) == ["hello"]
     assert homes.count_open_pages(ada, "core@eu") == 1, "only the receipt closes the page"
     run_all_rounds([lab, region], 4)
@@ -298,7 +298,8 @@ def test_message_forwarded_by_member_that_is_neither_author_nor_bridge_is_quaran
     body = capture_relay(lab, "core@eu")
     region.send("ada", "core", body)
     region.send("ada", "to-lab", body)
-    region.run_rounds(2)
+    for name in ("core", "to-lab") * 2:
+        region.tick_alone(name)
     assert read_inbox_texts(region.peers["core"]) == []
     assert "LINK-13" in region.quarantine_rules("core")
     assert "LINK-13" in region.quarantine_rules("to-lab")

@@ -415,6 +415,10 @@ class Network:
         with self.inject_faults(name, *faults):
             return run_tick(self.peers[name])
 
+    def tick_alone(self, name: str) -> TickReport:
+        """Run one tick of a bridge's identity without its identity in the other cluster."""
+        return run_tick(self.peers[name], tick_linked=None)
+
     def tick_on_current_share(self, name: str) -> TickReport:
         """Run one tick with the shared folder object that the peer currently has."""
         return run_tick(self.peers[name])

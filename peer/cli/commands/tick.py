@@ -45,6 +45,7 @@ def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
     A tick can safely be repeated or killed. With --all, peers that have left or moved are skipped
     and the highest exit code is returned; --json then prints a list of reports, with an `error`
     field for each peer that failed. --spread is meant for schedulers (setting `schedule.spread_s`).
+    A bridge also syncs its identity in each linked cluster.
     """
     if all_peers:
         _tick_all(invocation, spread)
@@ -61,6 +62,7 @@ def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
 def _tick_all(invocation: Invocation, spread: bool) -> None:
     """Tick every active peer of the home and exit with the highest exit code."""
     reports: list[dict[str, Any]] = []
+    linked_reports: dict[str, TickReport] = {}
     exit_code = waited_ms = 0
     errors: list[HomeError] = []
     identities = [entry for entry in invocation.identities(errors) if is_active_here(entry[0])]
@@ -70,12 +72,13 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
         waited_ms = delay_ms
         peer_fields = {"peer": identity.name, "network": identity.network}
         try:
-            report = _run_tick(folder, identity)
+            report = linked_reports.get(folder) or _run_tick(folder, identity)
         except (SomaError, OSError) as error:
             code = getattr(error, "exit_code", 1)
             reports.append(peer_fields | {"error": str(error)})
             output.print_note(f"peer: {labels[folder]}: {output.sanitize_line(str(error))}")
         else:
+            linked_reports |= report.linked
             reports.append(report.to_json() | peer_fields)
             if not invocation.json:
                 output.print_committed(

@@ -8,7 +8,13 @@ BUGS = (
     Bug(
         "item-forwarded-twice",
         "Forwards items that another bridge has already forwarded.",
-        (Edit("peer.gossip.forward:_Forwarder.forward", "if item_id in local_nodes", "if False"),),
+        (
+            Edit(
+                "peer.gossip.selection:Selection._review_entries",
+                "get_many(missing_ids)",
+                "get_many(batch)",
+            ),
+        ),
         scenario="linked",
     ),
     Bug(
@@ -16,8 +22,8 @@ BUGS = (
         "Keeps its cursor although the remote home was restored and reuses row ids.",
         (
             Edit(
-                "peer.gossip.forward:_Forwarder._queue_new_items",
-                'if state.get_text(f"{cursor_key}:epoch") == epoch:',
+                "peer.gossip.forward:_queue_new_items",
+                'if home.state.get_text(f"{cursor_key}:epoch") == epoch:',
                 "if epoch:",
             ),
         ),

@@ -1,0 +1,92 @@
+"""Gather a bridge's evidence about a claim, for the rules in `soma_protocol.relay`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from peer.core.context import Context
+from peer.governance.authorization import get_authorization
+from peer.knowledge.beliefs import Beliefs
+from soma_protocol.knowledge import IncomingEdge
+from soma_protocol.relay import (
+    NO_SUPPORT,
+    ForwardingDecision,
+    Support,
+    compute_support,
+    decide_forwarding,
+    forwarding_weight,
+)
+
+_OPPOSING_EDGES = ("refutes", "supersedes")
+
+
+class Appraiser:
+    """Judges claims as the bridge's identity in their source cluster sees them, for one tick."""
+
+    def __init__(self, peer: Context) -> None:
+        self._knowledge = peer.home.knowledge
+        self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+        stewards = map(peer.full_address, get_authorization(peer).mailboxes)
+        self._fully_trusted = {peer.address, *stewards}
+        self._weights: dict[str, float] = {}
+
+    def decide_claim(
+        self, author: str, edges: list[IncomingEdge], bridges: list[str]
+    ) -> ForwardingDecision:
+        """Decide how soon a claim may be forwarded.
+
+        Args:
+            author: The claim's author.
+            edges: The opinions on it.
+            bridges: The bridges that brought it from a third cluster, if any.
+        """
+        evidence = self._beliefs.evidence
+        expectation = evidence.get_author_reputation(author).expectation
+        if bridges:
+            best = max(evidence.get_author_reputation(bridge).expectation for bridge in bridges)
+            expectation = min(expectation, best)
+        endorsers = [edge.author for edge in edges if edge.link == "supports"]
+        return decide_forwarding(
+            expectation,
+            min(
+                self._beliefs.get_reputation(author).expectation,
+                evidence.get_reputation(author).expectation,
+            ),
+            self._get_weight(author),
+            [self._get_weight(endorser) for endorser in endorsers],
+            [self._get_weight(edge.author) for edge in edges if edge.link in _OPPOSING_EDGES],
+            is_endorsed=self.measure_support(author, edges) > NO_SUPPORT,
+        )
+
+    def measure_support(self, author: str, edges: list[IncomingEdge]) -> Support:
+        """Weigh other peers' opinions on an author's claim.
+
+        The opinions that one bridge forwarded count once on each side, and no more than that bridge
+        (LINK-6). Those with an unverified author do not count.
+        """
+        opinions = [edge for edge in edges if edge.author != author and edge.link != "retracts"]
+        if not opinions:
+            return NO_SUPPORT
+        bridges = self._knowledge.get_bridges([edge.id for edge in opinions])
+        endorsers: dict[str, float] = defaultdict(float)
+        disputers: dict[str, float] = defaultdict(float)
+        for edge in opinions:
+            if self._beliefs.forwarded_authors.is_unverified(edge.id, edge.author):
+                continue
+            member = next(iter(bridges[edge.id]), edge.author)
+            trust = min(self.get_trust(member), self.get_trust(edge.author))
+            side = disputers if edge.link in _OPPOSING_EDGES else endorsers
+            side[member] = max(side[member], trust)
+        return compute_support(endorsers.values(), disputers.values())
+
+    def get_trust(self, address: str) -> float:
+        """Return the trust in a peer, from 0 to 1. The bridge and the stewards have full trust."""
+        return 1.0 if address in self._fully_trusted else self._beliefs.get_trust(address)
+
+    def _get_weight(self, address: str) -> float:
+        if address in self._fully_trusted:
+            return forwarding_weight(1.0)
+        if address not in self._weights:
+            lower_bound = self._beliefs.get_reputation(address).lower_bound
+            self._weights[address] = forwarding_weight(lower_bound)
+        return self._weights[address]

@@ -1,0 +1,292 @@
+"""Decide which queued knowledge items cross a link, and in which order.
+
+Every item is checked again in the tick in which it crosses, whether it is new, backfilled or pulled
+by a question. The eligible items then share the link's budget in this order (LINK-24):
+
+1. Retractions, which need no budget.
+2. Questions, their answers, and the insights that they pull.
+3. Endorsed claims, by the reputation of their endorsers, followed by the opinions on them.
+4. Other new claims, with their authors in round-robin order.
+5. The *backlog*: unendorsed insights that predate the link or have waited for a week. It leaves
+   half of the budget unused, so that it never blocks new items.
+
+Items that somebody waits for, and disputes, may overdraw the budget by half. Nothing here writes to
+a home; `peer.gossip.forward` commits the result.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from peer.gossip.appraisal import Appraiser
+from peer.gossip.link import Link, get_target_id, has_body
+from peer.gossip.pull import Demand
+from peer.governance.muting import is_muted
+from peer.knowledge.questions.history import find_closed_ids
+from peer.knowledge.visibility import filter_visible
+from peer.storage.knowledge import KnowledgeNode
+from peer.storage.relays import PendingForward
+from soma_protocol import DAY_MS
+from soma_protocol.knowledge import OPINION_EDGES, IncomingEdge
+from soma_protocol.messages import Answer, Dispute, Insight, Question, Retraction
+from soma_protocol.relay import NO_SUPPORT, OPINION_KINDS, Support, cluster_of, count_review_ticks
+
+BATCH_ITEMS = 1_000
+# A deferred item is dropped after this time. An insight that only lacks budget joins the backlog.
+MAX_PENDING_MS = 7 * DAY_MS
+# The reasons for which an item waits. They are stored in the queue, and shown by `peer link`.
+OVER_BUDGET = "the forwarding budget is exhausted"
+IN_BACKLOG = "older items use only half of the forwarding budget"
+_IN_REVIEW = "other peers get time to review the item before it is forwarded"
+_HELD = "the item is disputed, or its author has a poor reputation"
+_AFTER_TARGET = "the item that it refers to must be forwarded first"
+_UNPAGED = "the item's author has not published it yet"
+
+
+class _Candidate(NamedTuple):
+    """An eligible claim or question. It omits the text, because a queue can be very long.
+
+    Attributes:
+        opinion_ids: The endorsements and disputes of it.
+        is_backlog: Whether it belongs to the backlog.
+        is_awaited: Whether it is an answer to a known question, or a question on a topic that the
+            other side advertises.
+    """
+
+    id: str
+    row_id: int
+    kind: str
+    author: str
+    support: Support
+    opinion_ids: tuple[str, ...]
+    is_backlog: bool
+    is_awaited: bool
+
+
+class Selection:
+    """The choice of the items that cross one link in one tick.
+
+    Attributes:
+        due: The queue entries that were considered, by item id.
+        chosen: The items to forward by id, best first.
+        deferred: The home's age at which to decide again, and the reason, by item id. The other due
+            items leave the queue.
+    """
+
+    def __init__(self, link: Link, demand: Demand) -> None:
+        self._link = link
+        self._peer = link.peer
+        self._remote = link.remote
+        self._demand = demand
+        self._appraiser = Appraiser(link.remote)
+        self._age_ms = link.peer.age_ms
+        self._used = link.count_forwarded()
+        self._start_row_id = link.get_start_row_id()
+        self._overdraft_limit = link.budget + link.budget // 2
+        self._backlog_limit = link.budget - link.budget // 2
+        self._opinions: dict[str, KnowledgeNode] = {}
+        self._chosen_sides: set[tuple[str, str]] = set()  # The (claim id, kind) of chosen opinions.
+        self._loaded: dict[str, KnowledgeNode] = {}
+        self.due: dict[str, PendingForward] = {}
+        self.chosen: dict[str, KnowledgeNode] = {}
+        self.deferred: dict[str, tuple[int, str]] = {}
+
+    def choose_items(self) -> None:
+        """Fill `chosen` and `deferred` from the link's queue."""
+        # All items that wait for budget compete as soon as there is any, so the best ones win.
+        limits = {OVER_BUDGET: self._link.budget, IN_BACKLOG: self._backlog_limit}
+        reasons = [reason for reason, limit in limits.items() if self._used < limit]
+        due = self._peer.home.relays.list_due(self._link.source, self._age_ms, reasons)
+        ranked = _rank_candidates(list(self._review_entries(due)))
+        by_id = {candidate.id: candidate for candidate in ranked}
+        for candidate in ranked:
+            if candidate.is_awaited or candidate.kind == Question.kind:
+                self._choose_claim(candidate, may_overdraw=candidate.is_awaited)
+        for item_id in self._demand.sort_matches(by_id):
+            if self._used < self._overdraft_limit and self._demand.claim_quota(item_id):
+                self._choose_claim(by_id[item_id], may_overdraw=True)
+        for is_endorsed in (True, False):
+            for candidate in ranked:
+                if (candidate.support > NO_SUPPORT) == is_endorsed:
+                    self._choose_claim(candidate, may_overdraw=False)
+            self._choose_opinions([by_id[item_id] for item_id in self.chosen if item_id in by_id])
+        for node in self._opinions.values():
+            target_id = get_target_id(node)
+            if self._peer.home.relays.filter_pending(self._link.source, [target_id]):
+                self.deferred[node.id] = self._age_ms + self._peer.next_beat_ms, _AFTER_TARGET
+
+    def _review_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
+        """Yield the eligible claims and questions, and set the eligible opinions aside."""
+        knowledge = self._remote.home.knowledge
+        for start in range(0, len(entries), BATCH_ITEMS):
+            if not self._peer.should_continue():
+                return
+            batch = {entry.id: entry for entry in entries[start : start + BATCH_ITEMS]}
+            self.due |= batch
+            missing_ids = batch.keys() - self._peer.home.knowledge.get_many(batch).keys()
+            nodes = knowledge.get_many(missing_ids)
+            self._loaded = self._loaded or nodes
+            visible = filter_visible(self._remote, [self._peer.address], nodes.values())
+            visible_ids = {node.id for node in visible} - self._link.find_unlinked_items(nodes)
+            topics = knowledge.get_topics([node.row_id for node in visible])
+            edges = knowledge.get_incoming_links(visible_ids, OPINION_EDGES)
+            bridges = knowledge.get_bridges(visible_ids)
+            for node in nodes.values():
+                if node.kind in OPINION_KINDS and not has_body(node):
+                    continue
+                if node.kind == Retraction.kind:
+                    self._choose_retraction(node)
+                elif node.id not in visible_ids or is_muted(
+                    self._peer.home, node.author, topics[node.row_id]
+                ):
+                    continue
+                elif node.kind in OPINION_KINDS:
+                    self._opinions[node.id] = node
+                elif candidate := self._review_claim(node, edges[node.id], bridges[node.id]):
+                    self._demand.match_insight(node, topics[node.row_id])
+                    yield candidate
+
+    def _review_claim(
+        self, node: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
+    ) -> _Candidate | None:
+        """Return a visible claim or question if it may cross now; otherwise defer or drop it."""
+        if self._is_obsolete(node, edges):
+            return None
+        decision = self._appraiser.decide_claim(node.author, edges, bridges)
+        if decision == "held":
+            self._defer(node.id, _HELD, self._peer.next_beat_ms)
+            return None
+        is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
+        is_awaited = is_answer or self._demand.is_advertised_question(node)
+        at_origin = cluster_of(node.author) == self._link.source
+        review_ticks = 0 if is_awaited else count_review_ticks(decision, at_origin=at_origin)
+        if (remaining_ms := self._compute_review_left_ms(node, review_ticks)) > 0:
+            self.deferred[node.id] = self._age_ms + remaining_ms, _IN_REVIEW
+            return None
+        support = self._appraiser.measure_support(node.author, edges)
+        is_old = node.row_id <= self._start_row_id or self._is_overdue(node.id)
+        return _Candidate(
+            node.id,
+            node.row_id,
+            node.kind,
+            node.author,
+            support,
+            opinion_ids=tuple(edge.id for edge in edges if edge.link in ("supports", "refutes")),
+            is_backlog=is_old and support <= NO_SUPPORT,
+            is_awaited=is_awaited,
+        )
+
+    def _is_obsolete(self, node: KnowledgeNode, edges: list[IncomingEdge]) -> bool:
+        """Return whether an item has expired, or was superseded or answered."""
+        item = node.item
+        valid_until = item.body.valid_until if isinstance(item.body, Insight) else None
+        now_ms = self._peer.clock.wall_ms()
+        return (
+            any(end is not None and end <= now_ms for end in (valid_until, item.head.expires))
+            or any(edge.link == "supersedes" and edge.author == node.author for edge in edges)
+            or (node.kind != Insight.kind and self._is_overdue(node.id))
+            or (node.kind == Question.kind and bool(find_closed_ids(self._remote, [node])))
+        )
+
+    def _compute_review_left_ms(self, node: KnowledgeNode, review_ticks: int) -> int:
+        """Return the rest of a review that began when the bridge received the item.
+
+        The author's timestamp is ignored, because backdating would skip the review.
+        """
+        interval_ms = self._peer.next_beat_ms
+        # Without the margin, a tick that starts slightly early would add a whole interval.
+        review_ms = review_ticks * interval_ms - interval_ms // 20
+        queued_ms = self._age_ms - self.due[node.id].since_ms
+        if queued_ms >= review_ms:
+            return 0
+        arrival_ms = self._remote.home.relays.get_arrival_ms(node.id)
+        stored_ms = self._remote.clock.wall_ms() - arrival_ms if arrival_ms else 0
+        return review_ms - max(queued_ms, stored_ms)
+
+    def _choose_claim(self, candidate: _Candidate, *, may_overdraw: bool) -> None:
+        if may_overdraw:
+            self._choose(candidate.id, self._overdraft_limit, OVER_BUDGET)
+        elif candidate.is_backlog:
+            self._choose(candidate.id, self._backlog_limit, IN_BACKLOG)
+        else:
+            self._choose(candidate.id, self._link.budget, OVER_BUDGET)
+
+    def _choose_retraction(self, node: KnowledgeNode) -> None:
+        """Let a retraction follow its author's item, regardless of the budget and the policy."""
+        target = self._peer.home.knowledge.get(get_target_id(node))
+        if target is not None and target.author == node.author:
+            self._choose(node.id, self._used + 1, OVER_BUDGET)
+
+    def _choose_opinions(self, claims: list[_Candidate]) -> None:
+        """Choose the most trusted opinion on each side of the claims that cross or have crossed."""
+        relays = self._peer.home.relays
+        waiting = [
+            entry
+            for claim in claims
+            for opinion_id in claim.opinion_ids
+            if opinion_id not in self.due
+            and (entry := relays.get_pending(self._link.source, opinion_id))
+        ]
+        list(self._review_entries(waiting))
+        get_trust = self._appraiser.get_trust
+        for node in sorted(self._opinions.values(), key=lambda node: -get_trust(node.author)):
+            target_id = get_target_id(node)
+            if not self._is_known(target_id):
+                continue
+            del self._opinions[node.id]
+            side = target_id, node.kind
+            if side not in self._chosen_sides and not self._is_outranked(node, target_id):
+                self._chosen_sides.add(side)
+                limit = self._overdraft_limit if node.kind == Dispute.kind else self._link.budget
+                self._choose(node.id, limit, OVER_BUDGET)
+
+    def _is_outranked(self, opinion: KnowledgeNode, target_id: str) -> bool:
+        """Return whether this bridge has forwarded an equally trusted opinion on the same side."""
+        knowledge = self._peer.home.knowledge
+        edges = knowledge.get_incoming_links(
+            [target_id], ("refutes",) if opinion.kind == Dispute.kind else ("supports",)
+        )[target_id]
+        bridges = knowledge.get_bridges([edge.id for edge in edges])
+        trust = self._appraiser.get_trust(opinion.author)
+        return any(
+            self._appraiser.get_trust(edge.author) >= trust
+            for edge in edges
+            if self._peer.address in bridges[edge.id]
+        )
+
+    def _choose(self, item_id: str, limit: int, reason: str) -> None:
+        """Choose an item if fewer than `limit` have crossed this week, or else defer it."""
+        if item_id in self.chosen:
+            return
+        if self._used >= limit:
+            # Budget is only released when a day leaves the window.
+            self.deferred[item_id] = (self._age_ms // DAY_MS + 1) * DAY_MS, reason
+        elif self._link.find_source(item_id) is None:
+            self._defer(item_id, _UNPAGED, 0)
+        elif node := self._loaded.get(item_id) or self._remote.home.knowledge.get(item_id):
+            self.chosen[item_id] = node
+            self._used += 1
+
+    def _defer(self, item_id: str, reason: str, delay_ms: int) -> None:
+        if not self._is_overdue(item_id):
+            self.deferred[item_id] = self._age_ms + delay_ms, reason
+
+    def _is_overdue(self, item_id: str) -> bool:
+        return self._age_ms - self.due[item_id].since_ms >= MAX_PENDING_MS
+
+    def _is_known(self, item_id: str) -> bool:
+        """Return whether the destination has an item, or gets it in this tick."""
+        return item_id in self.chosen or self._peer.home.knowledge.get(item_id) is not None
+
+
+def _rank_candidates(candidates: list[_Candidate]) -> list[_Candidate]:
+    """Sort the best-endorsed candidates first. Among equals, the authors take turns."""
+    turns = Counter[tuple[str, Support, bool]]()
+    keys = {}
+    for entry in sorted(candidates, key=lambda entry: entry.row_id):
+        group = entry.author, entry.support, entry.is_backlog
+        turns[group] += 1
+        keys[entry.id] = not entry.is_backlog, entry.support, -turns[group], -entry.row_id
+    return sorted(candidates, key=lambda entry: keys[entry.id], reverse=True)

@@ -1,0 +1,121 @@
+"""Tick a bridge's identities together, so that a hop between clusters takes one round (LINK-22).
+
+The identity that was asked to tick finishes its own work first, so that trouble in another
+cluster's folder cannot silence it. Each linked identity then ticks and forwards into its cluster.
+Finally the first identity forwards into its own. Both directions therefore act on fresh state.
+
+A linked identity with its own daemon, handlers or active hours is not ticked, because that would
+take its messages away from them. It only forwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from peer.core import lock
+from peer.core.clock import sleep_ms
+from peer.core.context import Context
+from peer.core.tick_report import TickReport
+from peer.delivery import key_state
+from peer.delivery.send import deliver_pending
+from peer.delivery.write_heartbeat import publish_current_heartbeat
+from peer.gossip.forward import forward_knowledge
+from peer.gossip.link import open_linked_identity
+from peer.governance.authorization import get_authorization
+from peer.governance.refresh import refresh_documents
+from peer.storage.sent import UnsentMonitor
+from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
+from soma_protocol.records import replace
+from soma_registry.batch import get_batching
+
+MAX_LINKED_TICK_MS = 60_000  # Unfinished work is left to the next tick.
+_LOCK_ATTEMPTS = 10
+_LOCK_RETRY_MS = 50
+_HAS_HANDLERS_KEY = "link-handlers"  # Whether the last tick ran an application's handlers.
+
+
+def complete_bridge_tick(
+    peer: Context, report: TickReport, tick_linked: Callable[[Context], TickReport | None]
+) -> None:
+    """Tick a bridge's linked identities, then forward their news into the peer's cluster.
+
+    Args:
+        peer: The identity that has just ticked. The caller holds its tick lock.
+        report: Its report, which receives the linked identities' reports and failures.
+        tick_linked: Runs the tick of one linked identity alone.
+    """
+    has_handlers = int(peer.handlers is not None and peer.folder is not None)
+    if peer.home.state.get_int(_HAS_HANDLERS_KEY) != has_handlers:
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(_HAS_HANDLERS_KEY, has_handlers)
+    for cluster in get_authorization(peer).linked_clusters:
+        try:
+            with open_linked_identity(peer, cluster) as remote:
+                if remote is not None and peer.should_continue():
+                    _sync_linked_identity(_limit_duration(remote, peer), report, tick_linked)
+        except (HumanNeededError, ShareUnavailableError):
+            continue  # That identity's own tick reports a pause, and `peer link` an outage.
+        except SomaError as error:
+            report.problems.append(f"cannot sync the link to {cluster}: {error}")
+    if peer.should_continue():
+        _forward_and_deliver(peer, report)
+
+
+def _limit_duration(remote: Context, peer: Context) -> Context:
+    """Return a linked identity that gives up if its folder hangs or `peer` is asked to stop."""
+    if remote.folder is None:
+        return remote
+    refresh_documents(remote, fail_fast=True)
+    limited = remote.with_deadline(remote.clock.monotonic_ms() + MAX_LINKED_TICK_MS)
+    return replace(
+        limited, should_continue=lambda: peer.should_continue() and limited.should_continue()
+    )
+
+
+def _sync_linked_identity(
+    remote: Context, report: TickReport, tick_linked: Callable[[Context], TickReport | None]
+) -> None:
+    """Tick a linked identity, or only let it forward if its ticks belong to another program."""
+    key_state.require_not_paused(remote)
+    if not _controls_own_ticks(remote):
+        linked_report = tick_linked(remote)
+        if linked_report is None:
+            return
+        if linked_report.state != "busy":
+            if remote.folder and len(get_authorization(remote).linked_clusters) == 1:
+                report.linked[remote.folder] = linked_report
+                health = linked_report.peers  # The identity's home is about to be closed.
+                linked_report.health = lambda: health
+            return
+    # A tick that holds the lock for longer has yet to forward, and will see the same news.
+    for _ in range(_LOCK_ATTEMPTS):
+        with lock.try_acquire_briefly(remote.folder) as acquired:
+            if acquired:
+                key_state.detect_clone_in_heartbeat(remote)
+                _forward_and_deliver(remote, TickReport(remote.name, problems=report.problems))
+                return
+        sleep_ms(_LOCK_RETRY_MS)
+
+
+def _controls_own_ticks(peer: Context) -> bool:
+    return bool(
+        peer.settings.schedule.active_hours
+        or peer.home.state.get_int(_HAS_HANDLERS_KEY)
+        or lock.is_held(peer.folder, lock.DAEMON_LOCK)
+    )
+
+
+def _forward_and_deliver(peer: Context, report: TickReport) -> None:
+    """Forward into the peer's cluster and write the result. The caller holds the tick lock."""
+    if not get_authorization(peer).may_act:
+        return
+    published_before = report.published
+    with get_batching(peer.share).snapshot():
+        forward_knowledge(peer, report)
+        if not UnsentMonitor(peer.home.db).has_unsent():
+            return
+        with get_batching(peer.share).batch():
+            deliver_pending(peer, report)
+            if report.published > published_before:
+                report.seq = publish_current_heartbeat(peer, halted=False)
+    report.problems[:] = dict.fromkeys(report.problems)  # A failed delivery was tried twice.
