@@ -1,7 +1,7 @@
 """Tests that each planted bug is caught by a short run that passes without the bug.
 
 A change to the simulator can change every run. Other seeds are then tried, which is slower; `python
--m tests.simulation.bugs --keep` saves new short runs.
+-m tests.simulation.bugs --keep` replaces the saved runs that no longer catch their bug.
 """
 
 from __future__ import annotations

@@ -12,8 +12,8 @@ from typing import Any
 from tests.simulation.bugs import load_bugs
 from tests.simulation.bugs.detection import (
     SAVED_RUNS_PATH,
-    find_shortest_run,
     load_saved_runs,
+    refresh_saved_run,
     search_seeds,
 )
 
@@ -28,7 +28,7 @@ def main(arguments: list[str]) -> int:
         return 2
     with Pool(min(os.cpu_count() or 1, len(names)), maxtasksperchild=4) as pool:
         if "--keep" in arguments:
-            return _save_runs(pool.imap_unordered(find_shortest_run, names))
+            return _save_runs(pool.imap_unordered(refresh_saved_run, names))
         missed = 0
         print(f"{'bug':34} {'caught by':14} {'seeds':>5}  violation")
         for name, seeds, violation in pool.imap(search_seeds, names):
@@ -51,7 +51,10 @@ def _save_runs(results: Iterable[tuple[str, dict[str, Any] | None]]) -> int:
         runs = {
             known: saved for known, saved in load_saved_runs().items() if known in load_bugs()
         } | {name: run}
-        SAVED_RUNS_PATH.write_text(json.dumps(runs, indent=1, sort_keys=True) + "\n")
+        # Other processes read the file meanwhile, so it is replaced in one step.
+        draft = SAVED_RUNS_PATH.with_suffix(".tmp")
+        draft.write_text(json.dumps(runs, indent=1, sort_keys=True) + "\n")
+        draft.replace(SAVED_RUNS_PATH)
         print(f"{name}: {run['ticks']} rounds of {run['scenario']} {run['seed']}", flush=True)
     print(f"{len(load_saved_runs())} runs saved; not caught: {' '.join(missing) or 'none'}")
     return 1 if missing else 0

@@ -204,6 +204,18 @@ def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
     return name, None
 
 
+def refresh_saved_run(name: str) -> tuple[str, dict[str, Any] | None]:
+    """Return a bug's name and its saved run, or a new run if that no longer catches the bug."""
+    if saved := load_saved_runs().get(name):
+        scenario, seed, ticks, quiet = (
+            saved[key] for key in ("scenario", "seed", "ticks", "quiet")
+        )
+        violation = run_with_bug(name, seed, ticks, scenario, quiet)
+        if violation is not None and violation.checker == saved["checker"]:
+            return name, saved
+    return find_shortest_run(name)
+
+
 def replay_saved_run(name: str, saved: dict[str, Any]) -> Violation | None:
     """Return the violation from a bug's saved run, trying other seeds if that run has changed."""
     runs = ((seed, ticks) for ticks, seed in _iter_short_runs())
