@@ -35,6 +35,7 @@ BENCHMARKS = (
     "backends",
     "git_remote",
     "simulation",
+    "spread",
 )
 
 

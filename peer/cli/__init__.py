@@ -154,7 +154,7 @@ SUBCOMMANDS = {
     "charter": "diff place show sign waiting",
     "steward": "backup create delegate root rotate",
     "squad": "add coordinator list remove skill",
-    "simulate": "levels run",
+    "simulate": "hierarchy levels run",
 }
 _CREATE_HINT = "`peer init DIR` creates a network"
 _REMOVE_HINT = "`peer leave` removes a local peer, `peer revoke NAME` removes any other peer"

@@ -105,7 +105,8 @@ class ReputationScorer:
         """Return the full addresses of the other peers that are trusted and not discredited."""
         ledger = self._get_ledger()
         others = ledger.circle.others
-        return sorted(others.difference(filter(self.is_discredited, others & ledger.suspects)))
+        discredited = {other for other in others & ledger.suspects if self.is_discredited(other)}
+        return sorted(others - discredited)
 
     def filter_credible(self, opinions: list[OpinionRecord]) -> list[OpinionRecord]:
         """Return the opinions that were verifiably given by credible peers."""

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from peer.core.version import format_install_command
 from peer.simulation.results import RoundStats, RunResult
+from peer.simulation.spread import STEPS_PER_ROUND, Coverage
 from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
 
 MAX_LABELS = 60
 STATES = "alshd"  # alive, late, suspect, halted, dead; later states are drawn darker
@@ -38,7 +40,7 @@ PANELS: dict[str, dict[str, Callable[[RoundStats], float]]] = {
 
 
 def validate_plot_path(path: str) -> None:
-    """Check before a long run that `plot_result` will be able to write to a path.
+    """Check before a long run that a plot can be written to a path.
 
     Raises:
         UsageError: matplotlib is missing, the extension is unsupported or the path is invalid.
@@ -90,6 +92,41 @@ def plot_result(result: RunResult, path: str) -> None:
     figure.suptitle(f"{result.scenario}, seed {result.seed}: {verdict}", parse_math=False)
     axes[-1].set_xlim(-0.5, result.ticks + result.quiet - 0.5)
     axes[-1].set_xlabel("round (grey: quiet phase without faults)")
+    _save_figure(figure, path)
+
+
+def plot_coverage(panels: Mapping[str, tuple[Sequence[Coverage], Coverage]], path: str) -> None:
+    """Save charts of coverage over time to an image file.
+
+    Args:
+        panels: The measured curves and the predicted curve, by heading.
+        path: The file, whose extension selects the format.
+
+    Raises:
+        UsageError: The file cannot be written.
+    """
+    from matplotlib.figure import Figure
+
+    columns = min(len(panels), 2)
+    rows = -(-len(panels) // columns)
+    figure = Figure(figsize=(5.5 * columns, 3.5 * rows), layout="constrained")
+    for position, (heading, (measured, predicted)) in enumerate(panels.items(), 1):
+        panel = figure.add_subplot(rows, columns, position)
+        end = max(curve.last_round for curve in (*measured, predicted)) + 1
+        times = [step / STEPS_PER_ROUND for step in range(end * STEPS_PER_ROUND + 1)]
+        for curve in (*measured, predicted):
+            percentages = [100 * curve.get_fraction(time) for time in times]
+            panel.plot(times, percentages, "C1--" if curve is predicted else "C0-", lw=1.4)
+        label = "measured" if len(measured) == 1 else f"measured, {len(measured)} seeds"
+        panel.legend(panel.lines[-2:], [label, "predicted"], loc="lower right", frameon=False)
+        panel.set_title(heading, fontsize=10)
+        panel.set(xlabel="rounds since publication", xlim=(0, end))
+        panel.set(ylabel="coverage, %", ylim=(0, 102), yticks=range(0, 101, 25))
+        panel.grid(color="0.92")
+    _save_figure(figure, path)
+
+
+def _save_figure(figure: Figure, path: str) -> None:
     try:
         figure.savefig(path)
     except OSError as error:

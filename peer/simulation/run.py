@@ -63,19 +63,21 @@ def run_simulation(plan: Plan, on_round: RoundCallback | None = None) -> RunResu
         plan: The scenario, seed and overrides.
         on_round: Called after each round with its statistics and the total number of rounds.
     """
-    # All simulated peers see the same bytes, so they can share verification results.
-    cache_entries = max(MIN_CACHE_ENTRIES, CACHE_ENTRIES_PER_PEER * len(plan.list_peer_names()))
-    with enable_cache(cache_entries), _reduce_garbage_collection():
+    with speed_up_peers(len(plan.list_peer_names())):
         return _run_worlds(plan, on_round)
 
 
 @contextmanager
-def _reduce_garbage_collection() -> Iterator[None]:
-    """Collect garbage rarely, since a simulation retains most of the objects that it creates."""
+def speed_up_peers(peer_count: int) -> Iterator[None]:
+    """Share verification results between simulated peers, and collect garbage rarely.
+
+    All peers see the same bytes, and a simulation retains most of the objects that it creates.
+    """
     thresholds = gc.get_threshold()
     gc.set_threshold(GC_THRESHOLD, *thresholds[1:])
     try:
-        yield
+        with enable_cache(max(MIN_CACHE_ENTRIES, CACHE_ENTRIES_PER_PEER * peer_count)):
+            yield
     finally:
         gc.set_threshold(*thresholds)
 

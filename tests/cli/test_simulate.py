@@ -105,6 +105,11 @@ def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_comman
         (("levels", "--peers", "nan"), "from 2 to"),
         (("levels", "--peers", "1e13"), "from 2 to"),
         (("levels", "--bridges", "0"), "from 1 to 20"),
+        (("levels", "--shape", "600", "--bridges", "2"), "reduce --shape or --bridges"),
+        (("hierarchy", "--shape", "3x0"), "such as 3x9"),
+        (("hierarchy", "--shape", "30x30"), "peer simulate levels"),
+        (("hierarchy", "--insights", "1000"), "peer simulate levels"),
+        (("hierarchy", "--bridges", "6"), "increase --cluster-peers"),
     ],
 )
 def test_invalid_simulate_argument_exits_2_with_an_explanation(
@@ -113,19 +118,32 @@ def test_invalid_simulate_argument_exits_2_with_an_explanation(
     assert expected in peer("simulate", *args, code=2).stderr
 
 
-def test_predicted_gossip_delay_in_a_huge_network_matches_monte_carlo_results(
-    peer: PeerCli,
-) -> None:
-    """The expected ticks (50 % and 99.99 %) come from sampling a million routes."""
-    for bridges, half, nearly_all, lost in ((2, 3.2, 9.2, 0.22), (3, 2.5, 8.1, 0.047)):
-        args = ("simulate", "levels", "--peers", "1e10", "--bridges", str(bridges), "--json")
-        networks = peer(*args).json["networks"]
-        assert [row["peers"] for row in networks] == [10**power for power in range(3, 11)]
-        last = networks[-1]
-        assert last["half_ticks"] == pytest.approx(half, abs=0.1)
-        assert last["nearly_all_ticks"] == pytest.approx(nearly_all, abs=0.1)
-        assert last["out_of_reach"]["20%"] == pytest.approx(lost, rel=0.03)
-        assert last["out_of_reach"]["0%"] == 0
+def test_hierarchy_reports_measured_coverage_and_the_prediction_of_levels(peer: PeerCli) -> None:
+    options = ("--shape", "2x1", "--cluster-peers", "2", "--insights", "2")
+    result = peer("simulate", "hierarchy", *options, "--json").json
+    assert (result["peers"], result["clusters"], result["levels"]) == (4, 2, 3)
+    coverage = result["measured"]["coverage"]
+    # During the review, only the author's own cluster has an insight.
+    assert coverage[:3] == [0, 1 / 3, 1 / 3]
+    assert coverage[-1] == 1
+    (network,) = peer("simulate", "levels", *options, "--json").json["networks"]
+    assert network["loaded"].items() <= result["predicted"].items()
+    text = peer("simulate", "hierarchy", *options).stdout
+    assert f"{result['measured']['half_ticks']:.1f} measured" in text
+
+
+def test_levels_states_its_assumptions_in_text_and_json(peer: PeerCli) -> None:
+    args = ("simulate", "levels", "--peers", "1e4")
+    result = peer(*args, "--json").json
+    assert (result["bridges"], result["daily_budget"], result["review_rounds"]) == (1, 400, 2)
+    assert {"bridges", "budget", "review", "evidence"} <= result["assumptions"].keys()
+    text = " ".join(peer(*args).stdout.split())
+    assert all(assumption in text for assumption in result["assumptions"].values())
+    endorsed = peer(*args, "--review-rounds", "0", "--json").json["networks"][-1]
+    assert endorsed["half_ticks"] == pytest.approx(result["networks"][-1]["half_ticks"] - 2)
+
+
+def test_levels_has_one_row_for_a_single_cluster(peer: PeerCli) -> None:
     lines = peer("simulate", "levels", "--peers", "5").stdout.splitlines()
     assert [line.split()[0] for line in lines[: lines.index("")]] == ["PEERS", "5"]
 

@@ -9,6 +9,7 @@ import pytest
 
 from peer.simulation import plots
 from peer.simulation.plan import Plan
+from peer.simulation.spread import Coverage
 from soma_protocol.errors import UsageError
 from tests.simulation.fakes import make_result, make_scenario, make_violation
 
@@ -23,6 +24,13 @@ def test_simulation_result_is_plotted_in_each_image_format(extension: str, tmp_p
     plots.validate_plot_path(path)
     plots.plot_result(result, path)
     assert Path(path).stat().st_size > 5_000
+
+
+def test_coverage_plot_labels_the_measured_and_predicted_curves(tmp_path: Path) -> None:
+    pytest.importorskip("matplotlib")
+    path = tmp_path / "spread.svg"
+    plots.plot_coverage({"heading": ([Coverage((0, 0.5, 1))], Coverage((0, 1)))}, str(path))
+    assert all(label in path.read_text() for label in ("heading", "measured", "predicted"))
 
 
 def test_plot_path_with_bad_extension_or_missing_folder_is_rejected(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """Tests that the analytic model of `peer simulate levels` matches simulated peers.
 
-The latencies from publication to processing are compared with a Kolmogorov-Smirnov test at the 1 %
+Within one cluster, the latencies are compared with a Kolmogorov-Smirnov test at the 1 %
 significance level.
 """
 
@@ -15,13 +15,17 @@ from typing import Any
 import pytest
 
 from peer.simulation import checkers, scale_model
+from peer.simulation.hierarchy import measure_coverage
 from peer.simulation.parsing import list_page_item_ids, parse_document, parse_page_path
 from peer.simulation.plan import Plan
 from peer.simulation.rng import SeededRng
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import Scenario, load_scenario, parse_scenario
+from peer.simulation.spread import HALF, NEARLY_ALL, STEPS_PER_ROUND, Experiment
+from soma_protocol import limits
 
 KS_COEFFICIENT = 1.628  # Divided by √n, this is the critical value at the 1 % level.
+MISSED_PERCENT = 20
 FIRST_CLAIM_ROUND = 1  # The peers discover each other in the round before.
 OBSERVED_TICKS = 2  # More than 95 % of peers have a claim by then.
 
@@ -53,7 +57,7 @@ class LatencyRecorder:
         for name, instance in self.world.instances.items():
             rng = SeededRng(self.world.seed, "misses", name, self.world.round)
             instance.powered_on = self.world.round < FIRST_CLAIM_ROUND or not rng.roll_permille(
-                int(1000 * scale_model.MISSED_TICK_RATE)
+                10 * MISSED_PERCENT
             )
 
 
@@ -93,21 +97,18 @@ def compute_ks_distance(times: Sequence[float], curve: Sequence[float]) -> float
     Latencies beyond the observed ticks are ignored, which can only make the test more lenient.
     """
     observed = sorted(time for time in times if time < OBSERVED_TICKS)
-    expected = [curve[round(time * scale_model.STEPS_PER_TICK)] for time in observed]
+    expected = [curve[round(time * STEPS_PER_ROUND)] for time in observed]
     return max(
         max(abs(fraction - rank / len(times)), abs(fraction - (rank + 1) / len(times)))
         for rank, fraction in enumerate(expected)
     )
 
 
-def assert_matches_model(
-    scenario: Scenario, seed: int, authors: int, rounds: int, bridges: int = 1
-) -> None:
+def assert_matches_model(scenario: Scenario, seed: int, authors: int, rounds: int) -> None:
     """Assert that a scenario's claim latencies are consistent with the model."""
     times = measure_latencies(scenario, seed, authors, rounds)
-    distance = compute_ks_distance(
-        times, scale_model.compute_coverage_curve(scenario.peers[0], bridges)
-    )
+    experiment = Experiment((), scenario.peers[0], missed_percent=MISSED_PERCENT)
+    distance = compute_ks_distance(times, scale_model.predict_coverage(experiment).fractions)
     # Latencies that share a claim or a recipient are correlated, so they count only once.
     sample_size = max(authors * rounds, scenario.peers[0])
     assert distance < KS_COEFFICIENT / sqrt(sample_size), f"distance {distance:.3f}"
@@ -139,5 +140,56 @@ def test_bytes_read_per_simulated_tick_match_scale_model(peers: int) -> None:
     )
     last = result.rounds[-1]
     assert last.read_bytes / last.ticks == pytest.approx(
-        scale_model.estimate_spread(peers, 3).peer_bytes, rel=0.15
+        scale_model.estimate_network(Experiment((), peers))["peer_bytes"], rel=0.15
     )
+
+
+@pytest.mark.parametrize(
+    "experiment",
+    [
+        Experiment((3, 2), 3),
+        Experiment((3,), 4, bridges=2, insights=3),
+        Experiment((3,), 2, insights=8, daily_budget=1, rounds_per_day=1),
+    ],
+    ids=["three levels", "two bridges", "full links"],
+)
+def test_model_predicts_coverage_in_a_small_hierarchy_of_real_peers(experiment: Experiment) -> None:
+    budget = limits.link_daily_max
+    measured = measure_coverage(experiment, 1)
+    predicted = scale_model.predict_coverage(experiment)
+    assert limits.link_daily_max == budget
+    assert measured.fractions[-1] == predicted.fractions[-1] == 1
+    for fraction in (HALF, NEARLY_ALL):
+        assert predicted.find_rounds_until(fraction) == pytest.approx(
+            measured.find_rounds_until(fraction), rel=0.25
+        )
+
+
+@pytest.mark.parametrize(("bridges", "half", "lost"), [(2, 3.2, 0.22), (3, 2.5, 0.047)])
+def test_model_matches_monte_carlo_results_for_routes_of_six_hops(
+    bridges: int, half: float, lost: float
+) -> None:
+    """The expected values come from sampling a million routes without a review."""
+    experiment = Experiment((90, 332, 332), 1_000, bridges, rounds_per_day=1, missed_percent=20)
+    estimate = scale_model.estimate_network(
+        experiment, replace(scale_model.CALIBRATED, review_rounds=0)
+    )
+    assert estimate["half_ticks"] == pytest.approx(half, abs=0.1)
+    assert estimate["out_of_reach"]["20%"] == pytest.approx(lost, rel=0.03)
+    assert estimate["out_of_reach"]["0%"] == 0
+
+
+def test_predicted_arrivals_never_exceed_the_budget_of_the_last_link() -> None:
+    experiment = Experiment((100,), 1_000, insights=1_000, rounds_per_day=1)
+    coverage = scale_model.predict_coverage(experiment)
+    forwarded = (coverage.get_fraction(7) * experiment.clusters - 1) * experiment.insights
+    assert forwarded == pytest.approx(7 * limits.link_daily_max, rel=0.01)
+    assert coverage.find_rounds_until(HALF) is None
+
+
+@pytest.mark.parametrize("peers", [2, 1_000, 1_001, 999_000, 10**6, 10**12])
+@pytest.mark.parametrize("bridges", [1, 20])
+def test_resized_network_has_room_for_its_peers_and_bridges(peers: int, bridges: int) -> None:
+    experiment = scale_model.resize_network(Experiment((), 1_000, bridges), peers)
+    assert peers <= experiment.peers < 1.1 * peers
+    assert all((children + 1) * bridges <= limits.members_max for children in experiment.shape)

@@ -1,7 +1,6 @@
 """`peer simulate`: run a simulated network with injected faults.
 
-It needs no home, network or extra. `peer simulate levels` uses an analytic model for networks that
-are too large to simulate.
+It needs no home, network or extra. The subcommands for gossip are in `simulate_scale`.
 """
 
 from __future__ import annotations
@@ -12,6 +11,7 @@ from typing import Any
 
 import click
 
+from peer.cli.commands.simulate_scale import check_range, estimate_scaling, measure_hierarchy
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
@@ -21,8 +21,6 @@ from peer.simulation import checkers, faults, plots, scenario
 from peer.simulation import run as simulation
 from peer.simulation.plan import Plan
 from peer.simulation.results import RoundStats, RunResult, Violation
-from peer.simulation.scale_model import MAX_BRIDGES, estimate_spread
-from peer.simulation.scale_model import MAX_PEERS as MAX_MODEL_PEERS
 from peer.simulation.scenario import (
     MAX_PEERS,
     MAX_PERMILLE,
@@ -55,12 +53,12 @@ class _SimulateGroup(click.Group):
 @click.group(
     cls=_SimulateGroup,
     epilog=output.format_examples(
-        "peer simulate", "peer simulate flaky-drive --seed 7", "peer simulate levels --peers 1e10"
+        "peer simulate", "peer simulate flaky-drive --seed 7", "peer simulate hierarchy"
     ),
 )
 @common_options
 def command(invocation: Invocation) -> None:
-    """Simulate a network with faults, or estimate how claims spread in a very large one.
+    """Simulate a network with faults, or measure and estimate how fast insights spread.
 
     Without a subcommand, `peer simulate run` is assumed.
     """
@@ -125,9 +123,9 @@ def run_scenario(
         _print_catalog(invocation)
         return
 
-    _check_range("--peers", peers, 1, MAX_PEERS)
-    _check_range("--ticks", ticks, 1, MAX_ROUNDS)
-    _check_range("--seed", seed, 0, MAX_SEED)
+    check_range("--peers", peers, 1, MAX_PEERS)
+    check_range("--ticks", ticks, 1, MAX_ROUNDS)
+    check_range("--seed", seed, 0, MAX_SEED)
     plan = Plan(load_scenario(scenario), seed, peers=peers, ticks=ticks, **_parse_faults(faults))
     if plot is not None:
         plots.validate_plot_path(plot)
@@ -138,12 +136,6 @@ def run_scenario(
         plots.plot_result(outcome, plot)
         output.print_note(f"wrote {plot}")
     raise click.exceptions.Exit(0 if outcome.ok else 1)
-
-
-def _check_range(name: str, value: float | None, minimum: int, maximum: int) -> None:
-    """Raise `UsageError` if an option was given and is out of range."""
-    if value is not None and not minimum <= value <= maximum:
-        raise UsageError(f"{name} must be a number from {minimum} to {maximum}, not {value}")
 
 
 def _print_catalog(invocation: Invocation) -> None:
@@ -298,74 +290,5 @@ def _format_duration(duration_ms: int) -> str:
     return f"{duration_ms / 1000:.3g} s"
 
 
-@command.command(
-    "levels",
-    short_help="Estimate how fast a claim spreads in large networks.",
-    epilog=output.format_examples(
-        "peer simulate levels", "peer simulate levels --peers 1e6 --bridges 5"
-    ),
-)
-@click.option(
-    "--peers", type=float, default=1e10, metavar="N", help="Largest network size  [default: 1e10]"
-)
-@click.option(
-    "--bridges",
-    type=int,
-    default=3,
-    metavar="N",
-    help="Forwarding peers (bridges) per link  [default: 3]",
-)
-# Accepted for consistency with `run`; the model is deterministic.
-@click.option("--seed", type=int, hidden=True)
-@common_options
-def estimate_scaling(invocation: Invocation, peers: float, bridges: int, seed: int | None) -> None:
-    """Estimate how fast a claim spreads by gossip in networks of increasing size.
-
-    Bridges link clusters of up to 1,000 peers into regions, and regions into larger ones. Times are
-    the ticks from publication until 50 % and 99.99 % of peers have the claim. Sizes are the bytes
-    that a peer or a bridge reads per tick, beyond what its own cluster publishes.
-
-    Nothing is simulated: the figures follow from the number of hops. The model assumes that every
-    peer misses a fifth of its ticks.
-    """
-    _check_range("--peers", peers, 2, MAX_MODEL_PEERS)
-    _check_range("--bridges", bridges, 1, MAX_BRIDGES)
-    sizes = [10**power for power in range(3, 12) if 10**power < peers]
-    networks = [estimate_spread(size, bridges).to_json() for size in [*sizes, int(peers)]]
-    output.print_result(
-        invocation,
-        {"bridges": bridges, "networks": networks},
-        lambda: _format_spread_table(networks),
-    )
-
-
-def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
-    """Format one row of estimates per network size."""
-    header = (
-        "PEERS",
-        "LEVELS",
-        "50 %",
-        "99.99 %",
-        "PEER",
-        "BRIDGE",
-        "UNREACHED, %",
-    )
-    rows = [
-        (
-            f"{network['peers']:,}",
-            f"{network['levels']}",
-            f"{network['half_ticks']:.1f}",
-            f"{network['nearly_all_ticks']:.1f}",
-            _format_size(network["peer_bytes"]),
-            _format_size(network["bridge_bytes"]) if network["bridge_bytes"] else "",
-            ", ".join(f"{100 * share:.2g}" for share in network["out_of_reach"].values()),
-        )
-        for network in networks
-    ]
-    return [
-        *output.format_table(header, rows),
-        "",
-        "50 %, 99.99 %  ticks until that share of the peers has the claim",
-        "PEER, BRIDGE   data that one peer or one bridge reads per tick",
-        "UNREACHED      peers that miss the claim if 0, 10 or 20 % of the bridges fail",
-    ]
+command.add_command(measure_hierarchy)
+command.add_command(estimate_scaling)
