@@ -236,7 +236,8 @@ class SigningSession:
         try:
             history.unpack_voting_rosters(before, self.archive, self.share, cluster)
             if history.has_long_history(before):
-                history.compact_rosters(self._read_catalog(), self.archive, self.share, cluster)
+                catalog = self.load_catalog()  # If a move was just signed, this changes `share`.
+                history.compact_rosters(catalog, self.archive, self.share, cluster)
         except (ShareError, HomeError) as error:
             self.history_error = error
 
