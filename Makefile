@@ -37,7 +37,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 .PHONY: help demo test test-all test-latest coverage lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox agents windows check constraints clean
+        networks sandbox postgres agents windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -138,6 +138,10 @@ crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 
 sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
+
+postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (needs micromamba)
+	test -x build/postgres/bin/postgres || micromamba create --quiet --yes \
+	  --prefix $(abspath build/postgres) --channel conda-forge postgresql pgvector
 
 agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm, tmux and nginx)
 	@for program in npm tmux git bwrap socat rg nginx; do PATH="$$PATH:/usr/sbin" command -v $$program >/dev/null || { echo >&2 \

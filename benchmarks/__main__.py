@@ -13,6 +13,7 @@ BENCHMARKS = (
     "receiving",
     "recall",
     "retrieval",
+    "shared_index",
     "prompt_hook",
     "attachments",
     "backlog",

@@ -74,8 +74,10 @@ class KnowledgeApi(PeerBase):
             SomaError: `hybrid` is True and the `embed` extra is not installed.
         """
         from peer.core.clock import SystemClock
+        from peer.core.settings import load_settings
         from peer.core.validation import validate_topics
         from peer.governance.squads import load_own_squads
+        from peer.knowledge.embedding.postgres import open_shared_index
         from peer.knowledge.recall import KnowledgeSearch, Query
         from peer.knowledge.trust import filter_trustworthy
 
@@ -98,6 +100,7 @@ class KnowledgeApi(PeerBase):
         )
         has_squad_items = self.home.knowledge.has_squad_items()
         squads = load_own_squads(self.home, self.identity) if has_squad_items else ()
+        url = "" if hybrid is False else load_settings(self.folder, os.environ).memory.postgres
         search = KnowledgeSearch(
             self.home,
             self.address,
@@ -105,6 +108,7 @@ class KnowledgeApi(PeerBase):
             squads=None if all_squads else squads,
             # Few searches find a correction, and the others need not open the context.
             trustworthy=lambda nodes: filter_trustworthy(self.context, nodes),
+            shared=open_shared_index(url, self.identity),
         )
         return search.run(request, progress, size or _measure_json_bytes)
 

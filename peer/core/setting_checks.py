@@ -38,6 +38,18 @@ def check_url(value: str) -> None:
         raise ValueError("use a URL that starts with http:// or https://")
 
 
+def check_postgres_url(value: str) -> None:
+    """Accept a PostgreSQL URL, or an empty value.
+
+    libpq takes part of a password with `@` or `/` for the host, and shows that in its errors.
+    """
+    if value and not re.fullmatch(r"postgres(ql)?://([^@/\s]*@)?[^@\s]*", value):
+        raise ValueError(
+            "use a URL such as postgresql://USER:PASSWORD@HOST/DATABASE, and percent-encode"
+            " special characters in the password"
+        )
+
+
 def check_cron_expression(value: str) -> None:
     """Accept a cron expression."""
     from peer.core.schedule import check_cron

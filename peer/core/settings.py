@@ -25,6 +25,7 @@ from peer.core.setting_checks import (
     check_engine_list,
     check_host_names,
     check_labels,
+    check_postgres_url,
     check_price,
     check_required_command,
     check_textfile_path,
@@ -89,7 +90,8 @@ _PRICE_DESCRIPTION = (
 )
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
-SECRET_SETTINGS = ("notify.urls",)  # Their values are never shown or passed to a task.
+# Their values are never shown or passed to a task.
+SECRET_SETTINGS = ("notify.urls", "memory.postgres")
 _PRIVILEGED_PREFIXES = (
     "PEER_WORK_",
     "PEER_ANSWER_",
@@ -416,6 +418,11 @@ class MemorySettings:
         "auto",
         "auto uses the embedding model for agents and answers if it is installed; no never does",
         one_of("auto", "no"),
+    )
+    postgres: str = define_setting(
+        "",
+        "URL of a PostgreSQL database in which the cluster shares embeddings",
+        check_postgres_url,
     )
     feedback: str = define_setting(
         "yes",
@@ -802,7 +809,8 @@ def validate_setting(name: str, value: Any, source: str) -> SettingValue:
         if definition.metadata["check"] is not None:
             definition.metadata["check"](value)
     except ValueError as error:
-        raise UsageError(f"{source} has the invalid value {value!r}: {error}") from error
+        problem = "is invalid" if name in SECRET_SETTINGS else f"has the invalid value {value!r}"
+        raise UsageError(f"{source} {problem}: {error}") from error
     validated: SettingValue = value
     return validated
 

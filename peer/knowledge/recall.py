@@ -14,6 +14,7 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -24,6 +25,7 @@ from peer.knowledge import embedding, models, private_search, ranking
 from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.corrections import Corrections, RelatedInsight
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
+from peer.knowledge.embedding.postgres import SharedIndex
 from peer.knowledge.semantic import SemanticIndex
 from peer.knowledge.visibility import filter_by_squads
 from peer.storage import Home
@@ -87,7 +89,7 @@ class RecallResult(JsonModel):
         hits: The matches, best first.
         cursor: Pass it as `since` to search only the items that arrive later.
         left_out: The number of ranked matches that exceeded the limit or the budget.
-        unembedded: The number of items that have no vector yet and were searched by text only.
+        unembedded: The number of items that are not in the local vector index yet.
         by: `words` for full-text search, or `words and meaning` if semantic search also ran.
     """
 
@@ -198,6 +200,7 @@ class KnowledgeSearch:
         *,
         squads: Collection[str] | None = None,
         trustworthy: VisibilityFilter | None = None,
+        shared: SharedIndex | None = None,
     ) -> None:
         """Open a search.
 
@@ -208,7 +211,9 @@ class KnowledgeSearch:
             visible: Selects the items that may be returned; None returns all of them.
             squads: In the owner's search, its squads. The items of all others are left out.
             trustworthy: Selects the corrections that rank above the claims that they correct.
+            shared: The cluster's shared vector index, if it has one.
         """
+        self._shared = shared
         self._trustworthy = trustworthy
         if squads is not None:
             visible = partial(filter_by_squads, home, squads)
@@ -336,7 +341,7 @@ class KnowledgeSearch:
         text_matches: Collection[int],
         progress: Progress,
     ) -> tuple[dict[int, float] | None, int]:
-        """Embed new items and run the semantic search, or warn if the model fails.
+        """Embed new items and run the semantic search, and warn if it has to fall back.
 
         Returns:
             The cosine similarity by row id, or None if no semantic search ran, and the number
@@ -350,14 +355,19 @@ class KnowledgeSearch:
                 index = self._open_semantic_index(query)
                 if index is None:
                     return None, 0
-                unembedded = index.embed_pending(
-                    10**9 if query.embed_all else MAX_EMBEDDINGS_PER_SEARCH, progress
-                )
-                if not query.text.strip():
-                    return None, unembedded
-                cosines = index.search(
-                    query.text, search_filter, query.max_candidates, text_matches
-                )
+                with closing(index):
+                    unembedded = index.embed_pending(
+                        10**9 if query.embed_all else MAX_EMBEDDINGS_PER_SEARCH, progress
+                    )
+                    cosines = None
+                    if query.text.strip():
+                        cosines = index.search(
+                            query.text, search_filter, query.max_candidates, text_matches
+                        )
+                if index.source.error is not None:
+                    logging.getLogger(__name__).warning(
+                        "peer: using the local index, because %s", index.source.error
+                    )
                 return cosines, unembedded
         except embedding.ModelError as error:
             if query.semantic or query.embed_all:
@@ -373,7 +383,11 @@ class KnowledgeSearch:
         if query.semantic is False or (not is_required and embedding.list_missing_requirements()):
             return None
         # Without words there is nothing to compare.
-        return SemanticIndex(self._home) if query.text.strip() or is_required else None
+        return (
+            SemanticIndex(self._home, shared=self._shared)
+            if query.text.strip() or is_required
+            else None
+        )
 
     def _build_filter(self, query: Query) -> NodeFilter:
         author = query.author

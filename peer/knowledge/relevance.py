@@ -15,6 +15,7 @@ The prompt hook imports this module, so it must not load pydantic, click or nump
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import closing
 
 from peer.core.context import Context
 from peer.governance.muting import filter_unmuted, list_muted
@@ -225,14 +226,20 @@ def _compare_meanings(
     if peer.folder is None or 2 * sum(map(str.isascii, text)) < len(text):
         return {}
     from peer.knowledge import embedding, semantic
+    from peer.knowledge.embedding.postgres import open_shared_index
 
     if embedding.list_missing_requirements():
         return {}
+    shared = open_shared_index(peer.settings.memory.postgres, peer.identity)
     try:
-        with embedding.wrap_model_errors():
-            index = semantic.SemanticIndex(peer.home)
+        with (
+            embedding.wrap_model_errors(),
+            closing(semantic.SemanticIndex(peer.home, shared=shared)) as index,
+        ):
             index.embed_pending(MAX_EMBEDDINGS_PER_CALL, peer.progress)
-            cosines = index.search(text, node_filter, MAX_SEMANTIC_CANDIDATES, row_ids)
+            cosines = index.search(
+                text, node_filter, MAX_SEMANTIC_CANDIDATES, row_ids, verify_all=True
+            )
     except embedding.ModelError:
         return {}  # `peer recall` reports a broken model.
     return cosines if cosines.keys() >= set(row_ids) else {}

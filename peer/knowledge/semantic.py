@@ -2,21 +2,27 @@
 
 Each search first embeds a limited number of new items, newest first. Each takes about 20 ms, so
 callers avoid doing this inside a transaction. Encrypted items are not stored as knowledge and so
-have no vectors. No data leaves the home.
+have no vectors.
+
+Without a shared index, no data leaves the home. With one, `peer.knowledge.vector_source` copies
+vectors from it, and searches it until the home has them all. The server is not trusted: a hit is
+always an item of this home, and the best hits are scored by their signed text (RECALL-10).
 """
 
 from __future__ import annotations
 
+import heapq
+import math
 from collections.abc import Callable, Collection
 from typing import Any
 
 from peer.knowledge import embedding
 from peer.knowledge.embedding import nearest
 from peer.knowledge.embedding.model import Embedder
+from peer.knowledge.embedding.postgres import SharedIndex
+from peer.knowledge.vector_source import VectorSource
 from peer.storage import Home
 from peer.storage.knowledge_index import NodeFilter
-from peer.storage.vectors import NodeVector
-from soma_protocol import canonical
 
 Progress = Callable[[int, int, str], None]
 
@@ -24,29 +30,52 @@ RESCORE_COUNT = 500  # Nearest binary codes that are rescored with full vectors.
 MAX_SCANNED_CODES = 20_000  # Bounds the scan when few items pass the filter.
 # Unrelated sentences have a cosine of about 0.
 MIN_COSINE = 0.05
-_BATCH_SIZE = 64
+VERIFIED_HITS = 3
+_BATCH_SIZE = 32  # With a shared index, other peers wait while one batch is embedded.
+_COPIES_PER_EMBEDDING = 10
 
 
 class SemanticIndex:
-    """The embedding vectors of a home's knowledge, and the model that computes them."""
+    """The embedding vectors of a home's knowledge, and the model that computes them.
 
-    def __init__(self, home: Home, model: Embedder | None = None) -> None:
+    Attributes:
+        source: Supplies the vectors, and reports a failure of the shared index.
+    """
+
+    def __init__(
+        self, home: Home, model: Embedder | None = None, shared: SharedIndex | None = None
+    ) -> None:
         """Load the model unless it is given; raise `SomaError` if it is not installed."""
         self._home = home
         self._model = model or embedding.load_embedder()
+        self.source = VectorSource(home, self._model, shared)
+
+    def close(self) -> None:
+        """Disconnect from the shared index."""
+        self.source.close()
 
     def embed_pending(self, max_nodes: int, progress: Progress) -> int:
-        """Embed up to `max_nodes` new items, newest first, and return how many remain."""
+        """Index new items, newest first, and return how many remain.
+
+        Args:
+            max_nodes: The maximum number of items to embed. Ten copied vectors count as one.
+            progress: Receives (done, total, label) after each batch.
+        """
         vectors = self._home.vectors
         done = 0
+        budget = max_nodes
         total = min(max_nodes, vectors.count_unembedded())
-        while done < max_nodes:
-            rows, position = vectors.list_unembedded(min(_BATCH_SIZE, max_nodes - done))
-            if position is None:
+        while budget > 0:
+            rows, covered = vectors.list_unembedded(min(_BATCH_SIZE, budget))
+            if covered is None:
                 return 0
-            vectors.put(self._embed_rows(rows), position)
+            computed_before = self.source.computed
+            self.source.provide([row_id for row_id, _ in rows])
+            vectors.put([], covered)
+            copy_cost = math.ceil(len(rows) / _COPIES_PER_EMBEDDING)
+            budget -= max(self.source.computed - computed_before, copy_cost)
             done += len(rows)
-            progress(done, max(done, total), "items embedded")
+            progress(done, max(done, total), "items indexed")
         return vectors.count_unembedded()
 
     def embed_text(self, text: str) -> Any:
@@ -68,8 +97,10 @@ class SemanticIndex:
         """
         row_ids = self._home.knowledge_index.prefilter(search_filter)
         if row_ids is not None:
+            self.source.copy(row_ids)
             embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
         else:
+            self.source.copy_nearest(vector, search_filter, max_hits)
             embeddings = self._load_nearest_vectors(vector, search_filter)
         cosines = nearest.compute_cosines(vector, list(embeddings.values()))
         matches = [
@@ -81,17 +112,45 @@ class SemanticIndex:
 
     def compare(self, vector: Any, row_ids: Collection[int]) -> dict[int, float]:
         """Return the cosine similarity to a vector by row id, for the items that have a vector."""
+        self.source.copy(row_ids)
         embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
         cosines = nearest.compute_cosines(vector, list(embeddings.values()))
         return dict(zip(embeddings, cosines, strict=True))
 
     def search(
-        self, text: str, search_filter: NodeFilter, max_hits: int, text_matches: Collection[int]
+        self,
+        text: str,
+        search_filter: NodeFilter,
+        max_hits: int,
+        text_matches: Collection[int],
+        *,
+        verify_all: bool = False,
     ) -> dict[int, float]:
-        """Return the cosines of the nearest items and of the full-text matches, by row id."""
+        """Return the cosines of the nearest items and of the full-text matches, by row id.
+
+        Args:
+            text: The query.
+            search_filter: Restricts the nearest items.
+            max_hits: The maximum number of nearest items.
+            text_matches: The row ids that full-text search found.
+            verify_all: Whether to recompute the copied vectors of all results, instead of those
+                of the `VERIFIED_HITS` nearest. Set it if the scores decide what an agent is told.
+        """
         vector = self.embed_text(text)
         cosines = self.find_similar(vector, search_filter, max_hits)
-        return cosines | self.compare(vector, set(text_matches).difference(cosines))
+        cosines |= self.compare(vector, set(text_matches).difference(cosines))
+        while copies := self._home.vectors.filter_copies(
+            heapq.nlargest(
+                len(cosines) if verify_all else VERIFIED_HITS, cosines, key=cosines.__getitem__
+            )
+        ):
+            self.source.verify(copies)
+            cosines |= self.compare(vector, copies)
+        return {
+            row_id: cosine
+            for row_id, cosine in cosines.items()
+            if cosine >= MIN_COSINE or row_id in text_matches
+        }
 
     def _load_nearest_vectors(self, vector: Any, search_filter: NodeFilter) -> dict[int, bytes]:
         """Load the full vectors of the items with the nearest codes that pass the filter."""
@@ -112,25 +171,3 @@ class SemanticIndex:
             if len(embeddings) >= RESCORE_COUNT or scanned >= MAX_SCANNED_CODES:
                 break
         return embeddings
-
-    def _embed_rows(self, rows: list[tuple[int, bytes]]) -> list[NodeVector]:
-
-        if not rows:
-            return []
-        vectors = self._model.embed([_extract_text(data) for _, data in rows])
-        row_ids = [row_id for row_id, _ in rows]
-        return [
-            NodeVector(*fields)
-            for fields in zip(
-                row_ids,
-                nearest.encode_sign_bits(vectors),
-                nearest.encode_float16(vectors),
-                strict=True,
-            )
-        ]
-
-
-def _extract_text(data: bytes) -> str:
-    """Return an item's text and topics, the only parts that are worth embedding."""
-    body = canonical.decode(data)["body"]
-    return " ".join([str(body.get("text", "")), *body.get("topics", ())])

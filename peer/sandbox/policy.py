@@ -46,6 +46,7 @@ _CREDENTIAL_PATHS = (
     ".ssh",
     ".gnupg",
     ".aws",
+    ".pgpass",
     ".claude",
     ".codex",
     ".gemini",

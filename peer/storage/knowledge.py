@@ -711,7 +711,7 @@ class KnowledgeStore:
     def _delete_nodes(self, row_ids: Sequence[int]) -> None:
         for node in self.get_by_row_ids(row_ids).values():
             knowledge_index.remove_from_index(self._db, node.row_id, node.data)
-            vectors.delete_vector(self._db, node.row_id)
+            vectors.delete_vector(self._db, node.row_id, node.id if node.is_public else None)
             _remove_support(self._db, node, self.get_outgoing_links(node.row_id))
         for table, column in (("about", "node"), ("edge", "source"), ("node", "n")):
             self._db.write_many(

@@ -1,9 +1,12 @@
 """Store the embedding vectors of knowledge nodes, for semantic search.
 
 Each node has a full embedding in its own row, and a compact code that is packed with many others
-for fast scanning. Vectors are computed lazily before a semantic search, outside ticks, so storing
+for fast scanning. Vectors are computed lazily by a search or at the end of a tick, so storing
 an item costs nothing. Progress is kept as ranges of row ids, so nothing is scanned twice. A vector
 is deleted with its node.
+
+With a shared index, the home also records which vectors are unverified copies, and which items
+have yet to be deleted from that index.
 
 `peer.knowledge.embedding` computes and compares the vectors.
 """
@@ -11,11 +14,12 @@ is deleted with its node.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.knowledge_index import SEARCHABLE_KINDS
+from soma_protocol import canonical
 
 CODE_BYTES = 48
 _CODES_PER_ROW = 1_024  # Balances few rows to read against little to rewrite for a new code.
@@ -27,6 +31,11 @@ _TABLES = (
     "CREATE TABLE IF NOT EXISTS vector_code (chunk INTEGER PRIMARY KEY, codes BLOB NOT NULL)",
     "CREATE TABLE IF NOT EXISTS vector_done (low INTEGER PRIMARY KEY, high INTEGER NOT NULL)",
 )
+_SHARING_TABLES_EXIST = "SELECT 1 FROM sqlite_master WHERE name = 'vector_copy'"
+_SHARING_TABLES = (
+    "CREATE TABLE IF NOT EXISTS vector_copy (n INTEGER PRIMARY KEY)",
+    "CREATE TABLE IF NOT EXISTS vector_deletion (id TEXT PRIMARY KEY) WITHOUT ROWID",
+)
 
 RowRange = tuple[int, int]  # An inclusive range of node row ids.
 
@@ -37,6 +46,7 @@ class NodeVector(NamedTuple):
     row_id: int
     code: bytes
     embedding: bytes
+    is_copy: bool = False  # Whether it came from the shared index.
 
 
 class VectorStore:
@@ -77,11 +87,16 @@ class VectorStore:
         ]
         return sum(counts)
 
-    def put(self, vectors: Sequence[NodeVector], covered: RowRange) -> None:
-        """Store the vectors of a range of nodes, skipping any node that was deleted meanwhile."""
+    def put(self, vectors: Sequence[NodeVector], covered: RowRange | None = None) -> None:
+        """Store vectors, skipping any node that was deleted meanwhile.
+
+        Args:
+            vectors: The vectors. Copies require `enable_sharing`.
+            covered: A range from `list_unembedded` in which every node now has a vector.
+        """
         self._create_tables()
         with self._db.atomic():
-            existing = self._filter_existing([vector.row_id for vector in vectors])
+            existing = set(self._select_present("node", [vector.row_id for vector in vectors]))
             current = [vector for vector in vectors if vector.row_id in existing]
             self._db.write_many(
                 "INSERT OR REPLACE INTO vector VALUES (?, ?)",
@@ -94,7 +109,53 @@ class VectorStore:
                 _set_codes(
                     self._db, chunk, [(vector.row_id, vector.code) for vector in chunk_vectors]
                 )
-            self._mark_covered(*covered)
+            if self._is_sharing():
+                self._db.write_many(
+                    "DELETE FROM vector_copy WHERE n = ?", [(row_id,) for row_id in existing]
+                )
+                self._db.write_many(
+                    "INSERT INTO vector_copy VALUES (?)",
+                    [(vector.row_id,) for vector in current if vector.is_copy],
+                )
+            if covered is not None:
+                self._mark_covered(*covered)
+
+    def enable_sharing(self) -> None:
+        """Start to record copies and deletions for a shared index."""
+        if not self._is_sharing():
+            self._create_tables()
+            with self._db.atomic():
+                for table in _SHARING_TABLES:
+                    self._db.write(table)
+
+    def filter_missing(self, row_ids: Collection[int]) -> list[int]:
+        """Return those of the row ids that have no vector."""
+        if self._db.read_one(_TABLES_EXIST) is None:
+            return sorted(row_ids)
+        return sorted(set(row_ids).difference(self._select_present("vector", row_ids)))
+
+    def filter_copies(self, row_ids: Collection[int]) -> list[int]:
+        """Return those of the row ids whose vectors are unverified copies."""
+        return self._select_present("vector_copy", row_ids) if self._is_sharing() else []
+
+    def list_row_ids(self) -> list[int]:
+        """Return the row ids of all nodes that have a vector."""
+        if self._db.read_one(_TABLES_EXIST) is None:
+            return []
+        return [row[0] for row in self._db.read("SELECT n FROM vector")]
+
+    def list_deletions(self) -> list[str]:
+        """Return the next batch of item ids to delete from the shared index."""
+        if not self._is_sharing():
+            return []
+        return [row[0] for row in self._db.read("SELECT id FROM vector_deletion LIMIT ?", _BATCH)]
+
+    def finish_deletions(self, item_ids: Sequence[str]) -> None:
+        """Record that these items are no longer in the shared index."""
+        with self._db.atomic():
+            self._db.write_many(
+                "DELETE FROM vector_deletion WHERE id = ?", [(item_id,) for item_id in item_ids]
+            )
 
     def load_codes(self) -> tuple[list[int], bytes]:
         """Return the first row id of each chunk, and all compact codes concatenated.
@@ -135,12 +196,15 @@ class VectorStore:
             }
         return embeddings
 
-    def _filter_existing(self, row_ids: Sequence[int]) -> set[int]:
-        placeholders = ", ".join("?" * len(row_ids))
-        return {
-            row[0]
-            for row in self._db.read(f"SELECT n FROM node WHERE n IN ({placeholders})", *row_ids)
-        }
+    def _is_sharing(self) -> bool:
+        return self._db.read_one(_SHARING_TABLES_EXIST) is not None
+
+    def _select_present(self, table: str, row_ids: Collection[int]) -> list[int]:
+        rows = self._db.read(
+            f"SELECT n FROM {table} WHERE n IN (SELECT value FROM json_each(?))",
+            canonical.encode(list(row_ids)).decode(),
+        )
+        return [row[0] for row in rows]
 
     def _find_gaps(self) -> list[RowRange]:
         """Return the ranges of row ids that have not been embedded, newest first."""
@@ -177,10 +241,19 @@ class VectorStore:
                     self._db.write(table)
 
 
-def delete_vector(db: Database, row_id: int) -> None:
-    """Delete a node's vector, if it has one. Must be called inside a transaction."""
+def delete_vector(db: Database, row_id: int, published_id: str | None) -> None:
+    """Delete a node's vector, if it has one. Must be called inside a transaction.
+
+    Args:
+        db: The home's database.
+        row_id: The node's row id.
+        published_id: The item's id if it was published, and so may be in a shared index.
+    """
     if db.read_one(_TABLES_EXIST) is None:
         return
+    if published_id is not None and db.read_one(_SHARING_TABLES_EXIST) is not None:
+        db.write("DELETE FROM vector_copy WHERE n = ?", row_id)
+        db.write("INSERT OR IGNORE INTO vector_deletion VALUES (?)", published_id)
     if db.write("DELETE FROM vector WHERE n = ?", row_id):
         _set_codes(db, row_id // _CODES_PER_ROW, [(row_id, bytes(CODE_BYTES))])
 

@@ -101,7 +101,8 @@ def test_constraints_pin_every_dependency_without_urls_or_paths(root: Path) -> N
     groups = [project["dependencies"], *project["optional-dependencies"].values()]
     requirements = [line for group in groups for line in group]
     pinned = {pin.split("==")[0].lower().replace("_", "-") for pin in pins}
-    assert not {name for line in requirements if (name := line.split(">")[0].lower()) not in pinned}
+    names = {line.split(">")[0].split("[")[0].lower() for line in requirements}
+    assert names - {"soma-network"} <= set(pinned)  # An extra may include another one.
 
 
 @pytest.fixture(scope="module")

@@ -111,6 +111,8 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
             output.print_note(warning)
     if name == "notify.urls" and value:
         output.print_note(f"send a test with `peer notify --as {identity.name}`")
+    if name == "memory.postgres":
+        output.print_note(f"run `peer knowledge index --as {identity.name}` to update the index")
     affects_schedule = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
     if affects_schedule and find_installed_scheduler(folder, identity) is not None:
         output.print_note("run `peer schedule install` to apply the new schedule")

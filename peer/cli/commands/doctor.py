@@ -17,6 +17,7 @@ from peer.health.doctor.findings import Finding, FixResult, fix_and_recheck
 from peer.integrations.agents.doctor import check_connections
 from peer.integrations.agents.session_checks import check_sessions
 from peer.integrations.notifications.doctor import check_notifications
+from peer.knowledge.doctor import check_shared_indexes
 from peer.views.skills import check_skills
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
@@ -71,6 +72,7 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
         *check_sessions(identities),
         *check_notifications(identities),
         *check_skills(identities),
+        *check_shared_indexes(identities),
     ]
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from contextlib import closing
 from functools import partial
 
@@ -12,12 +11,14 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
+from peer.core.settings import load_settings
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.knowledge import embedding
 from peer.knowledge.embedding.download import install_model
+from peer.knowledge.embedding.postgres import open_shared_index
+from peer.knowledge.full_index import build_full_index
 from peer.knowledge.indexing import enable_indexing
-from peer.knowledge.semantic import SemanticIndex
 from peer.storage import open_home_in
 from soma_protocol.errors import HomeError
 
@@ -30,6 +31,7 @@ def index_knowledge(invocation: Invocation, download_only: bool) -> None:
 
     The embedding model (90 MB) comes from huggingface.co and needs the `embed` extra. All peers of
     this home are indexed, and ticks index new insights from then on. No text leaves this machine.
+    With the setting `memory.postgres`, the cluster shares its embeddings through that database.
     """
     errors: list[HomeError] = []
     identities = [] if download_only else invocation.identities(errors)
@@ -39,13 +41,18 @@ def index_knowledge(invocation: Invocation, download_only: bool) -> None:
     lines = [f"the embedding model {'was downloaded' if was_downloaded else 'is installed'}"]
     for folder, identity in identities:
         enable_indexing(folder, model_dir)
+        shared = open_shared_index(load_settings(folder, os.environ).memory.postgres, identity)
         with closing(open_home_in(folder)) as home, Progress() as progress:
-            count = home.vectors.count_unembedded()
-            with embedding.wrap_model_errors():
-                show = partial(_show_progress, progress, identity.name)
-                SemanticIndex(home).embed_pending(sys.maxsize, show)
-        peers.append({"peer": identity.name, "indexed": count})
-        lines.append(f"{identity.name}: indexed {format_count(count, 'new item', 'new items')}")
+            show = partial(_show_progress, progress, identity.name)
+            counts = build_full_index(home, shared, show)
+        peers.append({"peer": identity.name, "shared": shared is not None, **counts._asdict()})
+        new_items = format_count(counts.indexed, "new item", "new items")
+        lines.append(f"{identity.name}: indexed {new_items}")
+        if shared is not None:
+            lines.append(
+                f"  shared index: {counts.copied} copied, {counts.embedded} embedded here,"
+                f" {counts.uploaded} earlier items uploaded"
+            )
     if errors:
         raise errors[0]
     if peers:

@@ -109,9 +109,9 @@ def command(
     if not results.hits:
         print_muted_hint(peer.muted())
     if results.unembedded:
-        count = format_count(results.unembedded, "item was", "items were")
+        count = format_count(results.unembedded, "item is", "items are")
         output.print_note(
-            f"{count} searched by keyword only; finish the index with `peer knowledge index`"
+            f"{count} not in the local semantic index; finish it with `peer knowledge index`"
         )
 
 

@@ -31,6 +31,7 @@ from peer.integrations.mcp.runner import (
     ToolRunner,
     check_range,
 )
+from peer.knowledge.embedding.postgres import open_shared_index
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
@@ -208,7 +209,12 @@ class AttemptTools:
         visible = partial(filter_visible, peer.context, list_readers(peer.context, self.task))
         trustworthy = partial(filter_trustworthy, peer.context)
         search = KnowledgeSearch(
-            peer.home, peer.address, peer.context.clock.wall_ms(), visible, trustworthy=trustworthy
+            peer.home,
+            peer.address,
+            peer.context.clock.wall_ms(),
+            visible,
+            trustworthy=trustworthy,
+            shared=open_shared_index(peer.context.settings.memory.postgres, peer.identity),
         )
         is_brain = self.task.method == THINK and not list_readers(peer.context, self.task)
         semantic = None if peer.context.settings.memory.semantic == "auto" else False

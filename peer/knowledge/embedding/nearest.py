@@ -31,6 +31,13 @@ def encode_float16(vectors: Array) -> list[bytes]:
     return [row.tobytes() for row in vectors.astype("<f2")]
 
 
+def decode_float16(stored_vector: bytes) -> Array:
+    """Return the vector that `encode_float16` serialized."""
+    import numpy as np
+
+    return np.frombuffer(stored_vector, dtype="<f2").astype(np.float32)
+
+
 def rank_by_hamming_distance(
     vector: Array, stored_codes: bytes, batch_size: int
 ) -> Iterator[list[int]]:

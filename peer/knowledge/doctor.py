@@ -1,0 +1,37 @@
+"""Check the shared vector index for `peer doctor`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from contextlib import closing
+
+from peer.core.settings import load_settings
+from peer.health.doctor.findings import Findings, finding_ok, finding_warn
+from peer.knowledge.embedding import INDEX_COMMAND
+from peer.knowledge.embedding.postgres import SharedIndexError, open_shared_index
+from peer.knowledge.indexing import get_marker_path
+from peer.storage.paths import Identity
+from soma_protocol.errors import SomaError
+
+
+def check_shared_indexes(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Connect to the shared index of each of these peers (with its directory) that has one."""
+    for folder, identity in identities:
+        try:
+            shared = open_shared_index(load_settings(folder, os.environ).memory.postgres, identity)
+        except SomaError:
+            continue  # The check of the settings reports this.
+        if shared is None:
+            continue
+        check = f"{identity.name}: shared index"
+        if not os.path.isfile(get_marker_path(folder)):
+            yield finding_warn(check, "ticks do not update it", f"run `{INDEX_COMMAND}`")
+            continue
+        try:
+            with closing(shared):
+                shared.check()
+        except SharedIndexError as error:
+            yield finding_warn(check, str(error), "until then, searches use the local index")
+        else:
+            yield finding_ok(check, f"table {shared.table} is writable")
