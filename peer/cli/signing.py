@@ -7,7 +7,9 @@ is printed on stderr before the document is signed.
 
 from __future__ import annotations
 
+import re
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from io import FileIO
@@ -27,21 +29,24 @@ from peer.governance.goals import load_effective_charters
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import list_charters, read_charters
+from peer.stewards.confirmations import check_reset_support
 from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import is_warning
+from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.halts import resolve_scope
 from peer.stewards.invitations import finalize_invitations
-from peer.stewards.keyring import KeyRing
+from peer.stewards.keyring import KeyRing, adopt_next_key
 from peer.stewards.move_network import have_all_followed
-from peer.stewards.signing import SigningSession
+from peer.stewards.signing import SigningSession, load_current_roster
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import expand_user_path
 from soma_protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
-from soma_protocol.governance.documents import Charter
+from soma_protocol.governance.documents import Charter, Root, Roster
 from soma_protocol.names import check_scope
 
 MAX_PASSPHRASE_BYTES = 4_096
 _DESCRIPTOR_KEY = "peer.cli.passphrase"
+_ROOT_KEY_FOLDER_KEY = "peer.cli.root_key"
 _MAX_DESCRIPTOR = 2**31 - 1  # The largest value of a C int.
 
 
@@ -85,6 +90,30 @@ def new_passphrase_options(command: Any) -> Any:
         "--no-passphrase", is_flag=True, help="Store the steward's key unencrypted"
     )
     return no_passphrase_option(file_option(descriptor_option(command)))
+
+
+def root_key_option(command: Any) -> Any:
+    """Add `--root-key`, which supplies an offline root key to the command's signing session."""
+
+    def store_folder(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
+        ctx.meta[_ROOT_KEY_FOLDER_KEY] = value
+
+    return click.option(
+        "--root-key",
+        metavar="DIR",
+        type=expand_user_path,
+        expose_value=False,
+        callback=store_folder,
+        help="Folder to which `peer steward offline` moved your root key",
+    )(command)
+
+
+def parse_threshold(text: str) -> tuple[str, int]:
+    """Parse `N` or `ROLE=N` into a role, "*" for all roles, and a threshold."""
+    role, equals, number = text.rpartition("=")
+    if not re.fullmatch("[1-9][0-9]{0,3}", number) or bool(role) != bool(equals):
+        raise UsageError(f"invalid threshold {text[:40]!r}; use a form such as 2 or charter=2")
+    return role or "*", int(number)
 
 
 def link_option(command: Any) -> Any:
@@ -206,16 +235,20 @@ def open_signing_with_ring(
         SystemEntropy(),
         print_signing_preview,
         allow_offline=allow_offline,
+        first_seen=FirstSeenLog(folder),
     )
+    if root_key_folder := click.get_current_context().meta.get(_ROOT_KEY_FOLDER_KEY):
+        signing.root_signer = ring.unlock_offline_key(root_key_folder)
     if keys.has_next_key(folder):
         root = signing.load_catalog().trust.root
-        signing.identity = ring.promote_next_key([steward.key for steward in root.stewards])
+        adopt_next_key(signing, ring, root)
     if not read_only:
         click.get_current_context().call_on_close(lambda: _warn_about_history(signing))
         click.get_current_context().call_on_close(
             lambda: _settle_invitations_on_exit(signing, folder)
         )
         click.get_current_context().call_on_close(lambda: _warn_about_unreached_folders(signing))
+        click.get_current_context().call_on_close(lambda: _warn_about_new_root(signing))
     return signing
 
 
@@ -226,13 +259,58 @@ def _warn_about_history(signing: SigningSession) -> None:
         output.print_note(f"peer: could not compact the roster history: {reason}")
 
 
+def _warn_about_new_root(signing: SigningSession) -> None:
+    """Name the peers that cannot enforce a root which the command has put into effect."""
+    root = signing.signed_root.body if signing.signed_root else None
+    if isinstance(root, Root) and root.keep:
+        with suppress(SomaError):  # The command itself succeeded.
+            roster = load_current_roster(signing).body
+            assert isinstance(roster, Roster)
+            warn_about_old_peers(signing, [roster], name_unknown=False)
+
+
+def warn_about_old_peers(
+    signing: SigningSession, rosters: Iterable[Roster], *, name_unknown: bool = True
+) -> dict[str, list[str]]:
+    """Name the members that would ignore a root's list of valid documents, on stderr.
+
+    Args:
+        signing: The steward's session.
+        rosters: The members to check.
+        name_unknown: Also name the members whose version is unknown.
+
+    Returns:
+        Their addresses for `--json`, as `too_old` and `unknown_version`.
+    """
+    support = {
+        f"{name}@{roster.cluster}": is_supported
+        for roster in rosters
+        for name, is_supported in check_reset_support(signing, roster).items()
+    }
+    too_old = [address for address in support if support[address] is False]
+    unknown = [address for address in support if support[address] is None]
+    if too_old:
+        output.print_note(
+            f"peer: too old to enforce the root's list of valid documents: {', '.join(too_old)}; "
+            "upgrade soma-network there"
+        )
+    if unknown and name_unknown:
+        output.print_note(f"peer: no heartbeat, so possibly too old: {', '.join(unknown)}")
+    return {"too_old": too_old, "unknown_version": unknown}
+
+
 def _warn_about_unreached_folders(signing: SigningSession) -> None:
-    """Warn if an order could not be written to a shared folder that peers may still use."""
+    """Warn if an order or root could not be written to a shared folder that peers may still use."""
     if not signing.unreachable_locations:
         return
 
-    if signing.is_offline or not have_all_followed(signing):
-        locations = output.sanitize_line(", ".join(sorted(signing.unreachable_locations)))
+    locations = output.sanitize_line(", ".join(sorted(signing.unreachable_locations)))
+    if signing.signed_root is not None:
+        output.print_note(
+            f"peer: could not write the new root to {locations}; a peer that still uses it must "
+            "run `peer join` with the current folder"
+        )
+    elif signing.is_offline or not have_all_followed(signing):
         output.print_note(
             f"peer: could not write the order to {locations}, so peers that still use it will not "
             "see the order; list them with `peer network show`, and repeat the command once the "

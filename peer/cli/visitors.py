@@ -40,11 +40,13 @@ def open_as_visitor(invocation: Invocation) -> VisitedFolder | None:
     catalog = build_catalog((), share, first_root, SystemClock().wall_ms())
     output.print_note(
         "peer: reading as a non-member; ask a steward to confirm the root "
-        f"{format_root_fingerprint(identity.network)}"
+        f"{format_root_fingerprint(catalog.trust.digest)}"
     )
     document = catalog.get_effective(ROSTER, identity.cluster)
-    roster = document.body if document else None
-    if isinstance(roster, Roster) and roster.share and not identity.uses_share(roster.share):
+    roster = None
+    if document is not None and isinstance(document.body, Roster):
+        roster = catalog.trust.resolve_location(document.body, document.keys)
+    if roster and roster.share and not identity.uses_share(roster.share):
         output.print_note(
             f"peer: the cluster has moved to {output.sanitize_line(roster.share)}, so this folder "
             "may be out of date"

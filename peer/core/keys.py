@@ -278,6 +278,13 @@ def has_backup(folder: str, key: str) -> bool:
     return os.path.exists(path) and read_private(path) == key.encode()
 
 
+def discard_old_key_files(folder: str) -> None:
+    """Replace the current key file with the pending one, and delete all retired ones."""
+    for name in filter(_match_retired_key_file, list_key_files(folder)):
+        os.unlink(os.path.join(folder, name))
+    replace_file(os.path.join(folder, NEXT_KEY_FILE), os.path.join(folder, KEY_FILE))
+
+
 def promote_next_key_file(folder: str) -> None:
     """Replace the current key file with the pending one, and keep the old file as retired.
 

@@ -12,6 +12,7 @@ from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
 from peer.storage import statistics
 from soma_protocol import canonical, limits, peer_documents, wire
+from soma_protocol.governance.documents import GOVERNANCE_VERSION
 from soma_protocol.peer_documents import AnnouncedSession, Capacity, FeedHead, Heartbeat
 from soma_protocol.records import replace
 from soma_registry import peer_folder
@@ -155,6 +156,7 @@ def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> He
         lifecycle=lifecycle,
         halted=halted,
         software=version.NAME,
+        governance=GOVERNANCE_VERSION,
         feed=feed,
         mail=tuple(pull_recipients[: limits.mail_flags_max]),
         heads=get_heartbeat_heads(peer),

@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
 
-from peer.gossip.status import LinkStatus, list_link_statuses
-from peer.governance.pinning import format_root_fingerprint
+from peer.gossip.status import LinkStatus, list_link_statuses, read_root_fingerprint
 from peer.scheduling.install import find_tick_runner
 from peer.stewards.admission import admit_peer
 from peer.stewards.signing import SigningSession
@@ -48,7 +47,7 @@ def admit_bridges(
     for end in list_link_ends(home, sides):
         if end.admit is None and end.pin_command is None:
             continue
-        root = format_root_fingerprint(by_cluster[end.source].network)
+        root = read_root_fingerprint(home, by_cluster[end.source])
         try:
             with open_session(by_cluster[end.cluster].share) as signing:
                 if signing is not None:

@@ -122,13 +122,19 @@ def create_link(home: str, local: tuple[str, Identity], path: str, name: str | N
         with _open_identity(folder, identity) as peer, peer.home.transaction():
             peer.home.state.put(
                 PENDING_LINK_PREFIX + counterpart.cluster,
-                format_root_fingerprint(counterpart.network),
+                read_root_fingerprint(home, counterpart),
             )
     return joined
 
 
 def _join_for_link(home: str, path: str, name: str, root: str | None = None) -> JoinResult:
     return join_network(home, path, name, root, SystemClock(), SystemEntropy(), for_link=True)
+
+
+def read_root_fingerprint(home: str, identity: Identity) -> str:
+    """Return the fingerprint of the newest root that a peer of this home trusts."""
+    with _open_identity(_get_identity_dir(home, identity), identity) as peer:
+        return format_root_fingerprint(get_authorization(peer).trust.digest)
 
 
 def _get_identity_dir(home: str, identity: Identity) -> str:
@@ -283,7 +289,8 @@ def _build_status(
     bridges = _list_bridges(peer, source)
     command = f"peer admit {peer.name} --link {source}"
     if remote_identities:
-        command += f" --root {format_root_fingerprint(remote_identities[0].identity.network)}"
+        newest_root = get_authorization(remote_identities[0]).trust.digest
+        command += f" --root {format_root_fingerprint(newest_root)}"
     is_authorized = authorization.member is not None and peer.name in bridges
     fingerprint_option = "" if authorization.member else f" --fingerprint {peer.fingerprint}"
     is_root_pinned = (

@@ -43,6 +43,7 @@ from soma_protocol.governance.effective import (
     compute_effective_documents,
     find_voting_dependencies,
     is_authorized,
+    is_void,
 )
 from soma_protocol.governance.effective import StoredDocument as DocumentSummary
 from soma_protocol.governance.trust import (
@@ -50,7 +51,6 @@ from soma_protocol.governance.trust import (
     SIGNING_RULES,
     StewardBody,
     Trust,
-    find_authorization_error,
 )
 from soma_protocol.records import record, replace
 from soma_registry import layout
@@ -60,6 +60,9 @@ if TYPE_CHECKING:
     from peer.storage.neighbours import Neighbour
 
 T = TypeVar("T")
+_MAX_SKIPPED_PATHS = 20_000
+_GENERATION_KEY = "reset_generation"
+_VOID_PATH_PREFIX = "void_document:"
 
 
 def load_effective_documents(home: Home, network: str, now_ms: int = 0) -> EffectiveDocuments:
@@ -107,7 +110,7 @@ def _latest_time_ms(home: Home, now_ms: int) -> int:
 def _compute_effective_documents(home: Home, network: str, now_ms: int) -> EffectiveDocuments:
     """Compute the effective documents without using the cache."""
     effective = compute_effective_documents(
-        network, _summarize_all_documents(home), _latest_time_ms(home, now_ms)
+        network, summarize_documents(home), _latest_time_ms(home, now_ms)
     )
     if effective is None:
         raise HomeError(
@@ -138,9 +141,7 @@ def _summarize_document(home: Home, stored: StoredDocument) -> DocumentSummary:
 def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
     """Return whether a stored document's signers are still authorized to sign it under `trust`."""
     body = parse_stored_body(BODY_TYPES[stored.type], stored.data)
-    return (
-        find_authorization_error(body, stored.scope, frozenset(stored.keys.split()), trust) is None
-    )
+    return trust.authorizes(stored.digest, body, frozenset(stored.keys.split()))
 
 
 @memoized
@@ -150,14 +151,53 @@ def parse_stored_body(body_type: type[T], data: bytes) -> T:
 
 
 def get_known_paths(home: Home) -> set[str]:
-    """Return the shared-folder paths of all steward documents stored in a home."""
+    """Return the shared-folder paths of the documents that a home stores or has voided."""
     return home.documents.get_derived(
         "paths",
         lambda: {
             layout.document_path(stored.type, stored.number, stored.digest)
             for stored in home.documents.list_metadata()
-        },
+        }.union(home.state.list_suffixes(_VOID_PATH_PREFIX)),
     )
+
+
+def delete_void_documents(home: Home, network: str) -> None:
+    """Delete the stored documents that a new reset has voided, so that nothing can use them.
+
+    Their paths are remembered, which saves later ticks from reading the files again.
+    """
+    trust = load_effective_documents(home, network).trust
+    generation = trust.root.generation
+    if generation is None or generation == home.state.get_int(_GENERATION_KEY):
+        return
+    with home.db.atomic():
+        for document in summarize_documents(home):
+            if is_void(document, trust):
+                path = layout.document_path(document.type, document.number, document.digest)
+                home.state.put(_VOID_PATH_PREFIX + path, document.digest)
+                home.documents.delete(document.digest)
+        for path in list(home.state.list_suffixes(_VOID_PATH_PREFIX)):
+            if home.state.get_text(_VOID_PATH_PREFIX + path) in trust.kept:
+                home.state.delete(_VOID_PATH_PREFIX + path)
+        home.state.put(_GENERATION_KEY, generation)
+    home.documents.invalidate_derived()
+
+
+def skip_void_file(home: Home, path: str, digest: str) -> bool:
+    """Stop reading the file of a document from before a reset; return False if there are too many.
+
+    Args:
+        home: The local home.
+        path: The document's standard path.
+        digest: Its digest.
+    """
+    known_paths = get_known_paths(home)
+    if len(known_paths) >= _MAX_SKIPPED_PATHS:
+        return False
+    with home.db.atomic():
+        home.state.put(_VOID_PATH_PREFIX + path, digest)
+    known_paths.add(path)
+    return True
 
 
 def get_effective_document(
@@ -227,7 +267,7 @@ def get_voting_documents(home: Home, network: str) -> frozenset[str]:
     effective = load_effective_documents(home, network)
     return home.documents.get_derived(
         "voting_documents",
-        lambda: find_voting_dependencies(_summarize_all_documents(home), effective),
+        lambda: find_voting_dependencies(summarize_documents(home), effective),
     )
 
 
@@ -235,6 +275,8 @@ def find_reissue_candidates(
     home: Home, network: str
 ) -> tuple[list[StoredDocument], list[StoredDocument]]:
     """Find stored documents that would count again if an authorized steward re-signed them.
+
+    The steward commands of version 0.2 do that when the stewards change.
 
     Returns:
         Two lists of metadata, without the document bytes. The first has the documents of each type
@@ -275,7 +317,7 @@ def _find_reissue_candidates(
     return urgent, outranked
 
 
-def _summarize_all_documents(home: Home) -> list[DocumentSummary]:
+def summarize_documents(home: Home) -> list[DocumentSummary]:
     """Return a summary of every stored steward document."""
     return [_summarize_document(home, stored) for stored in home.documents.list_metadata()]
 
@@ -285,7 +327,8 @@ def _load_roster(home: Home, trust: Trust, cluster: str) -> Roster | None:
     stored = get_effective_document(home, trust.network, ROSTER, cluster)
     if stored is None:
         return None
-    roster = parse_stored_body(Roster, stored.data)
+    signers = frozenset(stored.keys.split())
+    roster = trust.resolve_location(parse_stored_body(Roster, stored.data), signers)
     return apply_revocations(trust, roster) if trust.revoked else roster
 
 
@@ -561,9 +604,7 @@ def _load_valid_decisions(peer: Context, trust: Trust) -> dict[str, tuple[Decisi
     by_request: dict[str, list[Decision]] = {}
     for stored in peer.home.documents.list_by_type(DECISION):
         body = parse_stored_body(Decision, stored.data)
-        if body.decision == "deny" or trust.find_grant(
-            "approve", body.scope, frozenset(stored.keys.split())
-        ):
+        if body.decision == "deny" or is_still_valid(stored, trust):
             by_request.setdefault(body.of, []).append(body)
     return {request_hash: tuple(bodies) for request_hash, bodies in by_request.items()}
 

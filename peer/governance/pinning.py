@@ -4,31 +4,12 @@ from __future__ import annotations
 
 from peer.storage.paths import is_same_path, list_identities
 from soma_protocol.errors import WrongShareError
-from soma_protocol.signing import format_fingerprint, is_same_fingerprint, root_fingerprint
+from soma_protocol.signing import format_fingerprint, root_fingerprint
 
 
-def format_root_fingerprint(network: str) -> str:
-    """Format a network id as the short root fingerprint that users compare."""
-    return format_fingerprint(root_fingerprint(network))
-
-
-def check_root_fingerprint(network: str, expected: str | None) -> None:
-    """Check that a network matches the root fingerprint or full id that the user expects.
-
-    Args:
-        network: The id of the network found in the shared folder.
-        expected: The fingerprint or full id. None skips the check.
-
-    Raises:
-        WrongShareError: The network does not match.
-    """
-    actual = format_root_fingerprint(network)
-    if expected is None or expected.lower() == network or is_same_fingerprint(expected, actual):
-        return
-    raise WrongShareError(
-        f"this network's root fingerprint is {actual}, not {expected}; check the path or ask a "
-        "steward"
-    )
+def format_root_fingerprint(digest: str) -> str:
+    """Format a root's digest as the short fingerprint that users compare."""
+    return format_fingerprint(root_fingerprint(digest))
 
 
 def check_pinned_root(home: str, path: str, network: str, expected: str | None) -> None:

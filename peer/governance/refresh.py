@@ -1,7 +1,7 @@
 """Read new steward documents from the shared folder and restore missing ones.
 
-A document that verifies is stored permanently. One that does not is quarantined and changes
-nothing. An effective document that is missing from the shared folder is written back.
+A document that verifies is stored until a reset voids it. One that does not is quarantined and
+changes nothing. An effective document that is missing from the shared folder is written back.
 
 Two local sources are read as well. Documents that a steward signed on this machine are read from
 that steward's directory, so deleting them from the shared folder does not suppress them. Documents
@@ -48,7 +48,7 @@ from soma_protocol.errors import (
     SpecialFileError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import Order, Revocation, scope_contains
+from soma_protocol.governance.documents import ROOT, Order, Revocation, scope_contains
 from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
 from soma_protocol.governance.trust import Trust
 from soma_protocol.records import replace
@@ -215,6 +215,8 @@ def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> 
     Returns:
         Descriptions of the problems found.
     """
+    # Version 0.2 may have stored a reset without enforcing it.
+    authorization.delete_void_documents(peer.home, peer.identity.network)
     known_paths = authorization.get_known_paths(peer.home)
     document_scan = scan.DocumentScan(peer, heads)
     paths = steward_documents.list_document_paths(
@@ -265,6 +267,8 @@ def _store_document(peer: Context, document: StewardDocument) -> None:
         peer.home.state.put(f"paused:{document.digest}", peer.age_ms)
     for digest in peer.home.documents.save(document, now):
         peer.home.notices.resolve(f"hidden:{digest}", now)
+    if document.type == ROOT:
+        authorization.delete_void_documents(peer.home, peer.identity.network)
     if document.type in TRUST_DOCUMENT_TYPES:
         peer.home.quarantine.clear_by_rules(steward_documents.FOLDERS, TRUST_DEPENDENT_RULES)
         peer.home.notices.resolve("left-out", now)
@@ -305,7 +309,7 @@ def _ingest_file(peer: Context, trust: Trust, path: str) -> IngestResult:
 
 def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> IngestResult:
     """Store or quarantine the content of a file, and return the same as `_ingest_file`."""
-    from peer.governance.verify_documents import verify_document_at
+    from peer.governance.verify_documents import find_obsolete_digest, verify_document_at
 
     if peer.home.quarantine.contains(path, data):
         return len(data), [], None
@@ -315,6 +319,11 @@ def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> Ingest
         document = verify_document_at(data, path, trust)
         quotas.check_quota(peer, document, trust)
     except RuleError as error:
+        # Void documents stay in the folder for audits, so finding one is not a problem.
+        is_void = error.rule == "AUTH-28"
+        digest = find_obsolete_digest(data, path, trust) if is_void else None
+        if digest is not None and authorization.skip_void_file(peer.home, path, digest):
+            return len(data), [], None
         with peer.home.transaction(durable=False):
             tick = peer.home.state.get_int("tick")
             quarantined = peer.home.quarantine.add_unless_incomplete(
@@ -324,7 +333,7 @@ def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> Ingest
                 quotas.report_quota_exceeded(peer)
                 withheld.clear_withheld(peer, [document.digest])
         _report_conflicting_root(peer, data, error)
-        return len(data), [f"{path}: {error}"] if quarantined else [], None
+        return len(data), [f"{path}: {error}"] if quarantined and not is_void else [], None
     with peer.home.transaction():
         _store_document(peer, document)
     return None, [], document

@@ -10,13 +10,15 @@ from itertools import pairwise
 from typing import Any
 
 from peer.governance.authorization import parse_stored_body
+from peer.governance.quotas import UNVERSIONED_TYPES
 from peer.storage.documents import StoredDocument
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, WrongShareError
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import DocumentHead, Root
-from soma_protocol.governance.trust import Trust, build_root_trust
+from soma_protocol.governance.trust import BODY_TYPES, Trust, build_root_trust
 from soma_protocol.governance.verify import StewardDocument
+from soma_protocol.signing import parse_envelope
 from soma_registry import layout
 
 
@@ -63,6 +65,25 @@ def verify_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
     if path != expected_path:
         raise RuleError("AUTH-13", f"the file is a copy of {expected_path} under another name")
     return document
+
+
+def find_obsolete_digest(data: bytes, path: str, trust: Trust) -> str | None:
+    """Return the digest of a void file if its path can never hold a valid document, or None.
+
+    The path of a versioned document has too little of the digest to be sure of that.
+
+    Args:
+        data: The content of a file that violates AUTH-28.
+        path: The file's path in the shared folder.
+        trust: The stewards' current signing permissions.
+    """
+    envelope = parse_envelope(data, tuple(BODY_TYPES), len(data), rest=("head",))
+    is_obsolete = (
+        envelope.type in UNVERSIONED_TYPES
+        and (envelope.signed.get("generation") or 0) < (trust.root.generation or 0)
+        and path == layout.document_path(envelope.type, 0, envelope.digest)
+    )
+    return envelope.digest if is_obsolete else None
 
 
 def verify_announced_head(value: dict[str, Any], trust: Trust) -> DocumentHead:

@@ -7,6 +7,7 @@ admitting the key (`peer.stewards.admission`).
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from peer.core import keys, lock
@@ -21,11 +22,11 @@ from peer.governance import authorization
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import (
     check_pinned_root,
-    check_root_fingerprint,
     format_root_fingerprint,
 )
 from peer.governance.refresh import refresh_documents, verify_marker
 from peer.governance.relocation import NewLocation, find_new_location
+from peer.governance.root_chain import fetch_root_chain
 from peer.governance.verify_documents import verify_network_marker
 from peer.membership.relocate import UNREACHABLE_NOTICE_KEY
 from peer.platform.shell import quote_argument
@@ -47,6 +48,7 @@ from peer.storage.paths import (
     read_identity,
     save_identity,
 )
+from peer.storage.quarantine import TRUST_DEPENDENT_RULES
 from soma_protocol import limits, names
 from soma_protocol.errors import (
     HomeError,
@@ -57,7 +59,7 @@ from soma_protocol.errors import (
     UsageError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import ROSTER, Roster
+from soma_protocol.governance.documents import ROOT, ROSTER, Roster
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
@@ -139,9 +141,8 @@ def create_cluster_with_mailbox(signing: SigningSession, share_path: str, cluste
     """
     create_cluster(signing, share_path, cluster, signing.entropy.random_bytes(limits.seed_bytes))
     steward = signing.identity
-    join_network(
-        signing.home, share_path, steward.name, steward.network, signing.clock, signing.entropy
-    )
+    root = signing.load_catalog().trust.digest
+    join_network(signing.home, share_path, steward.name, root, signing.clock, signing.entropy)
 
 
 def mark_share_removable(home: str, name: str, share_path: str) -> None:
@@ -199,16 +200,16 @@ def join_network(
     # The marker is read first, so that the home is only compared with a real shared folder.
     warning = check_home_location(home, path)
     cluster, first_root = verify_network_marker(marker, None)
-    check_root_fingerprint(first_root.digest, root)
+    roots = fetch_root_chain(share, first_root, root)
     check_pinned_root(home, path, first_root.digest, root)
-    roster = _load_verified_roster(share, first_root, cluster, clock)
+    roster = _load_verified_roster(share, roots, cluster, clock)
     requested = Identity(name=name, cluster=cluster, network=first_root.digest, share=path, key="")
     relocated, warning = _resolve_relocation(home, requested, roster, entropy, warning)
     if relocated is not None:  # If the folder has moved more than once, later ticks follow it.
         path = relocated.identity.share
         share = relocated.share
         warning = check_home_location(home, path)
-        roster = replace(_load_verified_roster(share, first_root, cluster, clock), share=path)
+        roster = replace(_load_verified_roster(share, roots, cluster, clock), share=path)
     if by_code:
         assert seed is not None
         _check_code_unused(
@@ -225,6 +226,7 @@ def join_network(
         keys.store_key(folder, entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE)
     _relocate_mailbox_steward(home, identity, path, roster)
     peer_home = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
+    _store_roots(peer_home, roots, clock)
     if invited:
         with peer_home.transaction():
             peer_home.state.put_all({"code": 1, "invited": 1})
@@ -236,11 +238,27 @@ def join_network(
     return JoinResult(
         identity,
         fingerprint,
-        format_root_fingerprint(first_root.digest),
+        format_root_fingerprint(roots[-1].digest),
         pinned=root is not None,
         admit=_build_admit_command(roster, name, signer.key, fingerprint),
         warning=warning,
     )
+
+
+def _store_roots(home: Home, roots: Sequence[StewardDocument], clock: Clock) -> None:
+    """Store the pinned chain of roots, so that no rival can take its place in the first tick."""
+    stored = {root.number: root.digest for root in home.documents.list_by_type(ROOT)}
+    if any(stored.get(root.number, root.digest) != root.digest for root in roots):
+        home.close()
+        raise WrongShareError(
+            "this peer already trusts a rival of this folder's root",
+            "ask a steward which root is genuine; to change roots, join from a new --home",
+        )
+    with home.transaction():
+        for root in roots:
+            home.documents.save(root, clock.wall_ms())
+        if len(roots) > len(stored):
+            home.quarantine.clear_by_rules(steward_documents.FOLDERS, TRUST_DEPENDENT_RULES)
 
 
 def _check_peer_name(name: str) -> None:
@@ -351,7 +369,7 @@ def find_name_conflict(
     """
     share = open_share(path, name, entropy, home=home)
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
-    roster = _load_verified_roster(share, first_root, cluster, clock)
+    roster = _load_verified_roster(share, [first_root], cluster, clock)
     return _find_name_conflict(home, share, roster, name, first_root.digest)
 
 
@@ -486,10 +504,10 @@ def request_new_key(peer: Context) -> RekeyResult:
 
 
 def _load_verified_roster(
-    share: Share, first_root: StewardDocument, cluster: str, clock: Clock
+    share: Share, roots: Sequence[StewardDocument], cluster: str, clock: Clock
 ) -> Roster:
     """Return the effective roster of the marker's cluster, which proves that the cluster exists."""
-    catalog = build_catalog((), share, first_root, clock.wall_ms())
+    catalog = build_catalog([root.data for root in roots], share, roots[0], clock.wall_ms())
     document = catalog.get_effective(ROSTER, cluster)
     if document is None:
         raise WrongShareError(
@@ -497,7 +515,8 @@ def _load_verified_roster(
             "it; ask a steward"
         )
     assert isinstance(document.body, Roster)
-    return authorization.apply_revocations(catalog.trust, document.body)
+    roster = catalog.trust.resolve_location(document.body, document.keys)
+    return authorization.apply_revocations(catalog.trust, roster)
 
 
 def _ensure_identity(

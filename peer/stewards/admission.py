@@ -241,7 +241,20 @@ def sign_member_changes(
 def sign_next_roster(
     signing: SigningSession, current: StewardDocument, draft: Roster, **changes: Any
 ) -> Roster:
-    """Sign and return the roster version that follows `current`.
+    """Sign and return the result of `build_next_roster`, which describes the arguments.
+
+    Raises:
+        WaitingError: Other stewards must also sign.
+    """
+    body = build_next_roster(signing, current, draft, **changes)
+    signing.sign(body)
+    return body
+
+
+def build_next_roster(
+    signing: SigningSession, current: StewardDocument, draft: Roster, **changes: Any
+) -> Roster:
+    """Return the unsigned roster version that follows `current`.
 
     Args:
         signing: The steward's session.
@@ -251,22 +264,13 @@ def sign_next_roster(
 
     Raises:
         UsageError: The current roster has fields that this release does not know.
-        WaitingError: Other stewards must also sign.
     """
     if verify.has_unknown_fields(current):
         raise UsageError(
             "the roster was written by a newer release; upgrade soma-network before changing it"
         )
     version, prev = signing.get_next_version(current)
-    body = replace(
-        draft,
-        version=version,
-        prev=prev,
-        at=signing.clock.wall_ms(),
-        **changes,
-    )
-    signing.sign(body)
-    return body
+    return replace(draft, version=version, prev=prev, at=signing.clock.wall_ms(), **changes)
 
 
 def _check_name_distinct(

@@ -23,7 +23,6 @@ from peer.governance.verify_documents import verify_network_marker
 from peer.stewards.catalog import (
     DocumentCatalog,
     build_catalog,
-    list_former_trusts,
     signing_order_key,
 )
 from peer.stewards.describe import collect_labels, describe_document, describe_new_version
@@ -35,6 +34,7 @@ from peer.storage.paths import Identity, list_identities
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError
 from soma_protocol.governance.documents import (
     REVOCATION,
+    ROOT,
     ROSTER,
     Decision,
     Order,
@@ -44,7 +44,7 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.effective import RUN_EFFECT, is_authorized
 from soma_protocol.governance.history_pack import HistoryPack
 from soma_protocol.governance.request import get_policy_kind, parse_request
-from soma_protocol.governance.trust import StewardBody, Trust, find_authorization_error
+from soma_protocol.governance.trust import StewardBody, Trust
 from soma_protocol.governance.verify import StewardDocument, verify_document
 from soma_protocol.messages import Request, load_stored_item
 from soma_protocol.page import ALL
@@ -108,8 +108,12 @@ def read_history(
     """
     share = ReadOnlyShare(share)
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), network)
-    catalog = build_catalog((), share, first_root, now_ms)
-    trusts = list_former_trusts(catalog.documents, catalog.effective)
+    archived = list(archived)
+    # The roots that this home trusts go before their rivals (ROOT-12).
+    roots = [data for data in archived if f'"of":"{ROOT}"'.encode() in data]
+    roots += [root.data for home, _ in homes for root in home.documents.list_by_type(ROOT)]
+    catalog = build_catalog(roots, share, first_root, now_ms)
+    trusts = catalog.list_former_trusts()
     reader = _HistoryReader(share, trusts)
     reader.add_file(lambda: first_root.data)
     paths = list(steward_documents.iter_document_paths(share))
@@ -386,6 +390,8 @@ def _get_document_state(document: StewardDocument, catalog: DocumentCatalog) -> 
     that saw it while its signers were authorized; the shared folder cannot show whether any did.
     """
     body: StewardBody = document.body
+    if catalog.trust.is_void(document.digest, body, document.keys):
+        return "void"
     is_confirmed = (
         document.digest in catalog.documents and document.digest not in catalog.unconfirmed_halts
     )
@@ -394,7 +400,7 @@ def _get_document_state(document: StewardDocument, catalog: DocumentCatalog) -> 
             return "unsure"
         return "in force" if document.digest in catalog.effective.halts else "lifted"
     if isinstance(body, Order | Decision):
-        if find_authorization_error(body, document.scope, document.keys, catalog.trust) is None:
+        if catalog.trust.authorizes(document.digest, body, document.keys):
             return "in force"
         return "unsure" if _is_denial(body) else "void"
     if isinstance(body, Revocation):

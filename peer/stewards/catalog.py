@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from peer.governance.quotas import StewardQuota
 from peer.stewards.document_cache import CachedFile, DocumentCache, VerifiedDocuments
+from soma_protocol import limits
 from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import (
     DECISION,
@@ -31,6 +32,7 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.effective import (
     TRUST_DOCUMENT_TYPES,
     EffectiveDocuments,
+    StoredDocument,
     compute_effective_documents,
 )
 from soma_protocol.governance.trust import (
@@ -69,7 +71,7 @@ class DocumentCatalog:
         cache: The bytes of those files.
         unconfirmed_halts: The digests of halts and pauses whose signers are no longer authorized,
             and that this steward did not see while they were. Peers may be obeying them, so they
-            can be lifted, but they are never re-signed.
+            can be lifted, but no root keeps them.
     """
 
     documents: VerifiedDocuments
@@ -77,9 +79,7 @@ class DocumentCatalog:
     files: tuple[CachedFile, ...]
     cache: DocumentCache
     unconfirmed_halts: frozenset[str] = frozenset()
-    _merged_by_trust: dict[Trust, _MergedParts] = field(
-        init=False, default_factory=dict, compare=False
-    )
+    _merged: list[_MergedParts] = field(init=False, default_factory=list, compare=False)
 
     @property
     def trust(self) -> Trust:
@@ -88,21 +88,26 @@ class DocumentCatalog:
 
     @property
     def incomplete(self) -> list[StewardDocument]:
-        """The documents that still need more signatures, each with those collected so far."""
-        return self.list_incomplete_under(self.trust)
-
-    def list_incomplete_under(self, trust: Trust) -> list[StewardDocument]:
-        """Return the documents that need more signatures under `trust`, which may be a future one.
+        """The documents that still need more signatures, each with those collected so far.
 
         A new root is listed only if a steward of the previous root has signed it, because anyone
         with write access can put any key into a root.
         """
-        return self._get_merged_parts(trust).incomplete
+        return self._get_merged_parts().incomplete
 
     @property
     def ready(self) -> list[StewardDocument]:
         """The documents whose separately signed copies hold enough signatures to be merged."""
-        return self._get_merged_parts(self.trust).ready
+        return self._get_merged_parts().ready
+
+    def list_former_trusts(self) -> list[Trust]:
+        """Return the signing permissions that verify the whole history, including void parts."""
+        return list_former_trusts(self.documents, self.effective, self.files)
+
+    def list_confirmed(self) -> list[StoredDocument]:
+        """Return the summaries of all documents except the unconfirmed halts."""
+        summaries = self.documents.list_summaries()
+        return [entry for entry in summaries if entry.digest not in self.unconfirmed_halts]
 
     def get_effective(self, type_: str, scope: str) -> StewardDocument | None:
         """Return the document of a type that currently applies to a scope, or None."""
@@ -118,12 +123,11 @@ class DocumentCatalog:
             if scope_contains(summary.scope, cluster)
         )
 
-    def _get_merged_parts(self, trust: Trust) -> _MergedParts:
-        """Return the merged parts under `trust`, using a cache."""
-        merged = self._merged_by_trust.get(trust)
-        if merged is None:
-            merged = self._merged_by_trust[trust] = _classify_parts(self, trust)
-        return merged
+    def _get_merged_parts(self) -> _MergedParts:
+        """Return the merged parts, computing them on first use."""
+        if not self._merged:
+            self._merged.append(_classify_parts(self, self.trust))
+        return self._merged[0]
 
 
 def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
@@ -140,7 +144,9 @@ def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
                 trust.may_sign("root", "*", key) for key in part.keys
             )
         else:
-            is_relevant = part.keys != keys_by_digest.get(part.digest)
+            is_relevant = part.digest not in trust.kept and part.keys != keys_by_digest.get(
+                part.digest
+            )
         if is_relevant and quota.try_charge(part.keys, len(part.data)):
             (merged.incomplete if is_incomplete else merged.ready).append(part)
     merged.incomplete.sort(key=signing_order_key)
@@ -218,7 +224,13 @@ def build_catalog(
     )
     trust_files = sorted(
         (file for file in {**archived_files, **shared_files}.values() if file.changes_trust),
-        key=lambda file: (file.rank, file.version, file.digest, file.key),
+        # An archived root goes before its rivals, because this steward saw it first (ROOT-12).
+        key=lambda file: (
+            file.rank,
+            file.version,
+            file.key not in archived_files,
+            *_file_sort_key(file),
+        ),
     )
     while True:  # One round per root and per level of delegation.
         effective = _compute_effective(documents, first_root.digest, now_ms)
@@ -232,8 +244,12 @@ def build_catalog(
     )
     for file in new_files:
         _add_if_valid(documents, file, effective.trust)
-    former_trusts = list_former_trusts(documents, effective)
-    # Valid copies go first, because a re-signed document may be archived in both forms.
+    former_trusts = [
+        trust
+        for trust in list_former_trusts(documents, effective)
+        if trust.root.generation == effective.trust.root.generation
+    ]
+    # Valid copies go first, because version 0.2 re-signed documents.
     for file in [
         file
         for file in archived_files.values()
@@ -376,19 +392,35 @@ def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:
     return (position, document.scope, document.number, document.digest)
 
 
-def list_former_trusts(documents: VerifiedDocuments, effective: EffectiveDocuments) -> list[Trust]:
-    """Return every signing permission ever granted under each root version, newest first."""
-    delegations = [
-        SignedDelegation(document.body, document.keys, document.digest)
-        for document in documents.iter_by_type(DELEGATION)
-        if isinstance(document.body, Delegation)
-    ]
+def list_former_trusts(
+    documents: VerifiedDocuments, effective: EffectiveDocuments, files: Iterable[CachedFile] = ()
+) -> list[Trust]:
+    """Return every signing permission ever granted under each root version, newest first.
+
+    Args:
+        documents: The verified documents.
+        effective: Those that are in effect.
+        files: Cached files in which to look for delegations that are no longer valid.
+    """
     network = effective.roots[0]
-    trusts = [
+    roots = [
         build_root_trust(network, _get_root_body(documents[digest]), digest)
-        for digest in effective.roots
+        for digest in reversed(effective.roots)
     ]
-    return [build_historical_trust(trust, delegations) for trust in reversed(trusts)]
+    delegations = documents.select_type(DELEGATION)
+    candidates = [file for file in files if file.rank == TRUST_DOCUMENT_TYPES.index(DELEGATION)]
+    for _ in range(limits.delegation_depth_max + 1):
+        signed = [
+            SignedDelegation(document.body, document.keys, document.digest)
+            for document in delegations.values()
+            if isinstance(document.body, Delegation)
+        ]
+        trusts = [build_historical_trust(root, signed) for root in roots]
+        for file in candidates:
+            add_if_formerly_valid(delegations, file, trusts)
+        if len(delegations) == len(signed):
+            break
+    return trusts
 
 
 def _get_root_body(document: StewardDocument) -> Root:

@@ -7,13 +7,22 @@ reached.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 
+from peer.core.shared_folder import call_with_timeout, open_share
+from peer.stewards.signing import SigningSession
 from soma_protocol import canonical, wire
-from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import STEWARD_ROLE, DocumentHead, Roster, scope_contains
-from soma_protocol.peer_documents import verify_heartbeat
+from soma_protocol.errors import RuleError, ShareError, UsageError
+from soma_protocol.governance.documents import (
+    GOVERNANCE_VERSION,
+    STEWARD_ROLE,
+    DocumentHead,
+    Roster,
+    scope_contains,
+)
+from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_protocol.records import record
 from soma_registry import peer_folder
 from soma_registry.interface import Share
@@ -81,6 +90,37 @@ def read_member_heads(
         names: The members to check. One without a valid heartbeat gets an empty list.
     """
     heads_by_name: dict[str, list[DocumentHead]] = {name: [] for name in names}
+    for name, heartbeat in _iter_heartbeats(share, roster, names):
+        for head in heartbeat.heads:
+            with suppress(RuleError):  # A member can put anything into its heads.
+                signed = canonical.encode_unchecked(head.get("signed"))
+                heads_by_name[name].append(wire.validate(DocumentHead, signed, "HB-2"))
+    return heads_by_name
+
+
+def check_reset_support(signing: SigningSession, roster: Roster) -> dict[str, bool | None]:
+    """Return whether each active member enforces resets, or None if it has no valid heartbeat."""
+    names = [member.name for member in roster.members if member.active]
+    support: dict[str, bool | None] = dict.fromkeys(names)
+
+    def read_support(share: Share) -> dict[str, bool]:
+        return {
+            name: (heartbeat.governance or 1) >= GOVERNANCE_VERSION
+            for name, heartbeat in _iter_heartbeats(share, roster, names)
+        }
+
+    for location, cluster in signing.list_locations().items():
+        if cluster == roster.cluster:
+            with suppress(ShareError, UsageError):
+                share = open_share(location, signing.identity.name, home=signing.home)
+                support |= call_with_timeout(partial(read_support, share), share=share)
+    return support
+
+
+def _iter_heartbeats(
+    share: Share, roster: Roster, names: list[str]
+) -> Iterator[tuple[str, Heartbeat]]:
+    """Yield the name and heartbeat of each member that has signed one with an active key."""
     heartbeats = peer_folder.fetch_heartbeats(share, names, [None] * len(names))
     for name, data in zip(names, heartbeats, strict=True):
         if not isinstance(data, bytes):
@@ -91,11 +131,7 @@ def read_member_heads(
             continue  # The heartbeat is forged or corrupt.
         member = roster.get_member(name)
         if member is not None and member.get_key_state(heartbeat.key) == "active":
-            for head in heartbeat.heads:
-                with suppress(RuleError):  # A member can put anything into its heads.
-                    signed = canonical.encode_unchecked(head.get("signed"))
-                    heads_by_name[name].append(wire.validate(DocumentHead, signed, "HB-2"))
-    return heads_by_name
+            yield name, heartbeat
 
 
 def describe_confirmations(status: ConfirmationStatus) -> str:

@@ -165,7 +165,7 @@ def create_cluster(
         steward_documents.publish_document(share, roster)
         steward_documents.publish_missing_documents(share, catalog.iter_cluster_documents(cluster))
     share.write(layout.MARKER, build_marker(cluster, catalog.documents[network].data))
-    signing.publish(parts, catalog, catalog.trust)
+    signing.publish(parts, catalog)
 
 
 def prepare_new_location(signing: SigningSession, path: str) -> None:

@@ -1,23 +1,17 @@
 """Change who may sign: rotate the root, delegate roles and revoke keys.
 
-A command that removes a permission also re-signs the documents that depended on it, so that
-newcomers can still verify them. Documents signed with a stolen key are not re-signed.
+Nothing is ever re-signed. If a change would invalidate documents that are in effect, the next root
+lists them as valid (`keep_list`). Recovery from a stolen key is in `reset`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import field, replace
 
+from peer.stewards import keep_list
 from peer.stewards.catalog import DocumentCatalog
-from peer.stewards.reissue import (
-    compute_trust_after,
-    has_lost_validity,
-    is_restrictive,
-    list_documents_to_reissue,
-    may_sign,
-)
 from peer.stewards.signing import SigningSession, load_current_roster
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError, WaitingError
@@ -25,6 +19,7 @@ from soma_protocol.governance.documents import (
     DELEGATION,
     REVOCATION,
     Delegation,
+    Location,
     Revocation,
     Role,
     Root,
@@ -32,13 +27,13 @@ from soma_protocol.governance.documents import (
     Steward,
     scope_contains,
 )
-from soma_protocol.governance.effective import compute_effective_documents
-from soma_protocol.governance.trust import ROLES, Trust, build_root_trust, find_authorization_error
+from soma_protocol.governance.trust import ROLES, Trust
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.names import describe_scope
 from soma_protocol.records import record
 from soma_protocol.signing import Signer
 
+_OFFLINE_SUFFIX = "-root"
 _MAX_LISTED_STEWARDS = 4  # Per ambiguous name.
 
 
@@ -51,14 +46,16 @@ class RootChange:
         remove: The names of the stewards to remove.
         thresholds: The number of signatures required, by role. `*` stands for all roles.
         until: The expiry in milliseconds since the Unix epoch, 0 for never, or None to keep it.
-        disown: The digests of the documents that a thief signed with a key being removed.
+        locations: The new shared folder of each cluster that moves.
+        keep_delegation: Decides whether a delegation that a removed key signed stays in effect.
     """
 
     add: Mapping[str, str] = field(default_factory=dict)
     remove: Collection[str] = ()
     thresholds: Mapping[str, int] = field(default_factory=dict)
     until: int | None = None
-    disown: Collection[str] = ()
+    locations: Mapping[str, str] = field(default_factory=dict)
+    keep_delegation: Callable[[StewardDocument], bool] | None = None
 
 
 def build_next_root(
@@ -85,21 +82,16 @@ def build_next_root(
         raise UsageError(f"unknown role {unknown_roles[0]}; choose from {', '.join(ROLES)}")
     remaining = {name: key for name, key in stewards.items() if name not in change.remove}
     next_stewards = remaining | dict(change.add)
-    removed_keys = set(stewards.values()) - set(next_stewards.values())
-    added_keys = [key for name, key in next_stewards.items() if stewards.get(name) != key]
     roles = tuple(
-        _update_role(role, removed_keys, added_keys, change.thresholds)
+        _update_role(role, stewards, next_stewards, change.thresholds)
         for role in _list_all_roles(current)
     )
-    if len(change.disown) > limits.disowned_max:
-        raise UsageError(
-            "a root can disown (mark as signed with a stolen key) at most "
-            f"{limits.disowned_max:,} documents; list fewer"
-        )
-    disowned = tuple(dict.fromkeys((*(current.disowned or ()), *sorted(change.disown))))
+    locations = {entry.cluster: entry.share for entry in current.locations or ()}
+    locations.update(change.locations)
     body = replace(
         current,
-        disowned=disowned[-limits.disowned_max :] or None,
+        locations=tuple(Location(cluster=name, share=locations[name]) for name in sorted(locations))
+        or None,
         network=network,
         version=current.version + 1,
         prev=digest,
@@ -121,26 +113,64 @@ def _list_all_roles(root: Root) -> list[Role]:
 
 
 def _update_role(
-    role: Role,
-    removed_keys: Collection[str],
-    added_keys: Iterable[str],
-    thresholds: Mapping[str, int],
+    role: Role, before: Mapping[str, str], after: Mapping[str, str], thresholds: Mapping[str, int]
 ) -> Role:
-    """Return a role with the removed keys dropped, new keys added and its threshold updated."""
-    keys = [key for key in role.keys if key not in removed_keys]
-    if role.scope == "*":
-        keys += [key for key in added_keys if key not in keys]
+    """Return a role for the next stewards, given the keys of the old and new ones by name.
+
+    A steward with an offline key has two keys, which must never both count towards a threshold.
+    """
     threshold = thresholds.get(role.role, thresholds.get("*", role.threshold))
-    return replace(role, keys=tuple(sorted(keys)), threshold=threshold)
+    holders = {
+        name
+        for name, key in after.items()
+        if key in role.keys
+        or before.get(name) in role.keys
+        or (role.scope == "*" and before.get(name) != key)
+    }
+    for name in after:
+        offline_name = get_offline_name(name)
+        if offline_name != name and offline_name in after:
+            if role.role == "root":
+                holders.discard(name)
+            elif threshold > 1:
+                holders.discard(offline_name)
+    return replace(role, keys=tuple(sorted({after[name] for name in holders})), threshold=threshold)
+
+
+def get_offline_name(steward: str) -> str:
+    """Return the name under which the root lists a steward's offline key."""
+    return steward[: limits.name_chars_max - len(_OFFLINE_SUFFIX)] + _OFFLINE_SUFFIX
+
+
+def draft_next_root(signing: SigningSession, catalog: DocumentCatalog, change: RootChange) -> Root:
+    """Build the next root, which keeps the effective documents that the change would invalidate.
+
+    Args:
+        signing: The steward's session.
+        catalog: The verified documents.
+        change: The changes to the root.
+    """
+    trust = catalog.trust
+    now_ms = signing.clock.wall_ms()
+    body = build_next_root(trust.root, trust.digest, trust.network, change, now_ms)
+
+    def is_confirmed(delegation: StewardDocument) -> bool:
+        if catalog.effective.newest.get((DELEGATION, delegation.scope)) != delegation.digest:
+            return False
+        return signing.first_seen.is_signed_here(delegation.digest) or (
+            change.keep_delegation is not None and change.keep_delegation(delegation)
+        )
+
+    # A delegation would let the holder of a removed key continue under another one.
+    orphans = keep_list.list_orphaned_delegations(catalog, body)
+    declined = [delegation.digest for delegation in orphans if not is_confirmed(delegation)]
+    return keep_list.keep_effective_documents(catalog, body, now_ms, declined=declined)
 
 
 def sign_next_root(
     signing: SigningSession, change: RootChange, new_signer: Signer | None = None
 ) -> Root:
-    """Sign the next root, and re-sign the documents that depend on the keys that it removes.
-
-    A document is disowned if the new root declares that it was signed with a stolen key. For each
-    disowned document, the version that was effective before it is re-signed instead.
+    """Sign the next root, under which the effective documents stay in effect.
 
     Args:
         signing: The steward's session.
@@ -148,81 +178,26 @@ def sign_next_root(
         new_signer: The key that this steward is changing to, if any.
 
     Raises:
-        WaitingError: Other stewards must also sign. All parts have been published for them.
-        UsageError: The change is invalid, or a disowned document would remain valid.
+        WaitingError: Other stewards must also sign.
+        UsageError: The change is invalid.
     """
     catalog = signing.load_catalog()
+    signing.require_root_role(catalog.trust, "change the stewards")
     signing.archive_effective(catalog)
-    body = build_next_root(
-        catalog.trust.root,
-        catalog.trust.digest,
-        catalog.trust.network,
-        change,
-        signing.clock.wall_ms(),
-    )
-    for digest in change.disown:
-        _check_disown_takes_effect(catalog, digest, body, change.disown, signing.clock.wall_ms())
-    _sign_and_reissue(signing, catalog, body, new_signer)
+    body = draft_next_root(signing, catalog, change)
+    signing.sign_all([body], new_signer)
     return body
 
 
-def _check_disown_takes_effect(
-    catalog: DocumentCatalog, digest: str, root: Root, disowned: Collection[str], now_ms: int
-) -> None:
-    """Raise UsageError if a disowned document's signers would still be authorized afterwards."""
-    document = catalog.documents[digest]
-    network = catalog.trust.network
-    if isinstance(document.body, Root):
-        raise UsageError(
-            "a root cannot be disowned (marked as signed with a stolen key); replace it with "
-            "`peer steward rotate`"
-        )
-    remaining = [
-        summary for summary in catalog.documents.list_summaries() if summary.digest not in disowned
-    ]
-    effective = compute_effective_documents(network, remaining, now_ms)
-    trust = effective.trust if effective else catalog.trust
-    delegated = replace(trust, grants=tuple(grant for grant in trust.grants if grant.depth))
-    for next_trust, remedy in (
-        (
-            build_root_trust(network, root, ""),
-            "remove that steward with --remove, or change your key with --new-key",
-        ),
-        (
-            replace(delegated, revocation_trust=None),
-            "revoke that steward with `peer revoke`, or withdraw the delegation",
-        ),
-    ):
-        if (
-            find_authorization_error(document.body, document.scope, document.keys, next_trust)
-            is None
-        ):
-            raise UsageError(
-                f"disowning {digest[:8]} would have no effect because its signer remains a "
-                f"steward; {remedy}"
-            )
-
-
-def _sign_and_reissue(
-    signing: SigningSession,
-    before: DocumentCatalog,
-    body: Root | Delegation,
-    new_signer: Signer | None = None,
-) -> StewardDocument:
-    """Sign a change of trust and re-sign the affected documents, as parts if it is pending."""
-    try:
-        (document,) = signing.sign_all([body], new_signer)
-    except WaitingError:
-        catalog = signing.load_catalog()
-        now = signing.clock.wall_ms()
-        for part in catalog.incomplete:
-            if part.body == body:  # A competing pending version may be a thief's.
-                _reissue_documents(
-                    signing, before, new_signer, compute_trust_after(catalog, part, now)
-                )
-        raise
-    _reissue_documents(signing, before, new_signer)
-    return document
+def _draft_keeping_root(
+    signing: SigningSession, catalog: DocumentCatalog, change: Delegation | Revocation
+) -> Root | None:
+    """Build a root that keeps the documents which `change` would invalidate, if there are any."""
+    trust = catalog.trust
+    now_ms = signing.clock.wall_ms()
+    body = build_next_root(trust.root, trust.digest, trust.network, RootChange(), now_ms)
+    body = keep_list.keep_effective_documents(catalog, body, now_ms, change=change)
+    return None if trust.kept.issuperset(entry.hash for entry in body.keep or ()) else body
 
 
 def delegate_roles(
@@ -281,7 +256,12 @@ def delegate_roles(
     if inconsistency := body.find_inconsistency():
         raise UsageError(f"the delegation would be invalid: {inconsistency}")
     signing.archive_effective(catalog)
-    return _sign_and_reissue(signing, catalog, body)
+    root = _draft_keeping_root(signing, catalog, body) if current else None
+    if root is None:
+        return signing.sign(body)
+    signing.require_root_role(catalog.trust, "keep the documents that the former delegates signed")
+    # The root goes first, so that those documents are never invalid.
+    return signing.sign_all([root, body])[-1]
 
 
 def _get_member_limit(trust: Trust, scope: str, key: str) -> int:
@@ -314,19 +294,22 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
     ) is not None:
         signing.restore_missing()
         return existing
-    document = signing.sign(
-        Revocation(
-            network=signing.identity.network,
-            scope=scope,
-            key=key,
-            at=signing.clock.wall_ms(),
-            because=reason,
-        )
+    body = Revocation(
+        network=signing.identity.network,
+        scope=scope,
+        key=key,
+        at=signing.clock.wall_ms(),
+        because=reason,
     )
-    # The revocation goes first, so that the key's holder gains no time. Only halts and denials are
-    # re-signed without asking; otherwise a thief who hid the genuine charter would get a forged one
-    # adopted.
-    _reissue_documents(signing, catalog, only=is_restrictive)
+    # The revocation goes first, so that the key's holder gains no time.
+    document = signing.sign(body)
+    trust = catalog.trust
+    is_steward = any(key in grant.keys for grant in trust.grants)
+    if is_steward and trust.may_sign("root", "*", signing.root_key):
+        root = _draft_keeping_root(signing, catalog, body)
+        if root is not None:
+            with suppress(WaitingError):
+                signing.sign(root)
     return document
 
 
@@ -414,38 +397,3 @@ def _describe_ambiguous_name(trust: Trust, name: str, keys: list[str], cluster: 
     ]
     commands += [f"`peer revoke {name}@{cluster}` for the member"] if cluster else []
     return f"the name {name} is ambiguous; run one of: {', '.join(commands)}"
-
-
-def _reissue_documents(
-    signing: SigningSession,
-    before: DocumentCatalog,
-    new_signer: Signer | None = None,
-    next_trust: Trust | None = None,
-    only: Callable[[StewardDocument], bool] = lambda document: True,
-) -> None:
-    """Re-sign, fully or as parts, the effective documents whose signers have just lost trust.
-
-    The user is not asked, so only documents that a newcomer would have accepted before the command
-    are signed. `next_trust` is the trust that will apply once a pending change is complete.
-    """
-    signer = new_signer or signing.unlock()
-    done = set[str]()
-    previously_effective = dict(before.effective.newest)
-    while True:  # The quota limits each round, so a large backlog takes several.
-        catalog = signing.load_catalog()
-        trust = next_trust or catalog.trust
-        batch = list_documents_to_reissue(before, trust, signing.clock.wall_ms(), done)
-        if not batch:
-            return
-        done.update(document.digest for document in batch)
-        for document in filter(only, batch):
-            if has_lost_validity(document, before.trust) or not may_sign(
-                document, trust, signer.key
-            ):
-                continue
-            # Within a type and scope, the newest version comes first.
-            replaced = previously_effective.pop((document.type, document.scope), "")
-            is_disowned = replaced in (trust.root.disowned or ())
-            signing.preview_reissue(document, catalog, before, replaced if is_disowned else None)
-            with suppress(WaitingError):
-                signing.publish(signing.sign_parts(document.body, trust, [signer]), catalog, trust)

@@ -2,7 +2,7 @@
 
 Stewards see this text before they sign. Each document is split into statements, which are compared
 with those of the previous version. A line starts with `WARNING` if it grants more than before or a
-name is misleading. Only signing times, salts and predecessor hashes are left out.
+name is misleading. Only signing times, salts, generations and predecessor hashes are left out.
 
 The functions are pure. Text from other people is reduced to one line but not escaped, so callers
 must sanitize it for display.
@@ -17,7 +17,8 @@ from typing import Any, Final, NamedTuple, get_args
 
 from peer.core.text import collapse_whitespace, format_exact_duration
 from peer.platform.dates import MAX_TIMESTAMP_MS, format_utc
-from soma_protocol.canonical import decode_base64
+from soma_protocol import wire
+from soma_protocol.canonical import decode_base64, encode, sha256_hex
 from soma_protocol.effect import Effect
 from soma_protocol.governance.documents import (
     CLUSTER_RESOURCES,
@@ -168,7 +169,6 @@ def _drop_unchanged_members(new: StewardBody, old: StewardBody) -> tuple[Steward
 def describe_new_version(
     body: StewardBody,
     documents: Collection[StewardDocument],
-    extra_documents: Collection[StewardDocument] = (),
     labels: Labels | None = None,
 ) -> list[str]:
     """Describe a document about to be signed, compared with its latest earlier version.
@@ -176,13 +176,12 @@ def describe_new_version(
     Args:
         body: The document to describe.
         documents: All valid documents, which are searched for the earlier version and for names.
-        extra_documents: More documents to search.
         labels: Descriptions of the request hashes that decisions refer to.
     """
     version = getattr(body, "version", 0)
     earlier = (
         document
-        for document in chain(documents, extra_documents)
+        for document in documents
         if document.type == body.type
         and document.scope == get_document_scope(body)
         and 0 < document.number < version
@@ -190,9 +189,9 @@ def describe_new_version(
     previous = min(earlier, key=lambda document: (-document.number, document.digest), default=None)
     match body:
         case Revocation(key=key):
-            labels = collect_labels({key}, chain(documents, extra_documents))
+            labels = collect_labels({key}, documents)
         case Order(lifts=lifts) if lifts:
-            labels = collect_labels(set(lifts), chain(documents, extra_documents))
+            labels = collect_labels(set(lifts), documents)
     return describe_document(body, previous.body if previous else None, labels)
 
 
@@ -243,7 +242,7 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
             owner = f" of {labels[key]}" if key in labels else ""
             return [
                 f"revokes the key {format_key_fingerprint(key)}{owner} for {target}",
-                "its signatures are no longer valid in that scope; this cannot be undone",
+                "its signatures are no longer valid in that scope; only a reset can undo this",
                 (
                     "documents that it signed as a steward become invalid, including its"
                     " revocations; its halts and denials stay in effect, as does a charter or"
@@ -355,10 +354,23 @@ def _iter_steward_statements(body: Root | Delegation) -> Iterator[Statement]:
         )
     expiry_ms = float("inf") if body.until is None else body.until
     yield Statement(("until",), "expires", _format_expiry(expiry_ms), expiry_ms)
-    for digest in (body.disowned or ()) if isinstance(body, Root) else ():
-        yield Statement(
-            ("disowned", digest), "stolen key; disowned and never re-signed", digest[:16]
-        )
+    if isinstance(body, Root):
+        yield from _iter_reset_statements(body)
+
+
+def _iter_reset_statements(root: Root) -> Iterator[Statement]:
+    """Yield a root's resets, revoked keys, kept documents and shared folders."""
+    if root.generation:
+        label = "reset, which voids all documents that are not kept"
+        yield Statement(("generation",), label, str(root.generation))
+    for key in root.revoked or ():
+        yield Statement(("revoked", key), "stolen key", format_key_fingerprint(key))
+    if root.keep:
+        checksum = sha256_hex(encode(wire.dump(root)["keep"]))[:8]
+        yield Statement(("keep",), "kept documents", f"{len(root.keep)} (list {checksum})")
+    for location in root.locations or ():
+        label = f"the shared folder of {location.cluster}"
+        yield Statement(("location", location.cluster), label, location.share)
 
 
 def _list_delegated_roles(body: Delegation) -> list[Role]:

@@ -21,7 +21,7 @@ from contextlib import suppress
 from itertools import groupby
 from typing import Final
 
-from peer.stewards.catalog import DocumentCatalog, add_if_formerly_valid, list_former_trusts
+from peer.stewards.catalog import DocumentCatalog, add_if_formerly_valid
 from peer.stewards.document_cache import VerifiedDocuments
 from peer.stewards.store import DocumentArchive
 from soma_protocol import limits
@@ -113,7 +113,7 @@ def _collect_rosters(catalog: DocumentCatalog, share: Share) -> VerifiedDocument
     rosters = catalog.documents.select_type(ROSTER)
     others = [file for file in catalog.files if file.is_roster and file.digest not in rosters]
     if others:
-        trusts = list_former_trusts(catalog.documents, catalog.effective)
+        trusts = catalog.list_former_trusts()
         paths = set(steward_documents.iter_document_paths(share))
         for file in others:
             # A part that awaits signatures could meet the lower threshold of an earlier root.
@@ -147,6 +147,7 @@ def _select_superseded(
             signers = (roster.keys, is_authorized(roster, catalog.trust))
             if (
                 roster.number < newest_by_signers.setdefault(signers, roster.number)
+                and roster.digest not in catalog.trust.kept
                 and (count > MAX_RECENT_ROSTERS or size > MAX_RECENT_BYTES)
                 and roster.number not in needed
                 and (scope, roster.number) not in voting

@@ -60,7 +60,7 @@ from soma_registry import peer_folder
 from soma_registry.interface import Share
 
 _MINUTE_MS = 60_000
-_NETWORK_PREFIX_BYTES = 17
+_ROOT_PREFIX_BYTES = 17
 _SECRET_BYTES = 16
 _EXPIRY_BYTES = 4
 
@@ -71,24 +71,24 @@ class InvitationCode:
 
     Attributes:
         name: The invited peer's name.
-        network_prefix: The start of the network id, which is enough for the root fingerprint.
+        root_prefix: The start of the newest root's digest, which is enough for its fingerprint.
         secret: 128 random bits from which the peer's first key is derived.
         expires_ms: The expiry in milliseconds since the Unix epoch. It is encoded in whole minutes.
     """
 
     name: str
-    network_prefix: bytes
+    root_prefix: bytes
     secret: bytes
     expires_ms: int
 
     def __str__(self) -> str:
-        payload = self.network_prefix + self.secret + self._encoded_expiry
+        payload = self.root_prefix + self.secret + self._encoded_expiry
         return f"{self.name}.{canonical.encode_base64(payload)}"
 
     @property
     def root(self) -> str:
         """The root fingerprint of the network that the invitation is for."""
-        return format_root_fingerprint(self.network_prefix.hex())
+        return format_root_fingerprint(self.root_prefix.hex())
 
     @property
     def seed(self) -> bytes:
@@ -109,18 +109,16 @@ def parse_code(text: str) -> InvitationCode:
     """
     name, _, encoded = text.strip().partition(".")
     try:
-        data = canonical.decode_base64(
-            encoded, _NETWORK_PREFIX_BYTES + _SECRET_BYTES + _EXPIRY_BYTES
-        )
+        data = canonical.decode_base64(encoded, _ROOT_PREFIX_BYTES + _SECRET_BYTES + _EXPIRY_BYTES)
         names.check_name(name)
     except RuleError as error:
         raise UsageError(
             "invalid or incomplete invitation code; copy the whole line printed by `peer invite`"
         ) from error
-    expiry_offset = _NETWORK_PREFIX_BYTES + _SECRET_BYTES
+    expiry_offset = _ROOT_PREFIX_BYTES + _SECRET_BYTES
     expires_ms = int.from_bytes(data[expiry_offset:], "big") * _MINUTE_MS
     return InvitationCode(
-        name, data[:_NETWORK_PREFIX_BYTES], data[_NETWORK_PREFIX_BYTES:expiry_offset], expires_ms
+        name, data[:_ROOT_PREFIX_BYTES], data[_ROOT_PREFIX_BYTES:expiry_offset], expires_ms
     )
 
 
@@ -251,7 +249,7 @@ def create_invitation(
     expires_ms = signing.clock.wall_ms() + ttl_ms + _MINUTE_MS  # The code rounds down to minutes.
     code = InvitationCode(
         name,
-        bytes.fromhex(network)[:_NETWORK_PREFIX_BYTES],
+        bytes.fromhex(signing.load_catalog().trust.digest)[:_ROOT_PREFIX_BYTES],
         signing.entropy.random_bytes(_SECRET_BYTES),
         expires_ms,
     )

@@ -14,9 +14,13 @@ from dataclasses import replace
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import open_share
-from peer.governance.pinning import check_pinned_root, check_root_fingerprint
+from peer.governance.pinning import check_pinned_root
+from peer.governance.root_chain import fetch_root_chain
 from peer.governance.verify_documents import verify_network_marker
-from peer.stewards.delegation import RootChange, sign_next_root
+from peer.platform.drives import is_inside
+from peer.stewards.catalog import build_catalog
+from peer.stewards.delegation import RootChange, get_offline_name, sign_next_root
+from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.location import check_home_location
@@ -36,7 +40,10 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Root
 from soma_protocol.records import record
 from soma_protocol.signing import Signer
-from soma_registry import layout, steward_documents
+from soma_registry import steward_documents
+
+# A subfolder of its own keeps a later backup of the daily key from overwriting the root key.
+_OFFLINE_FOLDER = "root-keys"
 
 
 @record
@@ -82,7 +89,7 @@ def create_steward(
     check_home_location(home, path)
     share = open_share(path, name, entropy, home=home)
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
-    check_root_fingerprint(first_root.digest, root)
+    roots = fetch_root_chain(share, first_root, root)
     check_pinned_root(home, path, first_root.digest, root)
     for _, existing in list_identities(home, "stewards", name):
         if existing.network == first_root.digest:
@@ -98,7 +105,10 @@ def create_steward(
         name=name, cluster=cluster, network=first_root.digest, share=path, key=signer.key
     )
     save_identity(home, "stewards", identity)
-    FolderArchive(folder).store(first_root)
+    catalog = build_catalog([entry.data for entry in roots], share, first_root, clock.wall_ms())
+    FirstSeenLog(folder).record(catalog.list_confirmed(), clock.wall_ms())
+    for document in roots:
+        FolderArchive(folder).store(document)
     return CreatedSteward(identity, folder, root is not None)
 
 
@@ -190,12 +200,36 @@ class KeyRing:
             return self._identity
         next_signer = self._load(keys.NEXT_KEY_FILE)
         if next_signer.key in root_keys:
-            keys.promote_next_key_file(self._folder)
+            if self._identity.key in root_keys:  # It has moved offline, so no copy may remain.
+                keys.discard_old_key_files(self._folder)
+            else:
+                keys.promote_next_key_file(self._folder)
             self._identity = replace(self._identity, key=next_signer.key)
             stored = read_identity(self._folder)  # The session may be acting for another cluster.
             save_identity(self._home, "stewards", replace(stored, key=next_signer.key))
             self._loaded = {keys.KEY_FILE: next_signer}
         return self._identity
+
+    def unlock_offline_key(self, directory: str) -> Signer:
+        """Load the root key that `move_root_key_offline` wrote into a directory.
+
+        Raises:
+            NotFoundError: The directory has no key of this steward.
+        """
+        for folder in (
+            os.path.join(directory, _OFFLINE_FOLDER, os.path.basename(self._folder)),
+            directory,
+        ):
+            if os.path.exists(os.path.join(folder, keys.KEY_FILE)):
+                if not keys.is_key_encrypted(folder):
+                    return keys.load_key(folder)
+                return keys.load_encrypted_key(
+                    folder, self._get_passphrase() or self._ask_passphrase()
+                )
+        raise NotFoundError(
+            f"{directory} has no root key of {self._identity.name}",
+            "pass the folder that you gave to `peer steward offline`",
+        )
 
     def _load(self, name: str) -> Signer:
         """Load and cache a key file, decrypting it if necessary."""
@@ -216,50 +250,85 @@ class KeyRing:
 
 
 def rotate_root(
-    signing: SigningSession,
-    keyring: KeyRing,
-    change: RootChange,
-    disown: Collection[str],
-    *,
-    new_key: bool,
+    signing: SigningSession, keyring: KeyRing, change: RootChange, *, new_key: bool
 ) -> Root:
     """Sign the next version of the root, optionally replacing this steward's key.
-
-    The new root can also disown documents, which declares that a thief signed them.
 
     Args:
         signing: The steward's session.
         keyring: The steward's keys.
         change: The changes to stewards, thresholds and expiry.
-        disown: The file names or paths of the documents that a thief signed.
         new_key: Whether to replace this steward's own key.
 
     Raises:
-        NotFoundError: A file to disown is not a valid document.
         HumanNeededError: `new_key` is set, but this steward is not part of the root.
     """
-    catalog = signing.load_catalog()
-    digest_by_file = {}
-    for document in catalog.documents.values():
-        document_path = layout.document_path(document.type, document.number, document.digest)
-        digest_by_file[document_path.rpartition("/")[2]] = document.digest
-    names = [path.rpartition("/")[2] for path in disown]
-    if unknown := [name for name in names if name not in digest_by_file]:
-        raise NotFoundError(
-            f"{unknown[0]} is not a valid steward document; check the file names in charter/ and "
-            "orders/"
-        )
     new_signer = None
     if new_key:
-        if signing.identity.name not in {steward.name for steward in catalog.trust.root.stewards}:
+        root = signing.load_catalog().trust.root
+        if not any(
+            steward.name == signing.identity.name or steward.key == signing.identity.key
+            for steward in root.stewards
+        ):
             raise HumanNeededError(
                 "you are not a steward of the root; the steward who delegated to you must "
                 "delegate to your new key"
             )
         new_signer = keyring.ensure_next_key(signing.entropy)
         change = replace(change, add={**change.add, signing.identity.name: new_signer.key})
-    body = sign_next_root(
-        signing, replace(change, disown={digest_by_file[name] for name in names}), new_signer
-    )
-    keyring.promote_next_key([steward.key for steward in body.stewards])
+    body = sign_next_root(signing, change, new_signer)
+    adopt_next_key(signing, keyring, body)
     return body
+
+
+def adopt_next_key(signing: SigningSession, keyring: KeyRing, root: Root) -> None:
+    """Switch to this steward's next key if the root lists it.
+
+    Args:
+        signing: The steward's session.
+        keyring: The steward's keys.
+        root: The effective root.
+    """
+    identity = keyring.promote_next_key([steward.key for steward in root.stewards])
+    signing.identity = replace(signing.identity, key=identity.key)
+
+
+def move_root_key_offline(
+    signing: SigningSession, keyring: KeyRing, folder: str, destination: str
+) -> str:
+    """Move this steward's root key out of the home, and give its other roles to a new daily key.
+
+    The key is deleted only after its copy has been read back and the new root is in effect.
+
+    Args:
+        signing: The steward's session.
+        keyring: The steward's keys.
+        folder: The steward's directory.
+        destination: The folder that receives the key, typically on a removable drive.
+
+    Returns:
+        The directory that now holds the root key.
+
+    Raises:
+        UsageError: The home has no root key, or the destination is unsuitable.
+        WaitingError: Other stewards must also sign. The next steward command after that deletes
+            the key from the home.
+    """
+    trust = signing.load_catalog().trust
+    identity = signing.identity
+    if not trust.may_sign("root", "*", identity.key):
+        raise UsageError(
+            f"the key of {identity.name} in this home is not a root key",
+            "list the root keys with `peer steward root`",
+        )
+    if any(is_inside(destination, online) for online in (signing.home, *signing.list_locations())):
+        raise UsageError(
+            f"{destination} is inside the home or the shared folder",
+            "choose a folder on a removable drive",
+        )
+    copy = back_up_steward(folder, identity, os.path.join(destination, _OFFLINE_FOLDER))
+    assert copy is not None
+    signing.root_signer = keyring.unlock_offline_key(destination)
+    change = RootChange(add={get_offline_name(identity.name): identity.key})
+    rotate_root(signing, keyring, change, new_key=True)
+    return copy

@@ -1,4 +1,7 @@
-"""Move a cluster to another shared folder by signing a roster with the new location."""
+"""Move a cluster to another shared folder by signing a root with the new location.
+
+The roster repeats the location, for peers of version 0.2 and to show which peers have followed.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,13 @@ from collections.abc import Iterable
 
 from peer.core.git.access import check_move_destination
 from peer.platform.drives import is_inside
-from peer.stewards.admission import sign_next_roster
+from peer.stewards.admission import build_next_roster
 from peer.stewards.confirmations import read_member_heads
 from peer.stewards.create_network import prepare_new_location
+from peer.stewards.delegation import RootChange, draft_next_root
 from peer.stewards.signing import SigningSession, get_roster_and_draft, load_current_roster
 from soma_protocol.errors import ShareError, UsageError
-from soma_protocol.governance.documents import ROSTER, Roster
+from soma_protocol.governance.documents import ROSTER, Root, Roster
 from soma_protocol.records import record
 from soma_registry.interface import Share
 
@@ -21,7 +25,7 @@ class MoveResult:
     """The outcome of moving a cluster's shared folder.
 
     Attributes:
-        changed: Whether a new roster was signed.
+        changed: Whether the move was signed now.
     """
 
     old_location: str
@@ -30,18 +34,20 @@ class MoveResult:
 
 
 def move_network(signing: SigningSession, destination: str) -> MoveResult:
-    """Prepare a new shared folder and sign a roster that tells all peers to use it. Idempotent.
+    """Prepare a new shared folder and sign a root that tells all peers to use it. Idempotent.
 
     Raises:
         UsageError: The destination contains anything but this network, or is inside the current
             folder.
+        HumanNeededError: This steward has no root key.
         WaitingError: Other stewards must also sign.
     """
     if not destination.isprintable():
         raise UsageError(
             f"{destination!r} contains unprintable characters; choose a folder with a plain name"
         )
-    signing.load_catalog()  # The cluster may have moved since this home last checked.
+    # Loading the catalog also follows a move that this home has missed.
+    signing.require_root_role(signing.load_catalog().trust, "move the network")
     previous = signing.identity.share
     if destination != previous and is_inside(destination, previous):
         raise UsageError(
@@ -59,15 +65,25 @@ def move_network(signing: SigningSession, destination: str) -> MoveResult:
 
 
 def _sign_new_location(signing: SigningSession, destination: str) -> bool:
-    """Sign a roster with the new location unless it is current; return whether one was signed."""
-    current, draft = get_roster_and_draft(signing, signing.load_catalog())
+    """Sign the root and roster that lack the new location; return whether there were any."""
+    catalog = signing.load_catalog()
+    cluster = signing.identity.cluster
+    current, draft = get_roster_and_draft(signing, catalog)
     assert isinstance(current.body, Roster)
-    if destination in (current.body.share, signing.identity.share):
+    is_in_root = catalog.trust.root.get_location(cluster) == destination
+    is_in_roster = current.body.share == destination
+    if destination == signing.identity.share and not (is_in_root or is_in_roster):
         return False
-    if draft.share == destination:
+    if draft.version > current.number and draft.share == destination:
         raise signing.make_waiting_error(draft)
-    sign_next_roster(signing, current, draft, share=destination)
-    return True
+    bodies: list[Root | Roster] = []
+    if not is_in_root:
+        bodies.append(
+            draft_next_root(signing, catalog, RootChange(locations={cluster: destination}))
+        )
+    if not is_in_roster:
+        bodies.append(build_next_roster(signing, current, draft, share=destination))
+    return bool(signing.sign_all(bodies))
 
 
 def have_all_followed(signing: SigningSession) -> bool:

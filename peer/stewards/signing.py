@@ -22,11 +22,12 @@ from peer.governance.relocation import find_new_location, relocate_stewards
 from peer.governance.verify_documents import verify_network_marker
 from peer.stewards import history
 from peer.stewards.catalog import DocumentCatalog, build_catalog
-from peer.stewards.describe import WARNING, describe_new_version, format_title
+from peer.stewards.describe import format_title
 from peer.stewards.document_cache import DocumentCache
-from peer.stewards.reissue import MAX_VERSION, is_signed_by_stolen_key
+from peer.stewards.first_seen import FirstSeenLog
+from peer.stewards.keep_list import MAX_VERSION, describe_for_signing, may_sign
 from peer.stewards.store import DocumentArchive, load_first_root
-from peer.storage.paths import Identity
+from peer.storage.paths import Identity, list_identities
 from soma_protocol.errors import (
     HomeError,
     HumanNeededError,
@@ -39,9 +40,10 @@ from soma_protocol.errors import (
     WrongShareError,
 )
 from soma_protocol.governance import verify
-from soma_protocol.governance.documents import ORDER, ROSTER, Charter, Roster
+from soma_protocol.governance.documents import ORDER, ROOT, ROSTER, Charter, Root, Roster
 from soma_protocol.governance.effective import find_voting_dependencies
-from soma_protocol.governance.trust import StewardBody, Trust, find_authorization_error
+from soma_protocol.governance.remote_roster import scope_overlaps
+from soma_protocol.governance.trust import StewardBody, Trust
 from soma_protocol.governance.verify import (
     StewardDocument,
     build_marker,
@@ -49,8 +51,10 @@ from soma_protocol.governance.verify import (
     verify_document,
     verify_partial_document,
 )
+from soma_protocol.records import replace
 from soma_protocol.signing import Signer
 from soma_registry import layout, steward_documents
+from soma_registry.batch import get_batching
 from soma_registry.interface import Share
 
 T = TypeVar("T")
@@ -73,9 +77,12 @@ class SigningSession:
         files: Documents that arrived by other means than the shared folder.
         allow_offline: Sign orders even if the shared folder is unavailable. Peers on this machine
             obey them at once and publish them when the folder is back.
+        first_seen: The record of when this steward first saw each document.
+        root_signer: The steward's offline root key, if the user supplied it.
+        signed_root: The last root that this session put into effect, if any.
         is_offline: Whether the last document may not have reached the cluster's shared folder.
-        unreachable_locations: Former shared folders to which an order could not be copied.
         history_error: The reason why the roster history could not be compacted, if any.
+        unreachable_locations: Other shared folders to which an order or root could not be copied.
     """
 
     home: str
@@ -88,6 +95,9 @@ class SigningSession:
     show: Callable[[list[str]], None] | None = None
     files: list[bytes] = field(default_factory=list)
     allow_offline: bool = False
+    first_seen: FirstSeenLog = field(default_factory=FirstSeenLog)
+    root_signer: Signer | None = None
+    signed_root: StewardDocument | None = field(default=None, init=False)
     is_offline: bool = field(default=False, init=False)
     unreachable_locations: set[str] = field(default_factory=set, init=False)
     history_error: ShareError | HomeError | None = field(default=None, init=False)
@@ -114,25 +124,35 @@ class SigningSession:
             WrongShareError: The shared folder belongs to another network.
         """
         catalog = self._read_catalog()
-        return self._read_catalog() if self._follow_relocation(catalog) else catalog
+        if self._follow_relocation(catalog):
+            catalog = self._read_catalog()
+        for digest in self.first_seen.record(catalog.list_confirmed(), self.clock.wall_ms()):
+            if digest in catalog.effective.roots:
+                with suppress(HomeError):  # A full disk must not prevent a halt.
+                    self.archive.store(catalog.documents[digest])
+        return catalog
 
     def _follow_relocation(self, catalog: DocumentCatalog) -> bool:
         """Switch to the roster's location, where peers will look; return whether it changed."""
         newest = catalog.get_effective(ROSTER, self.identity.cluster)
-        roster = newest.body if newest else None
-        assert roster is None or isinstance(roster, Roster)
+        if newest is None:
+            return False
+        assert isinstance(newest.body, Roster)
+        roster = catalog.trust.resolve_location(newest.body, newest.keys)
         try:
             location = find_new_location(self.identity, roster, self.entropy, self.home)
         except ShareUnavailableError:
             if not self.allow_offline:
                 raise
-            assert roster is not None
             self._unverified_locations.add(str(roster.share))
             return False
         if location is not None:
             previous = self.identity
             (self.identity, self.share) = location
             self.announce_move(catalog)
+            for pending in catalog.incomplete:
+                for part in verify.split_by_signer(pending, catalog.trust):
+                    steward_documents.publish_partial_document(self.share, part)
             relocate_stewards(self.home, previous, self.identity.share)
         return location is not None
 
@@ -156,6 +176,34 @@ class SigningSession:
             for location in self.identity.former
             if not self._copy_documents(orders, location)
         )
+
+    def list_locations(self) -> dict[str, str]:
+        """Return the cluster of every shared folder that this home has used, oldest first."""
+        peers = list_identities(self.home, "peers", errors=[]) if self.home else []
+        return {
+            location: identity.cluster
+            for identity in (self.identity, *(identity for _, identity in peers))
+            if identity.network == self.identity.network
+            for location in (*identity.former, identity.share)
+        }
+
+    def _distribute_root(self) -> None:
+        """Copy the roots and the documents that they keep to the network's other locations."""
+        catalog = self._read_catalog()
+        kept = [
+            catalog.documents[digest]
+            for digest in sorted(catalog.trust.kept)
+            if digest in catalog.documents
+        ]
+        for document in kept:
+            self.archive.store(document)
+        documents = [*kept, *(catalog.documents[digest] for digest in catalog.effective.roots)]
+        for location, cluster in self.list_locations().items():
+            if location == self.identity.share and not self.is_offline:
+                continue
+            relevant = (entry for entry in documents if scope_overlaps(entry.scope, cluster))
+            if not self._copy_documents(relevant, location):
+                self.unreachable_locations.add(location)
 
     def _copy_documents(self, documents: Iterable[StewardDocument], location: str) -> bool:
         """Copy documents to a location that still has the first root; return whether it worked."""
@@ -293,8 +341,7 @@ class SigningSession:
                 if (other.type, other.scope, other.number) == slot
                 and other.digest != published.digest
                 # A document signed with a stolen key may still be there, but is invalid.
-                and find_authorization_error(other.body, other.scope, other.keys, catalog.trust)
-                is None
+                and catalog.trust.authorizes(other.digest, other.body, other.keys)
             ),
             None,
         )
@@ -337,8 +384,7 @@ class SigningSession:
             return 1, None  # Versions used up by a revoked key do not count (AUTH-17).
         raise UsageError(
             f"no version can follow {format_title(base.body)}, which has the highest possible "
-            "number; find its signer with `peer audit`, then revoke that key or disown the "
-            "document"
+            "number; find its signer with `peer audit`, then run `peer steward reset`"
         )
 
     def sign(self, body: StewardBody) -> StewardDocument:
@@ -357,7 +403,7 @@ class SigningSession:
 
         Args:
             bodies: The documents to sign.
-            extra_signer: This steward's next key, which signs each document as well.
+            extra_signer: This steward's next key, which also signs if it is authorized.
 
         Raises:
             WaitingError: A document needs more signatures. All of them have still been signed.
@@ -368,9 +414,11 @@ class SigningSession:
         for body in bodies:
             self.preview(body, catalog)
             try:
-                signers = [self.unlock(), *([extra_signer] if extra_signer else [])]
+                signers = [self.get_signer(body)]
+                if extra_signer and may_sign(body, catalog.trust, extra_signer.key):
+                    signers.append(extra_signer)
                 parts = self.sign_parts(body, catalog.trust, signers)
-                published.append(self.publish(parts, catalog, catalog.trust))
+                published.append(self.publish(parts, catalog))
             except WaitingError as error:
                 waiting_errors.append(error)
         if waiting_errors:
@@ -378,43 +426,27 @@ class SigningSession:
         self.compact_history(catalog)
         return published
 
-    def preview(
-        self, body: StewardBody, catalog: DocumentCatalog, before: DocumentCatalog | None = None
-    ) -> None:
-        """Show the user a description of a document that is about to be signed.
-
-        Args:
-            body: The document.
-            catalog: The verified documents, among which is the previous version.
-            before: The catalog from the start of the command, if trust may have changed since.
-        """
+    def preview(self, body: StewardBody, catalog: DocumentCatalog) -> None:
+        """Show the user a description of a document that is about to be signed."""
         if self.show is not None:
-            earlier_documents = () if before is None else before.documents.values()
-            self.show(describe_new_version(body, catalog.documents.values(), earlier_documents))
+            self.show(describe_for_signing(body, catalog))
 
-    def preview_reissue(
-        self,
-        document: StewardDocument,
-        catalog: DocumentCatalog,
-        before: DocumentCatalog,
-        disowned: str | None = None,
-    ) -> None:
-        """Show the user a description of an existing document that is about to be re-signed.
+    def get_signer(self, body: StewardBody) -> Signer:
+        """Return the key for a document: the offline key for a root, if one was supplied."""
+        return self.root_signer if self.root_signer and isinstance(body, Root) else self.unlock()
 
-        Args:
-            document: The document.
-            catalog: The verified documents.
-            before: The catalog from the start of the command.
-            disowned: The digest of the disowned document that it replaces, if any.
-        """
-        if self.show is None:
-            return
-        lines = describe_reissue(document, catalog, before)
-        if disowned:
-            lines.append(
-                f"{WARNING}this replaces the disowned document {disowned[:8]} (stolen key)"
+    @property
+    def root_key(self) -> str:
+        """The public key with which this session signs roots."""
+        return self.root_signer.key if self.root_signer else self.identity.key
+
+    def require_root_role(self, trust: Trust, action: str) -> None:
+        """Raise HumanNeededError unless this session may sign the root that `action` needs."""
+        if not trust.may_sign("root", "*", self.root_key):
+            raise HumanNeededError(
+                f"only a root key may {action}",
+                "ask a steward of the root, or pass your offline key with --root-key DIR",
             )
-        self.show(lines)
 
     def sign_parts(
         self, body: StewardBody, trust: Trust, signers: Sequence[Signer]
@@ -430,6 +462,8 @@ class SigningSession:
             HumanNeededError: A key may not sign this document.
         """
         network = self.identity.network
+        if not isinstance(body, Root):
+            body = replace(body, generation=trust.root.generation)
         try:
             return [
                 verify_partial_document(verify.sign_document(body, network, signer), trust)
@@ -442,32 +476,29 @@ class SigningSession:
             ) from error
 
     def publish(
-        self, own_parts: Sequence[StewardDocument], catalog: DocumentCatalog, trust: Trust
+        self, own_parts: Sequence[StewardDocument], catalog: DocumentCatalog
     ) -> StewardDocument:
         """Merge this steward's signatures with those in the shared folder and publish the result.
 
         Args:
             own_parts: The copies of one document that this steward has signed.
             catalog: The verified documents and pending parts.
-            trust: The permissions under which it is signed, current or pending.
 
         Returns:
             The complete document.
 
         Raises:
-            WaitingError: Signatures are missing, or `trust` is still pending. The parts have been
-                published instead.
+            WaitingError: Signatures are missing. The parts have been published instead.
             HumanNeededError: Peers would reject the document.
         """
+        trust = catalog.trust
         digest = own_parts[0].digest
-        shared_parts = [
-            part for part in catalog.list_incomplete_under(trust) if part.digest == digest
-        ]
+        shared_parts = [part for part in catalog.incomplete if part.digest == digest]
         merged = verify_partial_document(
             merge_partial_documents([*shared_parts, *own_parts]), trust
         )
         missing = verify.find_missing_signatures(merged, trust)
-        if missing.needed or trust != catalog.trust:
+        if missing.needed:
             for part in own_parts:
                 steward_documents.publish_partial_document(self.share, part)
                 self._withdraw_older_drafts(part, catalog)
@@ -485,23 +516,33 @@ class SigningSession:
             )
         # Publish before archiving, so that a document that never reached the shared folder counts
         # as unsigned.
-        self.is_offline = bool(self._unverified_locations)
-        try:
-            if self.identity.share not in self._unverified_locations:
-                steward_documents.publish_document(self.share, document)
-        except ShareError:
-            if not self.allow_offline:
-                raise
-            self.is_offline = True
+        self.publish_if_reachable([document])
         try:
             self._archive_signed(document, catalog)
         finally:  # This comes last because a former folder may hang.
             if document.type == ORDER:
                 self.copy_orders_to_other_locations([document])
+        if document.type == ROOT:
+            self.signed_root = document
+            self._distribute_root()
         return document
+
+    def publish_if_reachable(self, documents: Iterable[StewardDocument]) -> None:
+        """Write complete documents to the shared folder, or set `is_offline` if that is allowed."""
+        self.is_offline = bool(self._unverified_locations)
+        try:
+            if self.identity.share not in self._unverified_locations:
+                with get_batching(self.share).batch():
+                    for document in documents:
+                        steward_documents.publish_document(self.share, document)
+        except ShareError:
+            if not self.allow_offline:
+                raise
+            self.is_offline = True
 
     def _archive_signed(self, document: StewardDocument, catalog: DocumentCatalog) -> None:
         """Archive a newly signed document and remove its parts from the shared folder."""
+        self.first_seen.record([document], self.clock.wall_ms(), signed_here=True)
         if self.is_offline:
             self.archive.store(document)  # Peers on this machine read it from the archive.
             return
@@ -518,7 +559,7 @@ class SigningSession:
             raise HomeError(f"the document was published and is in effect, but {error}") from error
 
     def archive_effective(self, catalog: DocumentCatalog) -> None:
-        """Store the effective documents in the archive, so that they can be re-signed later.
+        """Store the effective documents in the archive, so that a reset can return to them.
 
         Each delegated steward's documents are limited by the quota, so that none can fill the disk.
         """
@@ -578,8 +619,6 @@ class SigningSession:
 
 def _describe_missing_signers(missing: verify.MissingSignatures) -> str:
     """Describe the signatures that a document still needs."""
-    if not missing.needed:
-        return "the next root"
     names = ", ".join(sorted(missing.names)) or "other stewards"
     return (
         f"{missing.needed} more signatures from {names}"
@@ -613,24 +652,6 @@ def require_roster(roster: StewardDocument | None, cluster: str) -> StewardDocum
     return roster
 
 
-def describe_reissue(
-    document: StewardDocument, catalog: DocumentCatalog, before: DocumentCatalog
-) -> list[str]:
-    """Describe an existing document that is about to be re-signed, warning if it may be forged.
-
-    Args:
-        document: The document.
-        catalog: The verified documents.
-        before: The catalog from the start of the command.
-    """
-    title, *lines = describe_new_version(
-        document.body, catalog.documents.values(), before.documents.values()
-    )
-    if is_signed_by_stolen_key(document, catalog):
-        lines.append(f"{WARNING}this depends on a revoked key and may have been signed by a thief")
-    return [title, "(unchanged; re-signed so that newcomers accept it)", *lines]
-
-
 def get_roster_and_draft(
     signing: SigningSession, catalog: DocumentCatalog
 ) -> tuple[StewardDocument, Roster]:
@@ -642,6 +663,9 @@ def get_roster_and_draft(
     current = _get_current_roster(signing, catalog)
     draft = get_pending_draft(signing, catalog, current)
     assert isinstance(draft, Roster)
+    if draft.version == current.number:
+        # A location that a delegate wrote must not gain this steward's signature (PLACE-2).
+        draft = catalog.trust.resolve_location(draft, current.keys)
     return current, draft
 
 

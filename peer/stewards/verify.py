@@ -40,7 +40,6 @@ from soma_protocol.governance.trust import (
     Trust,
     build_historical_trust,
     build_root_trust,
-    find_authorization_error,
     get_document_action,
 )
 from soma_protocol.names import to_short_name
@@ -102,7 +101,7 @@ def describe_signers(peer: Context, digest: str, display_id: str = "") -> str:
         peer.home.documents.list_by_type(ROOT), get_effective_documents(peer).trust
     )
     signers = sorted(names.get(key, f"{key[:8]}…") for key in stored.keys.split())
-    root = format_root_fingerprint(peer.identity.network)
+    root = format_root_fingerprint(get_authorization(peer).trust.digest)
     attribution = f"steward{'s' * (len(signers) > 1)} {', '.join(signers)}"
     return (
         f"signed by {attribution} under root {root}; check with `peer verify "
@@ -207,7 +206,7 @@ def verify_by_id(peer: Context, subject_id: str) -> SignatureProof:
 def _make_negative_proof(peer: Context, subject_id: str, reason: str) -> SignatureProof:
     """Return a result that says why the subject is not proven."""
     return SignatureProof(
-        subject_id, False, reason, format_root_fingerprint(peer.identity.network), ()
+        subject_id, False, reason, format_root_fingerprint(get_authorization(peer).trust.digest), ()
     )
 
 
@@ -242,7 +241,7 @@ def _build_proof(
         summary += "" if active else " (no longer in effect)"
     trust = get_effective_documents(peer).trust
     names = _map_steward_names(peer.home.documents.list_by_type(ROOT), trust)
-    root = format_root_fingerprint(peer.identity.network)
+    root = format_root_fingerprint(get_authorization(peer).trust.digest)
     return SignatureProof(
         subject_id,
         active,
@@ -276,9 +275,7 @@ def _is_effective(peer: Context, document: StewardDocument) -> bool:
         is_expired = body.until is not None and peer.clock.wall_ms() >= body.until
         return not is_expired and auth.get_decision(body.of, body.scope) == body
     if isinstance(body, Order):
-        return (
-            find_authorization_error(body, document.scope, document.keys, effective.trust) is None
-        )
+        return effective.trust.authorizes(document.digest, body, document.keys)
     return (
         isinstance(body, Revocation)
         or effective.newest.get((document.type, document.scope)) == document.digest

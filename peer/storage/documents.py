@@ -64,7 +64,7 @@ class DocumentStore:
         self._derived.clear()
 
     def save(self, document: StewardDocument, now_ms: int) -> list[str]:
-        """Store a verified document permanently, or update the signatures of a stored one.
+        """Store a verified document, or update the signatures of a stored one.
 
         Returns:
             The hashes of the documents that were recorded as missing (withheld) and are no longer
@@ -92,6 +92,14 @@ class DocumentStore:
         digests = [row[0] for row in self._db.read(f"SELECT digest{superseded}", *values)]
         self._db.write(f"DELETE{superseded}", *values)
         return digests
+
+    def delete(self, digest: str) -> None:
+        """Delete a document that a reset has voided."""
+        self._db.write("DELETE FROM document WHERE digest = ?", digest)
+
+    def get_first_seen_times(self) -> dict[str, int]:
+        """Return the wall-clock time in milliseconds at which each digest was first stored."""
+        return {row[0]: row[1] for row in self._db.read("SELECT digest, at FROM document")}
 
     def list_by_type(self, type_: str) -> list[StoredDocument]:
         """Return the documents of a type, by descending version and then ascending digest."""

@@ -51,6 +51,7 @@ TRUST_DEPENDENT_RULES = (
     "AUTH-14",
     "AUTH-15",
     "AUTH-16",
+    "AUTH-28",
     "ROOT-7",
     "ROOT-8",
     "ROOT-9",

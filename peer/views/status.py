@@ -86,7 +86,7 @@ def build_status(peer: Context) -> Status:
         peer=peer.name,
         address=peer.address,
         network=peer.identity.network,
-        root=format_root_fingerprint(peer.identity.network),
+        root=format_root_fingerprint(auth.trust.digest),
         share=peer.identity.share,
         fingerprint=peer.fingerprint,
         admitted=auth.member is not None,
@@ -485,7 +485,8 @@ def describe_shared_folder(identity: Identity, share: Share, catalog: DocumentCa
     """
     current = require_roster(catalog.get_effective(ROSTER, identity.cluster), identity.cluster)
     assert isinstance(current.body, Roster)
-    members = authorization.apply_revocations(catalog.trust, current.body)
+    roster = catalog.trust.resolve_location(current.body, current.keys)
+    members = authorization.apply_revocations(catalog.trust, roster)
     halts = catalog.effective.halts
     scopes = {digest: halt.scope for digest, halt in halts.items()}
     scopes |= {document.digest: "*" for document in catalog.documents.iter_by_type(REVOCATION)}
@@ -531,7 +532,7 @@ def _describe_network(
     listed = members.members if members else ()
     return {
         "network": identity.network,
-        "root": format_root_fingerprint(identity.network),
+        "root": format_root_fingerprint(trust.digest),
         "cluster": identity.cluster,
         "share": identity.share,
         "stewards": [

@@ -17,7 +17,6 @@ from soma_protocol.governance.documents import (
     Roster,
     scope_contains,
 )
-from soma_protocol.governance.trust import find_authorization_error
 from soma_protocol.records import record
 from soma_protocol.voting import Electorate, build_electorate
 
@@ -83,7 +82,7 @@ def _load_electors(peer: Context, version: int) -> Electorate | None:
     authorized = (
         (body, stored)
         for body, stored in candidates
-        if find_authorization_error(body, cluster, frozenset(stored.keys.split()), trust) is None
+        if trust.authorizes(stored.digest, body, frozenset(stored.keys.split()))
     )
     best = next(authorized, None) or next(iter(candidates), None)
     return None if best is None else build_electorate(best[0], best[1].digest)

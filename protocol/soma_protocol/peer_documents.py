@@ -345,6 +345,7 @@ class Heartbeat:
             value.
         next_beat_ms: The announced interval until the next tick.
         lifecycle: `warm`, `busy`, `idle`, `paused` or `left`. Newer versions may use other words.
+        governance: The version of the rules for steward documents that the peer enforces.
         feed: The newest page of the peer's feed.
         mail: The peers that have messages waiting in this peer's outbox.
         heads: Copies of the stewards' signed document heads.
@@ -369,6 +370,7 @@ class Heartbeat:
     lifecycle: Word
     halted: bool = False
     software: Line = ""
+    governance: Count | None = None
     feed: FeedHead | None = None
     mail: Annotated[tuple[PeerName, ...], AtMost(limits.mail_flags_max)] = ()
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()

@@ -163,9 +163,9 @@ def compute_fingerprint(public: bytes) -> str:
     return encode_base32(bytes.fromhex(sha256_hex(public)))[:_FINGERPRINT_CHARS]
 
 
-def root_fingerprint(network: str) -> str:
-    """Return the 26-character fingerprint of a network's first root, given the network id."""
-    return encode_base32(bytes.fromhex(network))[:_FINGERPRINT_CHARS]
+def root_fingerprint(digest: str) -> str:
+    """Return the 26-character fingerprint of a root, given its digest."""
+    return encode_base32(bytes.fromhex(digest))[:_FINGERPRINT_CHARS]
 
 
 def format_fingerprint(text: str) -> str:

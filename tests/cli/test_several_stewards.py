@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import shutil
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -59,16 +60,16 @@ def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: Peer
     assert run_as(peer, ANN, "charter", "sign", "--json").json == []
 
 
-def test_cosign_preview_shows_only_new_goals_when_the_steward_list_changes_too(
+def test_cosign_preview_of_a_root_lists_the_documents_that_it_keeps(
     peer: PeerCli,
 ) -> None:
-    """Completing the root first must not hide the earlier versions from the comparison."""
+    """GOAL-3."""
     peer("goal", "add", "x", "We want x.")
     peer("goal", "add", "y", "We want y.")
     added = [arg for name in (ANN, BOB) for arg in ("--add", create_steward(peer, name))]
     peer("steward", "rotate", *added, "--threshold", "2", code=6)
     preview = run_as(peer, ANN, "charter", "sign").stderr
-    assert "new: goal y" in preview
+    assert "keeps: charter of the whole network, version 3" in preview
     assert "goal x" not in preview, "goal x is not new"
     assert "librarian" not in preview
 
@@ -229,18 +230,13 @@ def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
     shutil.copytree(peer.home, thief.home)
     env = {"PEER_NETWORK": str(peer.share)}
     peer("goal", "add", "good", "We want what is good.")
+    since = datetime.now(UTC).isoformat()
     thief("goal", "add", "bad", "We want what is bad.", env=env)
     peer.tick_all()
     assert len(peer("goal", "list", "--as", "core", "--json").json) == 2
     (bad,) = peer.share.glob("charter/3.charter.*")
-    preview = peer("steward", "rotate", "--new-key", "--disown", str(bad)).stderr
-    new, *reissued = preview.split("to be signed:")[1:]
-    assert "unchanged" not in new
-    assert {"re-signed" in block for block in reissued} == {True}
-    (charter,) = (block for block in reissued if "charter of" in block)
-    digest = bad.name.split(".")[2]
-    assert f"disowned and never re-signed: {digest}" in new
-    assert f"WARNING: this replaces the disowned document {digest}" in charter
+    (change,) = peer("steward", "reset", "kay", "--since", since, "--json").json["changes"]
+    assert (change["id"][:8], change["kept"]) == (bad.name.split(".")[2], False)
     peer.tick_all()
     goals = peer("goal", "list", "--as", "core", "--json").json
     assert [goal["id"] for goal in goals] == ["good"]
@@ -313,12 +309,9 @@ def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_ve
     result = peer("revoke", ANN)
     assert result.stderr.count("to be signed:") == 1
     assert "stay in effect" in result.stderr
-    assert "1 document needs your signature" in result.stdout
-    listed = peer("charter", "waiting").stdout
-    charter = peer("charter", "sign").stderr
-    for text in (listed, charter):
-        assert "WARNING: this depends on a revoked key" in text
-    assert "goal bad" in charter
+    assert "charter of lab" in result.stdout
+    assert "peer steward reset ann" in result.stdout
+    assert list_pending(peer) == []
 
 
 def test_revoking_steward_lists_undone_actions_and_a_command_to_redo_their_revocation(
@@ -330,7 +323,7 @@ def test_revoking_steward_lists_undone_actions_and_a_command_to_redo_their_revoc
     peer("halt", "core")
     run_as(peer, ANN, "resume", "core")
     run_as(peer, ANN, "revoke", "scout")
-    _, halted, restored, _ = peer("revoke", ANN).stdout.splitlines()
+    _, halted, restored, *_ = peer("revoke", ANN).stdout.splitlines()
     assert halted.startswith("core@lab is halted again")
     peer(*shlex.split(restored.split("`")[1])[1:])
     assert "scout      no active key" in peer("network", "show").stdout
@@ -342,7 +335,7 @@ def test_revoked_member_is_locked_out_and_its_messages_in_transit_are_quarantine
     """AUTH-19."""
     peer("send", "--as", "core", "scout", "read this")
     result = peer("revoke", "core", "--because", "its laptop was stolen")
-    assert "cannot be undone" in result.stderr
+    assert "only a reset can undo" in result.stderr
     again = peer("revoke", "core", "--json")
     assert again.stderr == "", "the revocation must not be signed twice"
     assert len(list(peer.share.glob("charter/revocation.*"))) == 1
@@ -404,7 +397,7 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
     ):
         peer(*args, code=2)
     peer("steward", "delegate", "lab", "--take-back", code=3)
-    peer("steward", "rotate", "--threshold", "1", "--disown", "9.charter.00000000.json", code=3)
+    peer("steward", "reset", "nobody", code=3)
     fake = "abcde-fghi-jklm-nopqr-stuv-wxyz"
     create = ("steward", "create", str(peer.share), "--name", BOB, "--no-passphrase")
     run_as(peer, BOB, *create, "--root", fake, code=5)

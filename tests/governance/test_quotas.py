@@ -133,8 +133,9 @@ def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_ret
     assert delegated.tick() == {"core": "paused", "scout": "idle"}
     revoke_key(delegated.signing("kay"), delegated.keys["eve"].key, "*", "")
     orders = delegated.signing("kay").list_documents(ORDER)
-    reissued = [document for document in orders if delegated.keys["kay"].key in document.keys]
-    assert len(reissued) == 1, "exactly one halt must be re-signed"
+    listed = delegated.signing("kay").load_catalog().trust.kept
+    kept = [document for document in orders if document.digest in listed]
+    assert len(kept) == 1, "exactly one halt must be kept"
     assert delegated.tick() == {"core": "paused", "scout": "idle"}
     sign_resume(delegated.signing("kay"), "*")
     assert delegated.tick() == {"core": "idle", "scout": "idle"}
@@ -144,7 +145,7 @@ def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_ret
     assert count_order_files(delegated) < 12, "orphaned orders must not be restored"
 
 
-def test_revoking_a_steward_reissues_only_their_longest_halt_for_each_scope(
+def test_revoking_a_steward_keeps_only_their_longest_halt_for_each_scope(
     delegated: Stewards,
 ) -> None:
     """AUTH-23."""
@@ -158,13 +159,13 @@ def test_revoking_a_steward_reissues_only_their_longest_halt_for_each_scope(
     kay = stewards.signing("kay")
     kay.archive_effective(kay.load_catalog())
     revoke_key(kay, stewards.keys["max"].key, "*", "")
-    kay_keys = frozenset((stewards.keys["kay"].key,))
-    reissued = [
+    listed = kay.load_catalog().trust.kept
+    kept = [
         document.body
         for document in stewards.signing("kay").list_documents(ORDER)
-        if document.keys == kay_keys
+        if document.digest in listed
     ]
-    orders = [(body.order, body.scope, body.ms) for body in reissued if isinstance(body, Order)]
+    orders = [(body.order, body.scope, body.ms) for body in kept if isinstance(body, Order)]
     assert sorted(orders, key=str) == [
         ("halt", CORE, None),
         ("halt", "scout@lab.eu", None),
@@ -186,12 +187,8 @@ def test_resume_order_stays_valid_if_signers_delegation_ends_but_not_if_key_is_s
     else:
         delegate_roles(delegated.signing("kay"), CORE, {}, ())
     assert delegated.tick()["core"] == ("paused" if stolen else "idle")
-    signed_by_kay = [
-        document
-        for document in delegated.signing("kay").list_documents(ORDER)
-        if delegated.keys["kay"].key in document.keys
-    ]
-    assert len(signed_by_kay) == (1 if stolen else 2), "the halt and any genuine resume"
+    kept = delegated.signing("kay").load_catalog().trust.kept
+    assert len(kept) == (0 if stolen else 1), "one genuine resume is enough"
 
 
 def test_flood_of_half_signed_documents_does_not_hide_those_of_other_stewards(

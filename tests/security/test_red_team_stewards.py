@@ -21,7 +21,6 @@ from peer.stewards.cosigning import cosign_pending, list_pending_documents, list
 from peer.stewards.decisions import DecisionSubject, _quote_item, sign_decision
 from peer.stewards.delegation import delegate_roles, revoke_key
 from peer.stewards.halts import sign_halt
-from peer.stewards.reissue import predict_next_trust
 from peer.voting.electorate import get_electors, get_vetoed_hashes
 from soma_protocol import canonical, wire
 from soma_protocol.errors import WaitingError
@@ -59,8 +58,6 @@ def test_root_signed_only_by_outsider_is_not_offered_for_cosigning(stewards: Ste
     catalog = kay.load_catalog()
     now = kay.clock.wall_ms()
     assert not list_pending_documents(catalog, now)
-    # Otherwise the fake root would delay the re-signing after a revocation.
-    assert predict_next_trust(catalog, now) == catalog.trust
     assert not cosign_pending(kay)
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.get_root_version("core") == 1
@@ -98,7 +95,7 @@ def test_steward_and_peers_pick_same_lower_hash_of_two_conflicting_roots(
 
 
 @pytest.mark.parametrize("action", ["delegate", "revoke", "charter sign"])
-def test_halt_first_seen_after_its_signer_was_removed_is_not_reissued(
+def test_halt_first_seen_after_its_signer_was_removed_is_not_kept(
     stewards: Stewards, action: str
 ) -> None:
     """AUTH-23."""
@@ -118,7 +115,7 @@ def test_halt_first_seen_after_its_signer_was_removed_is_not_reissued(
     assert set(stewards.tick().values()) == {"idle"}
 
 
-def test_active_halt_is_reissued_for_newcomers_when_its_signer_is_revoked(
+def test_active_halt_is_kept_for_newcomers_when_its_signer_is_revoked(
     stewards: Stewards,
 ) -> None:
     """AUTH-23."""
@@ -318,10 +315,10 @@ def test_revocations_signed_by_a_revoked_steward_are_ignored_when_loading_docume
     assert not later & catalog.documents.keys()
 
 
-# Re-signing, audit and display
+# Kept documents, audit and display
 
 
-def test_veto_is_reissued_for_newcomers_when_its_signer_is_revoked(stewards: Stewards) -> None:
+def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Stewards) -> None:
     """AUTH-23."""
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
     stewards.sign(build_decision(stewards, "deny", "lab.eu"), "eve")

@@ -19,7 +19,9 @@ from soma_protocol.governance.documents import (
     Budget,
     Charter,
     Goal,
+    KeptDocument,
     LinkedCluster,
+    Location,
     Member,
     MemberKey,
     Role,
@@ -79,7 +81,7 @@ def list_warnings(lines: list[str]) -> list[str]:
 
 # Completeness
 
-OMITTED_FIELDS = {"type", "network", "at", "salt", "prev"}
+OMITTED_FIELDS = {"type", "network", "at", "salt", "prev", "generation"}
 ALTERNATIVE_VALUES: dict[str, Any] = {
     "key": LIBRARIAN.key,
     "encryption": LIBRARIAN.key,
@@ -96,7 +98,9 @@ ALTERNATIVE_VALUES: dict[str, Any] = {
     "lifts": ("1" * 64,),
     "stewards": ROOT.stewards[:1],
     "linked": (LinkedCluster(cluster="eu", root="a" * 26),),
-    "disowned": ("1" * 64,),
+    "keep": (KeptDocument(hash="1" * 64, keys=BOTH),),
+    "revoked": (LIBRARIAN.key,),
+    "locations": (Location(cluster="lab", share="/mnt/new"),),
 }
 
 
@@ -122,7 +126,7 @@ def iter_variants(part: Any) -> Iterator[tuple[str, Any]]:
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: type(body).__name__)
 def test_signing_preview_changes_when_any_document_field_changes(body: StewardBody) -> None:
-    """Signing times, salts and predecessor hashes are exempt (GOAL-3)."""
+    """Signing times, salts, generations and predecessor hashes are exempt (GOAL-3)."""
     assert {type(entry) for entry in BODIES} == set(BODY_TYPES.values())
     lines = describe_document(body)
     assert not [line for line in lines if "\n" in line]
@@ -136,6 +140,10 @@ def test_signing_preview_changes_when_any_document_field_changes(body: StewardBo
         assert describe_document(variant) != lines, name
         if hasattr(body, "version") and name not in ("version", "scope", "cluster"):
             assert describe_changes(variant, body) != describe_changes(body, body), name
+
+
+def test_signing_preview_shows_that_a_root_is_a_reset() -> None:
+    assert describe_changes(replace(ROOT, generation=1), ROOT) != describe_changes(ROOT, ROOT)
 
 
 def test_newlines_in_charter_texts_cannot_forge_lines_in_signing_preview() -> None:

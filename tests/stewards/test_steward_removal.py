@@ -1,4 +1,4 @@
-"""Tests that a removed steward's documents stay effective unless they are disowned."""
+"""Tests that a removed steward's documents stay effective unless a reset voids them."""
 
 from __future__ import annotations
 
@@ -45,9 +45,11 @@ def test_charter_declared_forged_by_stewards_is_replaced_by_previous_version(
     stewards.rotate(("kay", "max"), 1, "kay", "max")
     good = stewards.get_effective_digest("core")
     assert good is not None
-    bad = stewards.sign(stewards.charter("by a thief"), "max")
+    kay = stewards.signing("kay")
+    theft_ms = stewards.mark_theft(kay)
+    stewards.sign(stewards.charter("by a thief"), "max")
     stewards.tick()
-    sign_next_root(stewards.signing("kay"), RootChange(remove=("max",), disown=[bad]))
+    stewards.reset(kay, "max", theft_ms)
     stewards.tick()
     assert stewards.is_effective_everywhere(CHARTER, "*", good)
 
@@ -62,7 +64,7 @@ def test_removed_stewards_documents_are_checked_for_new_signatures_a_few_per_tic
         bodies.append(stewards.charter(f"number {number}"))
         stewards.sign(bodies[-1], "max")
     stewards.tick()
-    stewards.rotate(("kay",), 1, "kay")  # This rotation re-signs nothing.
+    stewards.rotate(("kay",), 1, "kay")  # This rotation keeps nothing.
     stewards.tick()
     data = stewards.sign_to_bytes(bodies[4], "kay")
     stewards.publish(data)

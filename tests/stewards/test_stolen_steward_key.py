@@ -1,4 +1,4 @@
-"""Tests that documents signed with a stolen steward key are not re-signed after its revocation."""
+"""Tests that documents signed with a stolen steward key are not adopted after its revocation."""
 
 from __future__ import annotations
 
@@ -44,16 +44,14 @@ def stewards() -> Stewards:
 
 @pytest.fixture(params=["alone", "charter sign", "rotate", "delegate"])
 def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
-    """Return a function that revokes max, runs a command that re-signs, and returns peer states."""
+    """Return a function that revokes max, runs another command, and returns peer states."""
 
     def revoke() -> dict[str, str]:
         stewards.tick()
         kay = stewards.signing("kay")
         revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
         pending = list_pending_documents(kay.load_catalog(), kay.clock.wall_ms())
-        assert {entry.document.type for entry in pending} <= {CHARTER}, (
-            "only a first charter may be pending"
-        )
+        assert not pending
         if request.param == "charter sign":
             cosign_pending(kay)
         elif request.param == "rotate":
@@ -85,7 +83,7 @@ def test_stewards_appointed_by_thief_lose_authority_on_revocation(
     assert not may_resume(stewards, "fay")
 
 
-def test_delegation_signed_by_thief_after_revocation_is_never_reissued(stewards: Stewards) -> None:
+def test_delegation_signed_by_thief_after_revocation_is_never_adopted(stewards: Stewards) -> None:
     """AUTH-19, AUTH-24."""
     kay = stewards.signing("kay")
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
@@ -135,7 +133,7 @@ def test_member_revoked_by_thief_is_active_again_after_revocation(
     assert "scout" in get_authorization(stewards.network.peers["core"]).active_members
 
 
-def test_thiefs_roster_is_not_reissued_even_if_a_charter_names_it_for_votes(
+def test_thiefs_roster_is_not_adopted_even_if_a_charter_names_it_for_votes(
     stewards: Stewards, revoked: Revoke
 ) -> None:
     """AUTH-24."""
@@ -191,7 +189,7 @@ def test_revoking_by_name_is_refused_if_thief_made_the_name_ambiguous(
 def test_thief_cannot_trick_steward_into_signing_a_delegation_as_a_side_effect(
     stewards: Stewards,
 ) -> None:
-    """The thief withdraws eve's delegation so that kay would re-sign the one that eve made.
+    """The thief withdraws eve's delegation so that kay would adopt the one that eve made.
 
     See AUTH-24.
     """
@@ -208,7 +206,7 @@ def test_thief_cannot_trick_steward_into_signing_a_delegation_as_a_side_effect(
 
 
 @pytest.mark.parametrize("signer", ["max", "eve"])
-def test_thiefs_charter_is_not_reissued_when_honest_version_was_deleted(
+def test_thiefs_charter_is_not_adopted_when_honest_version_was_deleted(
     stewards: Stewards, signer: str
 ) -> None:
     """AUTH-17, AUTH-24."""
@@ -221,11 +219,8 @@ def test_thiefs_charter_is_not_reissued_when_honest_version_was_deleted(
     stewards.tick()
     stewards.network.memory.remove(get_path_and_digest(stewards.sign_to_bytes(honest, "lee"))[0])
     kay = stewards.signing("kay")
-    preview = list[str]()
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-    kay.show = preview.extend
-    cosign_pending(kay, confirm=lambda document: False)
-    assert "may have been signed by a thief" in preview[-1]
+    assert not cosign_pending(kay)
     stewards.tick()
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good)
 
@@ -287,7 +282,8 @@ def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pend
     with pytest.raises(WaitingError):
         sign_next_root(kay, RootChange(thresholds={"root": 2}))
     cosign_pending(lee)
-    bad = stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    theft_ms = stewards.mark_theft(kay)
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     trust = kay.load_catalog().trust
     if attack == "rival root":
         removal = RootChange(remove=("max",))
@@ -302,12 +298,10 @@ def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pend
             kay.share, min(parts, key=lambda entry: entry.digest)
         )
     with pytest.raises(WaitingError):
-        sign_next_root(kay, RootChange(remove=("max",), disown=[bad]))
+        stewards.reset(kay, "max", theft_ms)
     if attack == "signs on":
         stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    (honest,) = (
-        entry for entry in kay.load_catalog().incomplete if getattr(entry.body, "disowned", None)
-    )
+    (honest,) = (entry for entry in kay.load_catalog().incomplete if entry.body.generation)
     assert {
         entry.document.type
         for entry in list_pending_documents(lee.load_catalog(), lee.clock.wall_ms())
@@ -321,25 +315,24 @@ def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pend
 
 
 @pytest.mark.parametrize("threshold", [1, 2])
-def test_documents_declared_forged_are_not_reissued_by_any_steward(threshold: int) -> None:
+def test_documents_declared_forged_are_not_adopted_by_any_steward(threshold: int) -> None:
     """AUTH-24."""
     stewards = Stewards(make_network())
     stewards.rotate(("kay", "lee", "max"), 1, "kay")
     good = stewards.sign(stewards.charter("by max himself"), "max")
     halts = [stewards.sign(stewards.order("halt", f"{name}@{CLUSTER}"), "kay") for name in NAMES]
-    bad = [
-        stewards.sign(stewards.charter("by a thief"), "max"),
-        stewards.sign(stewards.delegation(CLUSTER, "eve"), "max"),
-        stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[0],)), "max"),
-    ]
+    kay = stewards.signing("kay")
+    theft_ms = stewards.mark_theft(kay)
+    stewards.sign(stewards.charter("by a thief"), "max")
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[0],)), "max")
     stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[1],)), "eve")
     assert set(stewards.tick().values()) == {"idle"}
-    kay = stewards.signing("kay")
     lee = stewards.signing("lee")
     lee.archive_effective(lee.load_catalog())
     with suppress(WaitingError):
-        sign_next_root(kay, RootChange(remove=("max",), thresholds={"*": threshold}, disown=bad))
-    for _ in range(2):  # The second root disowns nothing new.
+        stewards.reset(kay, "max", theft_ms, RootChange(thresholds={"*": threshold}))
+    for _ in range(2):  # The second root is an ordinary one.
         for steward in (lee, kay):
             cosign_pending(steward)
         assert not list_pending_documents(kay.load_catalog(), kay.clock.wall_ms())
@@ -349,29 +342,6 @@ def test_documents_declared_forged_are_not_reissued_by_any_steward(threshold: in
         assert not may_resume(stewards, "eve")
         with suppress(WaitingError):
             sign_next_root(lee, RootChange(until=0))
-
-
-def test_document_cannot_be_declared_forged_while_its_signer_remains_authorized(
-    stewards: Stewards,
-) -> None:
-    kay = stewards.signing("kay")
-    change = {"lee": stewards.keys["lee"].key}
-    by_kay = stewards.sign(stewards.charter(), "kay")
-    by_max = stewards.sign(stewards.charter(), "max")
-    root = kay.load_catalog().trust.digest
-    for digest, message in ((by_kay, "--remove"), (by_max, "`peer revoke`"), (root, "a root")):
-        with pytest.raises(UsageError, match=message):
-            sign_next_root(kay, RootChange(add=change, disown=[digest]))
-    assert kay.load_catalog().trust.root.version == 1
-
-
-def test_document_cannot_be_declared_forged_while_its_signer_still_has_a_delegation(
-    stewards: Stewards,
-) -> None:
-    stewards.rotate(("kay", "max"), 1, "kay")
-    bad = stewards.sign(stewards.charter("by a thief"), "max")
-    with pytest.raises(UsageError, match="withdraw the delegation"):
-        sign_next_root(stewards.signing("kay"), RootChange(remove=("max",), disown=[bad]))
 
 
 # Honest stewards are not hindered
@@ -400,18 +370,18 @@ def make_three_stewards(thresholds: dict[str, int]) -> tuple[Stewards, list[Sign
     return stewards, sessions
 
 
-def test_two_stewards_can_reissue_revoked_stewards_charter_for_newcomers() -> None:
+def test_two_stewards_can_keep_revoked_stewards_charter_for_newcomers() -> None:
     """Existing peers keep it, so newcomers must be able to verify it too (AUTH-17)."""
     stewards, (kay, lee, _) = make_three_stewards({"*": 2})
     stewards.sign(stewards.delegation(CLUSTER, "ned"), "kay", "lee")
     only = [stewards.sign(stewards.charter(text, scope=CLUSTER), "ned") for text in "ab"][-1]
     with pytest.raises(WaitingError):
-        revoke_key(kay, stewards.keys["ned"].key, "*", "gone")
+        stewards.reset(kay, "ned", stewards.mark_theft(kay))
     cosign_in_turn(lee, kay)
     assert get_newcomer_view(stewards).newest[CHARTER, CLUSTER] == only
 
 
-def test_abandoned_half_signed_delegation_does_not_block_reissuing_the_roster() -> None:
+def test_abandoned_half_signed_delegation_does_not_block_keeping_the_roster() -> None:
     """AUTH-24."""
     stewards, (kay, lee, max_) = make_three_stewards({"*": 2, "root": 3})
     roster = get_newcomer_view(stewards).newest[ROSTER, CLUSTER]
@@ -423,15 +393,16 @@ def test_abandoned_half_signed_delegation_does_not_block_reissuing_the_roster() 
     assert get_newcomer_view(stewards).newest[ROSTER, CLUSTER] == roster
 
 
-def test_halt_lifted_by_expired_delegate_stays_lifted_despite_an_unrelated_key_theft() -> None:
+def test_halt_lifted_by_expired_delegate_is_lifted_again_when_the_delegation_is_renewed() -> None:
     """AUTH-24."""
     stewards, (kay, _, _) = make_three_stewards({})
-    bad = stewards.sign(stewards.order("halt", "far.eu"), "max")
-    sign_next_root(kay, RootChange(remove=("max",), disown=[bad]))
+    theft_ms = stewards.mark_theft(kay)
+    stewards.sign(stewards.order("halt", "far.eu"), "max")
+    stewards.reset(kay, "max", theft_ms)
     stewards.sign(stewards.delegation(CLUSTER, "ned", until=kay.clock.wall_ms() + DAY_MS), "kay")
     halt = stewards.sign(stewards.order("halt", CLUSTER), "kay")
     stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), "ned")
     kay.archive_effective(kay.load_catalog())
     stewards.network.clock.advance(4 * DAY_MS)
-    cosign_in_turn(kay)
+    delegate_roles(kay, CLUSTER, {}, ["order"])
     assert halt not in get_newcomer_view(stewards).halts

@@ -37,12 +37,8 @@ def require_two_of_three(peer: PeerCli) -> None:
         in peer("steward", "rotate", *added, "--threshold", "2", code=6).stderr
     )
     rows = run_as(peer, ANN, "charter", "sign", "--json").json
-    assert [row["document"] for row in rows] == [
-        "stewards of the whole network, version 2",
-        "charter of the whole network, version 1",
-        "members of lab, version 4",
-    ]
-    assert [row["waits_for"] for row in rows] == [None] * 3
+    assert [row["document"] for row in rows] == ["stewards of the whole network, version 2"]
+    assert [row["waits_for"] for row in rows] == [None]
 
 
 def run_in_terminal(

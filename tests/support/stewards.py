@@ -7,6 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from peer.governance.authorization import load_effective_documents
+from peer.stewards.delegation import RootChange
+from peer.stewards.reset import ResetPlan, select_changes, sign_reset
+from peer.stewards.reset_evidence import Evidence
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import Identity
 from soma_protocol import canonical
@@ -58,8 +61,12 @@ class Stewards:
             self.last[(document.type, document.scope)] = (document.number, document.digest)
 
     def common_fields(self) -> dict[str, Any]:
-        """Return the network id and current time, which every document contains."""
-        return {"network": self.network.network, "at": self.network.clock.wall_ms()}
+        """Return the network id, time and generation, which every document contains."""
+        return {
+            "network": self.network.network,
+            "at": self.network.clock.wall_ms(),
+            "generation": self.root.generation,
+        }
 
     def sign_to_bytes(self, body: StewardBody, *signer_names: str) -> bytes:
         """Sign a document with the named stewards' keys and return it without publishing it."""
@@ -186,6 +193,21 @@ class Stewards:
             unlock=lambda: signer,
             entropy=SeededEntropy("desk", name),
         )
+
+    def mark_theft(self, steward: SigningSession) -> int:
+        """Let a steward see the current documents, and return a time just after that."""
+        steward.load_catalog()
+        self.network.clock.advance(1_000)
+        return self.network.clock.wall_ms()
+
+    def reset(
+        self, steward: SigningSession, name: str, since_ms: int, change: RootChange | None = None
+    ) -> Root:
+        """Sign a reset with the default decisions after the named steward's key was stolen."""
+        plan = ResetPlan(steward, Evidence(steward), {self.keys[name].key}, since_ms)
+        self.root = sign_reset(steward, plan, select_changes(plan.changes), change)
+        self.digest = steward.load_catalog().trust.digest
+        return self.root
 
     def get_effective_digest(
         self, name: str, type_: str = "soma/charter/1", scope: str = "*"

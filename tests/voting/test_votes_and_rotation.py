@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer.governance.authorization import get_authorization, is_still_valid
 from peer.stewards.cosigning import cosign_pending
 from peer.stewards.delegation import RootChange, revoke_key, sign_next_root
 from peer.voting import tally
@@ -58,7 +59,7 @@ def get_agreed_by_peer(stewards: Stewards) -> dict[str, dict[str, str]]:
 
 
 def remove_max(stewards: Stewards) -> None:
-    """Remove max from the root, re-signing his documents."""
+    """Remove max from the root, keeping his documents."""
     sign_next_root(stewards.signing("kay"), RootChange(remove=("max",)))
 
 
@@ -97,10 +98,10 @@ def test_newcomer_learns_vote_result_from_earlier_charter_after_a_steward_is_rem
     assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
-def test_peers_adopt_new_signature_on_voter_list_after_its_signer_is_removed(
+def test_peers_keep_voter_list_after_its_signer_is_removed(
     stewards: Stewards,
 ) -> None:
-    """Otherwise existing peers and newcomers could use different rosters (AUTH-25, VOTE-20)."""
+    """Otherwise existing peers and newcomers could use different rosters (AUTH-24, VOTE-20)."""
     number, digest = stewards.last[ROSTER, CLUSTER]
     stewards.sign(stewards.roster(), "kay")
     stewards.tick()
@@ -109,7 +110,8 @@ def test_peers_adopt_new_signature_on_voter_list_after_its_signer_is_removed(
     for name in FIVE_PEERS:
         stored = homes.get_documents(stewards.network.peers[name]).get(digest)
         assert stored is not None
-        assert (stored.number, stored.keys) == (number, stewards.keys["kay"].key)
+        assert stored.number == number
+        assert is_still_valid(stored, get_authorization(stewards.network.peers[name]).trust)
 
 
 def test_newcomer_learns_vote_result_after_steward_change_that_needs_two_signatures(
@@ -150,7 +152,7 @@ def test_deleted_voting_roster_is_restored(stewards: Stewards) -> None:
     assert path in stewards.network.list_files()
 
 
-def test_roster_signed_with_an_already_revoked_key_is_not_reissued(stewards: Stewards) -> None:
+def test_roster_signed_with_an_already_revoked_key_is_not_kept(stewards: Stewards) -> None:
     """AUTH-23."""
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "kay")
     stewards.tick()

@@ -15,6 +15,7 @@ from peer.cli.signing import (
     open_documents,
     open_signing,
     passphrase_option,
+    root_key_option,
     scope_option,
 )
 from peer.formatting import output
@@ -26,6 +27,7 @@ from peer.stewards.charters import compare_charters, make_empty_charter, sign_dr
 from peer.stewards.cosigning import (
     cosign_file,
     cosign_pending,
+    is_disputed,
     list_pending_rows,
     publish_signed_file,
 )
@@ -126,6 +128,7 @@ def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
     type=expand_user_path,
     help="Save the signed document to this file for the other signers",
 )
+@root_key_option
 @passphrase_option
 @common_options
 def sign_documents(
@@ -175,13 +178,20 @@ def _sign_pending(
     invocation: Invocation, only: tuple[str, ...], passphrase_file: str | None
 ) -> None:
     """Add this steward's signature to the pending documents in the shared folder."""
+    signing = open_signing(invocation, passphrase_file)
 
     def confirm_signing(document: StewardDocument) -> bool:
-        return not is_terminal(sys.stdin) or click.confirm(
-            f"Sign {format_title(document.body)}?", err=True
+        if is_terminal(sys.stdin):
+            return click.confirm(f"Sign {format_title(document.body)}?", err=True)
+        if only or not is_disputed(document, signing.load_catalog()):
+            return True
+        output.print_note(
+            "peer: not signed, because it conflicts with a pending change of stewards; "
+            f"if it is genuine, pass --only {document.digest[:16]}"
         )
+        return False
 
-    results = cosign_pending(open_signing(invocation, passphrase_file), only, confirm_signing)
+    results = cosign_pending(signing, only, confirm_signing)
     rows = [
         {
             "document": format_title(result.document.body),

@@ -20,11 +20,13 @@ from peer.cli.signing import (
     new_passphrase_options,
     open_signing,
     passphrase_option,
+    root_key_option,
 )
 from peer.core.keys import is_key_encrypted
 from peer.core.text import format_count, format_minute
 from peer.formatting import output
 from peer.formatting.stewards import format_stewards
+from peer.governance.pinning import format_root_fingerprint
 from peer.membership.join import create_cluster_with_mailbox, mark_share_removable
 from peer.platform.shell import quote_argument
 from peer.stewards.confirmations import ConfirmationStatus, describe_confirmations
@@ -119,11 +121,13 @@ def _create_subcluster(
     """Add a cluster to the network in `under` and return its JSON summary."""
     check_not_a_network(share)
     parent = Invocation(home=invocation.home, network=under, name=steward, json=invocation.json)
-    create_cluster_with_mailbox(open_signing(parent, passphrase_file), share, cluster)
+    signing = open_signing(parent, passphrase_file)
+    create_cluster_with_mailbox(signing, share, cluster)
     key_folder, signer = parent.steward()
     created = CreatedNetwork(signer.network, cluster, signer.name, key_folder)
     return network_to_json(created, share, encrypted=is_key_encrypted(key_folder)) | {
-        "under": under
+        "under": under,
+        "root": format_root_fingerprint(signing.load_catalog().trust.digest),
     }
 
 
@@ -207,6 +211,7 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
     ),
 )
 @click.argument("to")
+@root_key_option
 @passphrase_option
 @common_options
 def relocate_network(invocation: Invocation, to: str, passphrase_file: str | None) -> None:
@@ -215,6 +220,7 @@ def relocate_network(invocation: Invocation, to: str, passphrase_file: str | Non
     TO is a new or empty folder, one that the network used, a git URL or nats://HOST:PORT/NAME.
     Each peer follows at its next tick, and nothing is lost. Keep the old folder until `peer network
     show` reports that all peers have followed. If this command is interrupted, run it again.
+    Only a root key may move the network.
     """
     move = move_network(open_signing(invocation, passphrase_file), parse_shared_folder(to))
     print_git_notes(move.new_location)

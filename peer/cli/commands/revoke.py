@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 import click
 
 from peer.cli.arguments import because_option, require_single_line
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import format_pending_signatures, open_signing, parse_scope, passphrase_option
+from peer.cli.signing import (
+    format_pending_signatures,
+    open_signing,
+    parse_scope,
+    passphrase_option,
+    root_key_option,
+)
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.delegation import resolve_keys, revoke_key
 from peer.stewards.describe import format_key_fingerprint
+from peer.stewards.reset import ResetPlan
+from peer.stewards.reset_evidence import collect_evidence
+from peer.stewards.signing import SigningSession
 from peer.storage.paths import is_git_url
+from soma_protocol.errors import SomaError
 from soma_protocol.names import describe_scope
+
+_MAX_LISTED_CHANGES = 50
 
 
 @click.command(
@@ -27,6 +40,7 @@ from soma_protocol.names import describe_scope
 @click.argument("subject", metavar="WHO")
 @click.argument("scope_", metavar="[SCOPE]", required=False)
 @because_option()
+@root_key_option
 @passphrase_option
 @common_options
 def command(
@@ -40,8 +54,8 @@ def command(
 
     WHO is a member, a delegated steward or a key. A member's items that have not been received yet
     become invalid. A steward's documents become invalid too, except halts, denials, and a charter
-    or roster without an earlier version by another steward. Replace those with a new version, or
-    sign them again with `peer charter sign`.
+    or roster without an earlier version by another steward. Its changes also survive in versions
+    that other stewards signed later, so use `peer steward reset` if a steward's key was stolen.
 
     WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
     rotate`.
@@ -70,6 +84,8 @@ def command(
         *_format_reverted_orders(before, signing.load_catalog()),
         *format_pending_signatures(signing),
     ]
+    if any(key in grant.keys for key in keys for grant in before.trust.grants):
+        lines += _format_surviving_changes(signing, subject, keys)
     if is_git_url(signing.identity.share):
         lines.append(
             "also remove its access at the git host, or it can still read and delete files"
@@ -79,6 +95,26 @@ def command(
         value,
         lambda: [*lines, "to see which peers have confirmed the revocation: peer network show"],
     )
+
+
+def _format_surviving_changes(signing: SigningSession, subject: str, keys: list[str]) -> list[str]:
+    """List the changes since a revoked steward's first signature, and recommend a reset."""
+    changes = []
+    with suppress(SomaError), collect_evidence(signing) as evidence:  # The key is revoked anyway.
+        changes = ResetPlan(signing, evidence, keys).changes
+    lines = [
+        f"  {output.sanitize_line(change.lines[0])}" for change in changes[:_MAX_LISTED_CHANGES]
+    ]
+    if len(changes) > len(lines):
+        lines.append(f"  and {len(changes) - len(lines)} more")
+    if lines:
+        lines.insert(
+            0, "changes since the key's first signature, which may outlive its revocation:"
+        )
+    return [
+        *lines,
+        f"if the key was stolen, run: peer steward reset {output.sanitize_line(subject)}",
+    ]
 
 
 def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> Iterator[str]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import re
+import sys
+from functools import partial
 
 import click
 
 from peer.cli.arguments import parse_directory, parse_name, parse_shared_folder
+from peer.cli.commands.steward_reset import move_key_offline, reset_stewards
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options
@@ -17,17 +19,23 @@ from peer.cli.signing import (
     open_signing,
     open_signing_with_ring,
     parse_scope,
+    parse_threshold,
     passphrase_option,
+    print_signing_preview,
+    root_key_option,
 )
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.formatting.stewards import format_stewards
+from peer.platform.terminal import is_terminal
 from peer.stewards import delegation
 from peer.stewards.delegation import RootChange
+from peer.stewards.describe import describe_document
 from peer.stewards.keyring import back_up_steward, create_steward, rotate_root
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.signing import is_valid_public_key
 
 DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
@@ -171,11 +179,12 @@ def show_root(invocation: Invocation) -> None:
     help="How long the list of stewards (root) is valid, such as 365d, or never",
 )
 @click.option(
-    "--disown",
+    "--keep",
     multiple=True,
-    metavar="FILE",
-    help="A file in charter/ or orders/ that a thief signed with a stolen key; repeatable",
+    metavar="SCOPE",
+    help="Keep the delegation that a removed key signed for SCOPE; repeatable",
 )
+@root_key_option
 @passphrase_option
 @common_options
 def rotate_stewards(
@@ -186,31 +195,31 @@ def rotate_stewards(
     thresholds: tuple[str, ...],
     new_key: bool,
     until: str | None,
-    disown: tuple[str, ...],
+    keep: tuple[str, ...],
     passphrase_file: str | None,
 ) -> None:
     """Change the stewards, the signature thresholds or your own key.
 
     This creates the next version of the root, the document that names the stewards. It must meet
     the thresholds of both the old and the new root; the other stewards sign it with `peer charter
-    sign`. A stolen key is invalid once the new root takes effect. List the documents that the thief
-    signed with --disown. Other documents that only removed keys had signed are signed again.
+    sign`.
 
-    Peers keep a thief's halts, denials and revocations once they have seen them, and a thief's
-    charter or roster if there is no earlier version. To undo these, resume, give the member a new
-    key, or sign a new version.
+    The documents of a removed key stay in effect, because the new root lists them. Its delegations
+    end unless you confirm them at a terminal or name them with --keep. If the key was stolen, use
+    `peer steward reset` instead.
     """
     if not (added or removed or thresholds or new_key or until):
         raise UsageError("no change to the stewards was given; see `peer steward rotate --help`")
     change = RootChange(
         add=_parse_steward_keys(added),
         remove=[parse_name(name) for name in removed],
-        thresholds=dict(_parse_threshold(threshold) for threshold in thresholds),
+        thresholds=dict(parse_threshold(threshold) for threshold in thresholds),
         until=None if until is None else _parse_expiry(until),
+        keep_delegation=partial(_confirm_delegation, [parse_scope(scope) for scope in keep]),
     )
     ring = open_key_ring(invocation, passphrase_file)
     signing = open_signing_with_ring(invocation, ring)
-    body = rotate_root(signing, ring, change, disown, new_key=new_key)
+    body = rotate_root(signing, ring, change, new_key=new_key)
     value = {
         "root": body.version,
         "stewards": [steward.name for steward in body.stewards],
@@ -256,6 +265,7 @@ def rotate_stewards(
 )
 @click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
 @click.option("--take-back", is_flag=True, help="End the delegation for SCOPE")
+@root_key_option
 @passphrase_option
 @common_options
 def delegate_scope(
@@ -273,7 +283,8 @@ def delegate_scope(
     """Let other stewards sign for SCOPE, which is a region or a cluster.
 
     Write a region as '*.eu' and a cluster as lab.eu. Delegates never get more rights than you have.
-    A new delegation for SCOPE replaces the previous one.
+    A new delegation for SCOPE replaces the previous one. If documents of the former delegates are
+    still in effect, a new root must list them, which needs a root key.
     """
     if take_back == bool(stewards):
         raise UsageError(
@@ -310,12 +321,24 @@ def delegate_scope(
     )
 
 
-def _parse_threshold(text: str) -> tuple[str, int]:
-    """Parse `N` or `ROLE=N` into a role, "*" for all roles, and a threshold."""
-    role, equals, number = text.rpartition("=")
-    if not re.fullmatch("[1-9][0-9]{0,3}", number) or bool(role) != bool(equals):
-        raise UsageError(f"invalid threshold {text[:40]!r}; use a form such as 2 or charter=2")
-    return role or "*", int(number)
+command.add_command(reset_stewards)
+command.add_command(move_key_offline)
+
+
+def _confirm_delegation(kept_scopes: list[str], document: StewardDocument) -> bool:
+    """Decide whether a delegation that a removed key signed stays in effect."""
+    if document.scope in kept_scopes:
+        return True
+    if not is_terminal(sys.stdin):
+        output.print_note(
+            f"peer: the delegation for {document.scope} ends with the key that signed it; "
+            "renew it with `peer steward delegate`"
+        )
+        return False
+    print_signing_preview(
+        describe_document(document.body), "signed by a key that is being removed:"
+    )
+    return click.confirm("Keep this delegation?", default=None, err=True)
 
 
 def _parse_expiry(text: str) -> int:

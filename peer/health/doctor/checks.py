@@ -18,6 +18,7 @@ from peer.core import keys, lock, settings
 from peer.core.clock import Clock
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.delivery.key_state import describe_pause_fix
+from peer.governance.authorization import load_effective_documents, load_effective_roster
 from peer.governance.verify_documents import verify_network_marker
 from peer.health.doctor import drives, fixes, git, nats, textfile
 from peer.health.doctor.findings import (
@@ -201,6 +202,7 @@ def _check_steward_keys(home: str, clock: Clock) -> Findings:
                 "run `peer steward backup DIR`, or `peer steward backup --done` if you already "
                 "have a backup",
             )
+        yield from _check_root_key(home, steward)
         text = f"the key of {steward.name} is {protection}"
         if peer_names:
             yield finding_warn(
@@ -212,6 +214,43 @@ def _check_steward_keys(home: str, clock: Clock) -> Findings:
         else:
             yield finding_ok("steward key", text)
             yield from _check_share(steward, clock)
+
+
+def _check_root_key(home: str, steward: Identity) -> Findings:
+    """Recommend an offline root key if this one suffices and the network extends to other homes."""
+    peers = [
+        entry
+        for entry in list_identities(home, "peers", errors=[])
+        if entry[1].network == steward.network
+    ]
+    local_addresses = {identity.address for _, identity in peers}
+    views = []
+    for folder, identity in peers:
+        with suppress(HomeError), closing(open_home_in(folder)) as database:
+            trust = load_effective_documents(database, steward.network).trust
+            views.append(
+                (trust, load_effective_roster(database, steward.network, identity.cluster))
+            )
+    if not views:
+        return
+    trust = max((trust for trust, _ in views), key=lambda trust: trust.root.version)
+    members = {
+        f"{member.name}@{roster.cluster}"
+        for _, roster in views
+        if roster
+        for member in roster.members
+        if member.active
+    }
+    is_shared = members - local_addresses or any(
+        grant.keys - {steward.key} for grant in trust.grants
+    )
+    if is_shared and trust.find_grant("root", "*", frozenset((steward.key,))):
+        yield finding_warn(
+            "root key",
+            f"the root key of {steward.name} is on this machine; "
+            "a thief could take over the network for good",
+            "move it to a removable drive with `peer steward offline DIR`",
+        )
 
 
 def _check_key(folder: str, identity: Identity) -> Findings:

@@ -13,6 +13,9 @@ Roots, delegations, charters and rosters are versioned: `version` counts from 1 
 digest of the previous version. The other documents only accumulate, so the order in which they
 arrive does not matter. `at` is the signing time, and all times are milliseconds since the Unix
 epoch. See `trust` for authorization and `verify` for verification.
+
+A *reset* is a root that increases `generation`. Every other document states the generation in which
+it was signed, and is void in any other unless the root keeps it.
 """
 
 from __future__ import annotations
@@ -43,6 +46,7 @@ from soma_protocol.wire import (
     Word,
 )
 
+GOVERNANCE_VERSION: Final = 2  # Announced in heartbeats. Version 2 adds resets.
 ROOT: Final = "soma/root/1"
 
 
@@ -72,6 +76,22 @@ class Role:
 
 
 @record(kw_only=True)
+class KeptDocument:
+    """A document that a root lists as valid: its digest, and the keys that signed it."""
+
+    hash: Hash
+    keys: Annotated[tuple[Key, ...], AtMost(limits.signatures_max)]
+
+
+@record(kw_only=True)
+class Location:
+    """The path or URL of the shared folder to which a cluster has moved."""
+
+    cluster: ClusterName
+    share: Line
+
+
+@record(kw_only=True)
 class Root:
     """The root of trust, which lists the stewards and the documents that each may sign.
 
@@ -82,8 +102,10 @@ class Root:
         network: The network id. It is empty in version 1, which cannot contain its own digest.
         prev: The digest of the previous version.
         until: The expiry time, after which peers warn that the stewards must sign a new root.
-        disowned: The digests of documents that were signed with a stolen key of an earlier root.
-            The signing tools never reissue them.
+        generation: The number of the latest reset, or None before the first.
+        keep: The documents that are valid whatever their generation and their signers' authority.
+        revoked: The steward keys that resets have revoked.
+        locations: The shared folders of the clusters that have moved.
     """
 
     type: Literal["soma/root/1"] = ROOT
@@ -94,11 +116,16 @@ class Root:
     stewards: Annotated[tuple[Steward, ...], AtMost(limits.stewards_max)]
     roles: Annotated[tuple[Role, ...], AtMost(limits.stewards_max)]
     until: Millis | None = None
-    disowned: Annotated[tuple[Hash, ...], AtMost(limits.disowned_max)] | None = None
+    generation: Seq | None = None
+    keep: Annotated[tuple[KeptDocument, ...], AtMost(limits.kept_documents_max)] | None = None
+    revoked: Annotated[tuple[Key, ...], AtMost(limits.stolen_keys_max)] | None = None
+    locations: Annotated[tuple[Location, ...], AtMost(limits.members_max)] | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return why this root is unusable, such as an unreachable threshold, or None if valid."""
         steward_keys = {steward.key for steward in self.stewards}
+        if not steward_keys.isdisjoint(self.revoked or ()):
+            return "a steward has a key that a reset revoked"
         for role in self.roles:
             if len(set(role.keys)) != len(role.keys):
                 return f"role {role.role} lists a key twice"
@@ -109,6 +136,11 @@ class Root:
         if not any(role.role == "root" and role.scope == "*" for role in self.roles):
             return "the root authorizes no steward to sign its next version"
         return None
+
+    def get_location(self, cluster: str) -> str | None:
+        """Return the shared folder to which this root moves a cluster, or None."""
+        locations = self.locations or ()
+        return next((entry.share for entry in locations if entry.cluster == cluster), None)
 
     def get_steward_name(self, key: str) -> str | None:
         """Return the name of the steward with this public key, or None."""
@@ -135,6 +167,7 @@ class Delegation:
 
     type: Literal["soma/delegation/1"] = DELEGATION
     network: NetworkId
+    generation: Seq | None = None
     scope: Scope
     version: Seq
     prev: Hash | None = None
@@ -171,6 +204,7 @@ class Revocation:
 
     type: Literal["soma/revocation/1"] = REVOCATION
     network: NetworkId
+    generation: Seq | None = None
     scope: Scope
     key: Key
     at: Millis
@@ -264,6 +298,7 @@ class Charter:
 
     type: Literal["soma/charter/1"] = CHARTER
     network: NetworkId
+    generation: Seq | None = None
     scope: Scope = "*"
     version: Seq
     prev: Hash | None = None
@@ -358,12 +393,13 @@ class Roster:
 
     Attributes:
         members: The members, sorted by name.
-        share: The location of the cluster's shared folder, if it was moved.
+        share: The location of the cluster's shared folder, if it was moved. The root overrides it.
         linked: The roots of linked clusters, if any.
     """
 
     type: Literal["soma/roster/1"] = ROSTER
     network: NetworkId
+    generation: Seq | None = None
     cluster: ClusterName
     version: Seq
     prev: Hash | None = None
@@ -421,6 +457,7 @@ class Order:
 
     type: Literal["soma/order/1"] = ORDER
     network: NetworkId
+    generation: Seq | None = None
     order: Literal["halt", "pause", "resume"]
     scope: Scope
     salt: Salt
@@ -501,6 +538,7 @@ class Decision:
 
     type: Literal["soma/decision/1"] = DECISION
     network: NetworkId
+    generation: Seq | None = None
     decision: Literal["approve", "deny"]
     scope: Scope
     of: Hash
@@ -545,6 +583,7 @@ class DocumentHead:
 
     type: Literal["soma/head/1"] = HEAD
     network: NetworkId
+    generation: Seq | None = None
     of: DocumentType
     scope: Scope
     number: Count

@@ -3,7 +3,7 @@
 The result is a pure function of the stored documents and the time, so peers with the same documents
 agree. It is computed in this order:
 
-1. The chain of roots, and the grants of the newest one.
+1. The chain of roots, and the grants of the newest one. Documents that it voids are ignored.
 2. Delegations and revocations, as far as their signers are authorized.
 3. For every other type and scope, the newest document whose signers are authorized now.
 
@@ -49,7 +49,6 @@ from soma_protocol.governance.trust import (
     build_historical_trust,
     build_root_trust,
     extend_trust,
-    find_authorization_error,
     intern_trust,
 )
 from soma_protocol.records import record, replace
@@ -125,14 +124,17 @@ def compute_effective_documents(
     roots = _build_root_chain(network, by_type.pop(ROOT, []))
     if not roots:
         return None
+    root_trusts = [
+        build_root_trust(network, _load_body_as(document, Root), document.digest)
+        for document in roots
+    ]
+    for type_ in (DELEGATION, REVOCATION, ORDER):
+        documents = by_type.get(type_, ())
+        by_type[type_] = [entry for entry in documents if not is_void(entry, root_trusts[-1])]
     delegations = by_type.pop(DELEGATION, [])
     signed_delegations = [
         SignedDelegation(_load_body_as(document, Delegation), document.keys, document.digest)
         for document in delegations
-    ]
-    root_trusts = [
-        build_root_trust(network, _load_body_as(document, Root), document.digest)
-        for document in roots
     ]
     root_revocations, delegate_revocations = _classify_revocations(
         by_type.pop(REVOCATION, []), root_trusts, signed_delegations
@@ -179,7 +181,8 @@ def _classify_revocations(
     by_root = [
         document
         for document in revocations
-        if any(_may_revoke(document, trust) for trust in root_trusts)
+        if document.digest in root_trusts[-1].kept
+        or any(_may_revoke(document, trust) for trust in root_trusts)
     ]
     revoked_by_root = frozenset(
         (body.key, body.scope)
@@ -242,16 +245,24 @@ def _select_newest(
     for type_and_scope, ranked in by_type_and_scope.items():
         best = next((document for document in ranked if is_authorized(document, trust)), None)
         if best is None:
+            best = next((document for document in ranked if not is_void(document, trust)), None)
+            if best is None:
+                continue
             unauthorized.add(type_and_scope)
-        newest[type_and_scope] = (best or ranked[0]).digest
+        newest[type_and_scope] = best.digest
     return newest, frozenset(unauthorized)
 
 
-def is_authorized(document: StoredDocument, trust: Trust) -> bool:
-    """Return whether a stored document's signers are currently authorized to sign it."""
-    return (
-        find_authorization_error(document.load_body(), document.scope, document.keys, trust) is None
+def is_void(document: StoredDocument, trust: Trust) -> bool:
+    """Return whether a reset has voided a stored document."""
+    return trust.root.generation is not None and trust.is_void(
+        document.digest, document.load_body(), document.keys
     )
+
+
+def is_authorized(document: StoredDocument, trust: Trust) -> bool:
+    """Return whether the root keeps a stored document, or its signers may currently sign it."""
+    return trust.authorizes(document.digest, document.load_body(), document.keys)
 
 
 def find_voting_dependencies(
@@ -302,8 +313,10 @@ def _collect_active_halts(orders: list[StoredDocument], trust: Trust) -> dict[st
         body = _load_body_as(document, Order)
         # A resume survives a later increase of the threshold, but not the loss of the role by all
         # its signers.
-        if body.order != "resume" or any(
-            trust.may_sign("resume", document.scope, key) for key in document.keys
+        if (
+            body.order != "resume"
+            or document.digest in trust.kept
+            or any(trust.may_sign("resume", document.scope, key) for key in document.keys)
         ):
             valid_orders[document.digest] = body
     return find_active_halts(valid_orders)

@@ -16,8 +16,10 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     REVOCATION,
+    ROOT,
     ROSTER,
     Delegation,
+    Root,
     Roster,
     scope_contains,
 )
@@ -27,8 +29,18 @@ from soma_protocol.governance.effective import (
     compute_effective_documents,
     is_authorized,
 )
-from soma_protocol.governance.trust import SignedDelegation, Trust, build_historical_trust
-from soma_protocol.governance.verify import StewardDocument, verify_document, verify_first_root
+from soma_protocol.governance.trust import (
+    SignedDelegation,
+    Trust,
+    build_historical_trust,
+    build_root_trust,
+)
+from soma_protocol.governance.verify import (
+    StewardDocument,
+    verify_document,
+    verify_first_root,
+    verify_next_root,
+)
 from soma_protocol.records import record
 from soma_protocol.signing import root_fingerprint
 from soma_protocol.wire import AtMost, ClusterName
@@ -93,10 +105,7 @@ def verify_roster_chain(
                 f"cannot verify cluster {proof.cluster}: no signed roster lists its root "
                 "fingerprint",
             )
-        first_root = verify_first_root(
-            canonical.encode(proof.documents[0]) if proof.documents else b""
-        )
-        if root_fingerprint(first_root.digest) != expected_root:
+        if expected_root not in map(root_fingerprint, _list_roots(proof)):
             raise RuleError(
                 "LINK-18",
                 f"the root of cluster {proof.cluster} differs from the one that a steward listed",
@@ -134,6 +143,12 @@ def can_replace_chain(
     old_roster, old_trust = _find_effective_roster(old)
     if trust.network != old_trust.network:
         return local_roster.get_linked_root(new.cluster) is not None
+    if old_trust.digest not in (roots := _list_roots(new)):
+        # Only a steward's pin can replace a root with its rival (ROOT-12).
+        added = {root_fingerprint(digest) for digest in set(roots) - set(_list_roots(old))}
+        return local_roster.get_linked_root(new.cluster) in added
+    if trust.root.generation != old_trust.root.generation:
+        return True  # A reset has replaced everything in the stored chain.
     # Evaluate both chains together, so that omitting a document cannot undo its effect.
     combined_trust = _compute_effective(
         *_verify_documents((*new.documents, *old.documents)), now_ms
@@ -157,6 +172,28 @@ def can_replace_chain(
 def scope_overlaps(scope: str, cluster: str) -> bool:
     """Return whether a scope (such as a region) contains the cluster or is contained in it."""
     return scope_contains(scope, cluster) or scope_contains(cluster, scope)
+
+
+def _list_roots(proof: ClusterProof) -> list[str]:
+    """Return the digests of a proof's chain of roots, from version 1."""
+    files = [canonical.encode(document) for document in proof.documents[:1]]
+    roots = [verify_first_root(files[0] if files else b"")]
+    for document in proof.documents[1:]:
+        signed = document.get("signed")
+        if isinstance(signed, dict) and signed.get("type") == ROOT:
+            data = canonical.encode(document)
+            if any(data == root.data for root in roots):
+                continue
+            previous = roots[-1]
+            assert isinstance(previous.body, Root)
+            trust = build_root_trust(roots[0].digest, previous.body, previous.digest)
+            try:
+                roots.append(verify_next_root(data, trust))
+            except RuleError as error:
+                raise RuleError(
+                    "LINK-18", f"the roots of cluster {proof.cluster} do not form one chain"
+                ) from error
+    return [root.digest for root in roots]
 
 
 def _verify_documents(

@@ -107,6 +107,7 @@ class Trust:
         delegate_names: The (key, name) pairs of delegated stewards.
         revocation_trust: The authority for signing revocations, if delegates have revoked keys. It
             ignores those revocations.
+        kept: The digests of the documents that the root lists as valid.
     """
 
     network: str
@@ -117,6 +118,49 @@ class Trust:
     expired: bool = False
     delegate_names: tuple[tuple[str, str], ...] = ()
     revocation_trust: Trust | None = None
+    kept: frozenset[str] = frozenset()
+
+    def keeps_copy(self, digest: str, keys: frozenset[str]) -> bool:
+        """Return whether the root lists a document as valid with exactly these signers."""
+        return digest in self.kept and any(
+            entry.hash == digest and keys == frozenset(entry.keys) for entry in self.root.keep or ()
+        )
+
+    def is_void(self, digest: str, body: StewardBody, keys: frozenset[str]) -> bool:
+        """Return whether a reset has voided a document (AUTH-28).
+
+        Args:
+            digest: The document's digest.
+            body: Its content.
+            keys: The keys that signed it.
+        """
+        if isinstance(body, Root) or digest in self.kept:
+            return False
+        is_stolen = not keys.isdisjoint(self.root.revoked or ())
+        return is_stolen or body.generation != self.root.generation
+
+    def authorizes(self, digest: str, body: StewardBody, keys: frozenset[str]) -> bool:
+        """Return whether the root keeps a verified document, or its signers may sign it now.
+
+        Args:
+            digest: The document's digest.
+            body: Its content.
+            keys: The keys that signed it.
+        """
+        return digest in self.kept or (
+            not self.is_void(digest, body, keys)
+            and find_authorization_error(body, get_document_scope(body), keys, self) is None
+        )
+
+    def resolve_location(self, roster: Roster, keys: frozenset[str]) -> Roster:
+        """Return a roster signed by `keys` with the shared folder that the root role chose.
+
+        Version 0.2 recorded a move only in the roster, which counts if the root role signed it.
+        """
+        share = self.root.get_location(roster.cluster)
+        if share is None and roster.share and self.find_grant("root", "*", keys):
+            share = roster.share
+        return roster if share == roster.share else replace(roster, share=share)
 
     def find_grant(self, action: str, scope: str, keys: frozenset[str]) -> Grant | None:
         """Return a permission (grant) that lets these keys sign a document, or None.
@@ -232,7 +276,9 @@ def build_root_trust(network: str, root: Root, digest: str) -> Trust:
     grants = [
         Grant(role.role, role.scope, frozenset(role.keys), role.threshold) for role in root.roles
     ]
-    return Trust(network, root, digest, tuple(grants))
+    revoked = frozenset((key, "*") for key in root.revoked or ())
+    kept = frozenset(entry.hash for entry in root.keep or ())
+    return Trust(network, root, digest, tuple(grants), revoked, kept=kept)
 
 
 def extend_trust(
@@ -258,7 +304,7 @@ def extend_trust(
             order.
     """
     all_delegations = list(delegations)
-    revoked_by_root = frozenset(
+    revoked_by_root = trust.revoked | frozenset(
         (revocation.key, revocation.scope) for revocation in root_revocations
     )
     base_trust = _apply_delegations(trust, all_delegations, revoked_by_root, now_ms)
@@ -304,9 +350,13 @@ def _apply_delegations(
 def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]) -> Trust:
     """Return every signing permission ever granted under a root, even if it has since ended.
 
-    Expiry, withdrawal and revocation are ignored.
+    Expiry, withdrawal and revocation are ignored, but a reset is not.
     """
-    all_delegations = list(delegations)
+    all_delegations = [
+        signed
+        for signed in delegations
+        if not trust.is_void(signed.digest, signed.delegation, signed.keys)
+    ]
     grants = [grant for signed in all_delegations for grant in _delegated_grants(signed, 1, 0)]
     names = [
         (steward.key, steward.name)
@@ -337,7 +387,7 @@ def _delegation_depth(trust: Trust, signed: SignedDelegation) -> int | None:
         )
         if may_delegate(shallow_trust, signed.delegation, signed.keys):
             return depth + 1
-    return None
+    return 1 if signed.digest in trust.kept else None
 
 
 def may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> bool:

@@ -91,6 +91,7 @@ def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
     digest = canonical.sha256_hex(pre_auth_encode(body.type, canonical.encode(fields)))
     head = DocumentHead(
         network=network or digest,
+        generation=body.generation,
         of=body.type,
         scope=get_document_scope(body),
         number=getattr(body, "version", 0),
@@ -193,6 +194,8 @@ def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardD
 def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
     document = _verify_partial(data, envelope, trust)
     body = document.body
+    if trust.keeps_copy(document.digest, document.keys):
+        return document
     if trust.expired and get_document_action(body) not in STOP_ACTIONS:
         raise RuleError("ROOT-11", "the root has expired; its stewards must sign a new one")
     if (error := find_authorization_error(body, document.scope, document.keys, trust)) is not None:
@@ -223,6 +226,11 @@ def _verify_partial(data: bytes, envelope: Envelope, trust: Trust) -> StewardDoc
     _check_consistency(body)
     scope = get_document_scope(body)
     keys = _signing_keys(envelope)
+    digest = envelope.digest if trust.kept else ""  # Hashing a large roster takes time.
+    if trust.is_void(digest, body, keys):
+        raise RuleError("AUTH-28", "a reset voided the document, or its reset is not in effect")
+    if not isinstance(body, Root) and trust.keeps_copy(digest, keys):
+        return _verify_signatures_and_head(data, envelope, body, keys, trust.network)
     action = get_document_action(body)
     unauthorized = [key for key in sorted(keys) if not trust.may_sign(action, scope, key)]
     if unauthorized and isinstance(body, Root):
@@ -244,6 +252,8 @@ def _check_version_chain(body: StewardBody, trust: Trust) -> None:
             raise RuleError(
                 "ROOT-8", "the new root does not name the current root as its predecessor (`prev`)"
             )
+        if (body.generation or 0) < (trust.root.generation or 0):
+            raise RuleError("ROOT-13", "the new root would undo a reset")
     elif isinstance(body, Charter | Roster | Delegation) and (
         (body.prev is None) != (body.version == 1)
     ):
@@ -364,9 +374,11 @@ def verify_head(data: bytes, trust: Trust) -> DocumentHead:
     """
     head, keys = _verify_head_signatures(parse_envelope(data, (HEAD,), limits.document_bytes_max))
     actions = [action for action in SIGNING_RULES if document_type_for_action(action) == head.of]
-    if head.network != trust.network or not any(
+    is_current = head.of == ROOT or head.generation == trust.root.generation
+    is_authorized = is_current and any(
         trust.find_grant(action, head.scope, keys) for action in actions
-    ):
+    )
+    if head.network != trust.network or not (is_authorized or trust.keeps_copy(head.hash, keys)):
         raise RuleError(
             "HEAD-2",
             "a document's summary (`head`) is not signed by stewards with authority over the "

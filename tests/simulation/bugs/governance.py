@@ -108,8 +108,8 @@ BUGS = (
         (
             Edit(
                 "peer.stewards.signing:SigningSession.publish",
-                "        self.is_offline = bool(",
-                "        self.archive.store(document)\n        self.is_offline = bool(",
+                "        self.publish_if_reachable(",
+                "        self.archive.store(document)\n        self.publish_if_reachable(",
             ),
             Edit(
                 "peer.stewards.signing:SigningSession.restore_missing",

@@ -1,0 +1,510 @@
+"""Recover from a stolen steward key with one root that lists the documents which stay valid.
+
+1. The *cut* divides the documents by when this home first saw them, never by their own timestamps.
+2. `ResetPlan` computes the state before the cut, and lists every later change.
+3. The user keeps or drops each change (`select_changes`).
+4. `sign_reset` publishes the surviving documents and then signs the root, which revokes the stolen
+   keys and voids every document that it does not list, including those that nobody has seen yet.
+
+A changed roster is replaced with a new version. It has no effect until the root lists it, so a
+reset takes effect all at once, however many stewards must sign it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from peer.stewards.catalog import DocumentCatalog
+from peer.stewards.delegation import RootChange, build_next_root
+from peer.stewards.describe import (
+    collect_labels,
+    describe_document,
+    format_key_fingerprint,
+)
+from peer.stewards.keep_list import (
+    MAX_VERSION,
+    build_keep_list,
+    compute_state,
+    is_restrictive,
+    list_live_documents,
+)
+from peer.stewards.reset_changes import Change, RosterChanges
+from peer.stewards.reset_evidence import Evidence
+from peer.stewards.signing import SigningSession
+from soma_protocol import limits
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.governance.documents import (
+    CHARTER,
+    DELEGATION,
+    REVOCATION,
+    ROOT,
+    ROSTER,
+    Delegation,
+    Order,
+    Revocation,
+    Root,
+    Roster,
+)
+from soma_protocol.governance.effective import (
+    EffectiveDocuments,
+    StoredDocument,
+    find_voting_dependencies,
+    is_authorized,
+)
+from soma_protocol.governance.trust import BODY_TYPES, build_root_trust
+from soma_protocol.governance.verify import sign_document, verify_document
+from soma_protocol.records import replace
+from soma_protocol.signing import Signer, parse_envelope
+
+ALL_CHANGES = "all"
+_ID_CHARS = 16  # A thief could make two documents share a shorter prefix of their digests.
+_MIN_PREFIX_CHARS = 8
+_MAX_KEPT_VERSION = MAX_VERSION // 2  # Leaves room for later versions.
+
+
+def resolve_steward_key(catalog: DocumentCatalog, name_or_key: str) -> str:
+    """Return the key of a current steward, or else of a former one.
+
+    Raises:
+        NotFoundError: No steward has this name or key.
+        UsageError: Several stewards have this name, which a thief can arrange.
+    """
+    for trust in (catalog.trust, *catalog.list_former_trusts()):
+        stewards = [(steward.key, steward.name) for steward in trust.root.stewards]
+        keys = dict.fromkeys(
+            key for key, name in (*stewards, *trust.delegate_names) if name_or_key in (key, name)
+        )
+        if len(keys) > 1:
+            raise UsageError(
+                f"several stewards are named {name_or_key}",
+                f"name the key instead; the one closest to the root is {next(iter(keys))}",
+            )
+        if keys:
+            return next(iter(keys))
+    raise NotFoundError(
+        f"there is no steward named {name_or_key}", "list the stewards with `peer steward root`"
+    )
+
+
+class ResetPlan:
+    """The state before a theft and the changes since.
+
+    Attributes:
+        evidence: The documents that this home has seen.
+        stolen: The stolen keys.
+        cut_ms: The documents first seen before this local time are trusted.
+        changes: The later changes.
+    """
+
+    def __init__(
+        self,
+        signing: SigningSession,
+        evidence: Evidence,
+        stolen: Collection[str],
+        since_ms: int | None = None,
+    ) -> None:
+        """Draft a reset.
+
+        Args:
+            signing: The steward's session.
+            evidence: The documents that this home has seen.
+            stolen: The stolen keys.
+            since_ms: The earliest possible time of the theft. By default, nothing that the keys
+                signed outside this home is trusted.
+
+        Raises:
+            HumanNeededError: This home saw no roster or no charter before the cut.
+        """
+        self.evidence = evidence
+        self.stolen = frozenset(stolen)
+        self._signing = signing
+        self._now_ms = signing.clock.wall_ms()
+        if since_ms is None:
+            since_ms = evidence.find_first_use_ms(stolen) or self._now_ms + 1
+        self.cut_ms = since_ms
+        evidence.recover_rosters(self.cut_ms)
+        self._earlier: list[StoredDocument] = []
+        self._later: list[StoredDocument] = []
+        for digest, document in evidence.documents.items():
+            is_earlier = evidence.first_seen_ms[digest] < since_ms or evidence.is_reviewed(digest)
+            (self._earlier if is_earlier else self._later).append(document)
+        self._before = self._compute_state(self._earlier)
+        self._current = self._compute_state([*self._earlier, *self._later])
+        if not self._before.newest.keys() >= {(ROSTER, signing.identity.cluster), (CHARTER, "*")}:
+            raise HumanNeededError(
+                "this home has no roster and charter from before the theft",
+                "give the time of the theft with --since, or run the reset in an older home",
+            )
+        self._rosters = {
+            scope: self._compare_rosters(scope)
+            for type_, scope in sorted(self._current.newest)
+            if type_ == ROSTER
+        }
+        self._candidates = self._list_candidates()
+        self._labels = self._collect_labels()
+        self.changes = [
+            *self._iter_root_changes(),
+            *(change for changes in self._rosters.values() for change in changes),
+            *map(self._describe_change, self._candidates),
+        ]
+
+    def list_unread_clusters(self) -> list[str]:
+        """Return the clusters whose own shared folder may hold documents unknown to this home."""
+        return sorted(self._rosters.keys() - self.evidence.clusters)
+
+    def list_rosters(self, kept: Collection[str]) -> list[Roster]:
+        """Return the members of every cluster, given the ids of the kept changes."""
+        return [changes.apply(kept) for changes in self._rosters.values()]
+
+    def select_documents(self, kept: Collection[str]) -> list[StoredDocument]:
+        """Return the existing documents that survive, given the ids of the kept changes."""
+        chosen = [entry for entry in self._candidates if entry.digest[:_ID_CHARS] in kept]
+        newest = {
+            (entry.type, entry.scope): entry
+            for entry in sorted(chosen, key=lambda entry: entry.number)
+            if entry.number
+        }
+        # A kept withdrawal or revocation also ends the delegations that depended on it.
+        state = self._compute_state([*self._earlier, *chosen])
+        documents = [
+            entry
+            for entry in list_live_documents(self._earlier, self._before, self._now_ms)
+            if not _is_resume(entry)  # The halts that it lifted become void.
+            and (entry.type != DELEGATION or is_authorized(entry, state.trust))
+            and not (
+                (entry.type, entry.scope) in newest
+                and (
+                    entry.type == DELEGATION
+                    or entry.number >= newest[entry.type, entry.scope].number
+                )
+            )
+        ]
+        replaced = {roster.prev for roster in self.build_rosters(kept)}
+        replaced -= find_voting_dependencies([*self._earlier, *chosen], state)
+        documents = [entry for entry in documents if entry.digest not in replaced]
+        documents += [*newest.values(), *(entry for entry in chosen if not entry.number)]
+        return [
+            entry
+            for entry in documents
+            if not _is_withdrawal(entry)
+            and not (entry.type == ROSTER and entry.number >= _MAX_KEPT_VERSION)
+        ]
+
+    def build_rosters(self, kept: Collection[str]) -> Iterator[Roster]:
+        """Yield a new version of each roster that has changed since the cut."""
+        locations = self._get_restored_locations(kept)
+        for cluster, changes in self._rosters.items():
+            slot = (ROSTER, cluster)
+            prev = self._before.newest.get(slot)
+            roster = changes.apply(kept)
+            numbers = [
+                entry.number
+                for entry in self.evidence.documents.values()
+                if (entry.type, entry.scope) == slot
+            ]
+            is_unchanged = (
+                prev == self._current.newest[slot]
+                and roster == changes.before
+                and cluster not in locations
+            )
+            if (
+                is_unchanged
+                and slot not in self._before.unauthorized
+                and max(numbers) < _MAX_KEPT_VERSION
+            ):
+                continue
+            if prev is None and not roster.members:
+                continue
+            # Outranking the thief's rosters also corrects peers that do not enforce resets.
+            version = 1 + max(
+                (number for number in numbers if number < _MAX_KEPT_VERSION), default=1
+            )
+            share = locations.get(cluster) or self._get_location(self._current, cluster)
+            yield replace(
+                roster,
+                version=version,
+                prev=prev or self._current.newest[slot],
+                at=self._now_ms,
+                share=share,
+            )
+
+    def build_root(self, kept: Collection[str], change: RootChange) -> Root:
+        """Return the reset without its `keep` list, given the kept changes and further ones."""
+        trust = self.evidence.catalog.trust
+        stewards = {steward.name: steward.key for steward in trust.root.stewards}
+        earlier = self._get_changed_stewards()
+        stewards |= {name: key for name, key in earlier.items() if f"steward:{name}" not in kept}
+        stewards = {
+            name: key for name, key in stewards.items() if key and key not in self.stolen
+        } | dict(change.add)
+        change = replace(
+            change,
+            add=stewards,
+            remove={steward.name for steward in trust.root.stewards} - stewards.keys(),
+            locations=self._get_restored_locations(kept),
+        )
+        revoked = dict.fromkeys((*(trust.root.revoked or ()), *sorted(self.stolen)))
+        current = replace(
+            trust.root,
+            # A unique number keeps the rosters of an abandoned draft void.
+            generation=max((trust.root.generation or 0) + 1, self._now_ms),
+            revoked=tuple(revoked)[-limits.stolen_keys_max :],
+        )
+        return build_next_root(current, trust.digest, trust.network, change, self._now_ms)
+
+    def _compute_state(self, documents: list[StoredDocument]) -> EffectiveDocuments:
+        return compute_state(self._signing.identity.network, documents, self._now_ms)
+
+    def _load_roster(self, digest: str) -> Roster:
+        body = self.evidence.documents[digest].load_body()
+        assert isinstance(body, Roster)
+        return body
+
+    def _compare_rosters(self, cluster: str) -> RosterChanges:
+        slot = (ROSTER, cluster)
+        latest = self._load_roster(self._current.newest[slot])
+        digest = self._before.newest.get(slot)
+        before = self._load_roster(digest) if digest else replace(latest, members=(), linked=None)
+        later = [entry for entry in self._later if (entry.type, entry.scope) == slot]
+        if all(entry.digest != self._current.newest[slot] for entry in later):
+            latest = before  # Revoking a key may have brought back an even older roster.
+        between = (
+            self._load_roster(entry.digest)
+            for entry in later
+            if entry.number > before.version
+            and not entry.keys <= self.stolen
+            and is_authorized(entry, self._before.trust)
+        )
+        return RosterChanges(before, latest, between)
+
+    def _list_candidates(self) -> list[StoredDocument]:
+        """Return the documents other than roots and rosters that need a decision, oldest first."""
+        orphans = [
+            self.evidence.documents[self._before.newest[slot]]
+            for slot in self._before.unauthorized
+            if slot[0] == CHARTER
+        ]
+        candidates = [
+            entry
+            for entry in (*orphans, *self._later)
+            if entry.type not in (ROOT, ROSTER)
+            and entry.number < _MAX_KEPT_VERSION
+            and not (isinstance(body := entry.load_body(), Revocation) and body.key in self.stolen)
+        ]
+        return sorted(
+            candidates,
+            key=lambda entry: (
+                self.evidence.first_seen_ms[entry.digest],
+                entry.number,
+                entry.digest,
+            ),
+        )
+
+    def _collect_labels(self) -> dict[str, str]:
+        """Return readable names for the keys and halts that the later documents mention."""
+        wanted = set[str]()
+        for entry in self._candidates:
+            match entry.load_body():
+                case Revocation(key=key):
+                    wanted.add(key)
+                case Order(lifts=lifts):
+                    wanted.update(lifts)
+        return collect_labels(wanted, self.evidence.catalog.documents.values())
+
+    def _describe_change(self, document: StoredDocument) -> Change:
+        body = document.load_body()
+        if document.number:
+            # A version replaces the whole document, so it is compared with the one at the cut.
+            digest = self._before.newest.get((document.type, document.scope), document.digest)
+            previous = (
+                None if digest == document.digest else self.evidence.documents[digest].load_body()
+            )
+            lines = describe_document(body, previous)
+        else:
+            lines = describe_document(body, labels=self._labels)
+            lines = lines[:1] if document.type == REVOCATION else lines
+        trust = self._current.trust
+        restricts = is_restrictive(body) or (
+            _is_withdrawal(document) and is_authorized(document, self._before.trust)
+        )
+        if isinstance(body, Revocation):
+            # Whether it applies now is not enough, because the thief may have revoked its signer.
+            is_honest = document.keys.isdisjoint(self.stolen) and is_authorized(
+                document, self._before.trust
+            )
+            restricts = is_honest or (body.key, body.scope) in trust.revoked
+        signers = sorted(
+            trust.get_steward_name(key) + (" (stolen key)" if key in self.stolen else "")
+            for key in document.keys
+        )
+        return Change(
+            document.digest[:_ID_CHARS], (*lines, f"signed by {', '.join(signers)}"), restricts
+        )
+
+    def _iter_root_changes(self) -> Iterator[Change]:
+        for name in self._get_changed_stewards():
+            root = self._current.trust.root
+            key = next((steward.key for steward in root.stewards if steward.name == name), None)
+            summary = (
+                f"gives the steward {name} the key {format_key_fingerprint(key)}"
+                if key
+                else f"removes the steward {name}"
+            )
+            yield Change(f"steward:{name}", (summary,), restricts=key is None)
+        for cluster in self._get_restored_locations(()):
+            location = self._get_location(self._current, cluster)
+            yield Change(f"move:{cluster}", (f"moves {cluster} to {location}",))
+
+    def _get_changed_stewards(self) -> dict[str, str]:
+        """Return the key at the cut, or "", of each steward that a stolen root key changed."""
+        if not any(
+            entry.type == ROOT
+            and entry.keys & self.stolen
+            and not self._signing.first_seen.is_signed_here(entry.digest)
+            for entry in self._later
+        ):
+            return {}
+        before = {steward.name: steward.key for steward in self._before.trust.root.stewards}
+        current = {steward.name: steward.key for steward in self._current.trust.root.stewards}
+        settled = {self._signing.identity.key, self._signing.root_key, *self.stolen}
+        return {
+            name: before.get(name, "")
+            for name in sorted(before.keys() | current.keys())
+            if before.get(name) != current.get(name) and current.get(name) not in settled
+        }
+
+    def _get_location(self, state: EffectiveDocuments, cluster: str) -> str | None:
+        """Return the folder to which a cluster had moved in a state, or None."""
+        digest = state.newest.get((ROSTER, cluster))
+        if digest is None:
+            return None
+        roster = self._load_roster(digest)
+        location = state.trust.resolve_location(roster, self.evidence.documents[digest].keys).share
+        # Version 0.2 also followed a delegate's roster.
+        was_followed = self._signing.list_locations().get(roster.share or "") == cluster
+        return location or (roster.share if was_followed else None)
+
+    def _get_restored_locations(self, kept: Collection[str]) -> dict[str, str]:
+        """Return the folder at the cut of each cluster whose later move is dropped."""
+        originals = {
+            cluster: location
+            for location, cluster in reversed(self._signing.list_locations().items())
+        }
+        restored = {}
+        for cluster in self._rosters:
+            before = self._get_location(self._before, cluster) or originals.get(cluster)
+            has_moved = self._get_location(self._current, cluster) not in (None, before)
+            if before and has_moved and f"move:{cluster}" not in kept:
+                restored[cluster] = before
+        return restored
+
+
+def _is_resume(document: StoredDocument) -> bool:
+    return (
+        not document.number
+        and isinstance(body := document.load_body(), Order)
+        and body.order == "resume"
+    )
+
+
+def _is_withdrawal(document: StoredDocument) -> bool:
+    return isinstance(body := document.load_body(), Delegation) and not body.roles
+
+
+def select_changes(
+    changes: Sequence[Change],
+    keep: Collection[str] = (),
+    drop: Collection[str] = (),
+    ask: Callable[[Change], bool] | None = None,
+) -> set[str]:
+    """Decide on every change, and return the ids of those that stay.
+
+    Args:
+        changes: The changes since the cut.
+        keep: The names of changes to keep.
+        drop: The names of changes to drop. `all` stands for those that `keep` does not name.
+        ask: Asks the user about each other change. Without it, only restrictions stay.
+
+    Raises:
+        UsageError: A name matches no single change, or a change is both kept and dropped.
+    """
+    kept = {_resolve_change(changes, name) for name in keep}
+    dropped = {_resolve_change(changes, name) for name in drop if name != ALL_CHANGES}
+    if both := kept & dropped:
+        raise UsageError(f"{min(both)} is given with both --keep and --drop", "choose one")
+    for change in () if ALL_CHANGES in drop else changes:
+        is_named = change.id in kept or change.id in dropped
+        if not is_named and (change.restricts if ask is None else ask(change)):
+            kept.add(change.id)
+    return kept
+
+
+def _resolve_change(changes: Sequence[Change], name: str) -> str:
+    """Return the id that a name stands for, which may omit the cluster or shorten a digest."""
+    matches = [
+        change.id
+        for change in changes
+        if name in (change.id, change.id.partition("@")[0])
+        or (
+            change.id.isalnum()
+            and len(name) >= _MIN_PREFIX_CHARS
+            and change.id.startswith(name[:_ID_CHARS])
+        )
+    ]
+    if len(matches) != 1:
+        raise UsageError(f"{name} matches {len(matches)} changes", "list their ids with --dry-run")
+    return matches[0]
+
+
+def sign_reset(
+    signing: SigningSession,
+    plan: ResetPlan,
+    kept: Collection[str],
+    change: RootChange | None = None,
+    new_signer: Signer | None = None,
+) -> Root:
+    """Publish the documents that survive a reset, then sign and return its root.
+
+    Args:
+        signing: The steward's session.
+        plan: The drafted reset.
+        kept: The ids of the changes that stay.
+        change: Stewards to add and thresholds to set in the same root.
+        new_signer: The key that replaces this steward's own, if that was stolen.
+
+    Raises:
+        WaitingError: Other stewards must also sign.
+        UsageError: The remaining stewards or members would be inconsistent.
+    """
+    change = change or RootChange()
+    if new_signer is not None:
+        change = replace(change, add={**change.add, signing.identity.name: new_signer.key})
+    root = plan.build_root(kept, change)
+    rosters = list(plan.build_rosters(kept))
+    for roster in rosters:
+        if inconsistency := roster.find_inconsistency():
+            raise UsageError(f"the kept changes conflict: {inconsistency}", "keep fewer members")
+    # Peers that do not enforce resets still understand a revocation.
+    revocations = [
+        Revocation(network=root.network, scope="*", key=key, at=root.at, because="stolen")
+        for key in sorted(plan.stolen)
+    ]
+    bodies: list[Roster | Revocation] = [*rosters, *revocations]
+    signer = new_signer or signing.unlock()
+    files = [plan.evidence.read(document.digest) for document in plan.select_documents(kept)]
+    files += [
+        sign_document(replace(body, generation=root.generation), root.network, signer)
+        for body in bodies
+    ]
+    root = replace(root, keep=build_keep_list(dict(map(_read_signers, files))))
+    trust = build_root_trust(root.network, root, "")
+    signing.files += files
+    signing.publish_if_reachable([verify_document(data, trust) for data in files])
+    signing.sign_all([root], new_signer)
+    return root
+
+
+def _read_signers(data: bytes) -> tuple[str, frozenset[str]]:
+    """Return the digest and signing keys of a verified file."""
+    envelope = parse_envelope(data, tuple(BODY_TYPES), limits.steward_bytes_max, rest=("head",))
+    return envelope.digest, frozenset(key for key, _ in envelope.signatures)

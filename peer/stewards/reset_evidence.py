@@ -1,0 +1,188 @@
+"""Collect the documents that a home has seen, and when it first saw each, for a reset.
+
+The thief may have deleted anything in the shared folder, so the steward's archive and the databases
+of the home's peers count as well. Superseded rosters are loaded only if the reset needs them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from functools import cached_property, partial
+
+from peer.core.shared_folder import call_with_timeout, open_share
+from peer.governance.authorization import summarize_documents
+from peer.stewards.audit import open_network_homes
+from peer.stewards.catalog import DocumentCatalog, build_catalog
+from peer.stewards.history import iter_packed_rosters
+from peer.stewards.keep_list import find_document, find_valid_copy
+from peer.stewards.signing import SigningSession
+from peer.storage import Home
+from soma_protocol.errors import ShareError, UsageError
+from soma_protocol.governance.documents import ROOT, ROSTER, Root
+from soma_protocol.governance.effective import StoredDocument, is_void
+from soma_protocol.governance.verify import StewardDocument
+
+
+class Evidence:
+    """The steward documents that were valid when this home saw them, and that no reset has voided.
+
+    Attributes:
+        catalog: The steward's current view.
+        documents: The available documents, by digest.
+        first_seen_ms: The local time at which each digest was first seen.
+        clusters: The clusters whose own shared folder was read.
+    """
+
+    def __init__(self, signing: SigningSession) -> None:
+        self.catalog = signing.load_catalog()
+        self.documents: dict[str, StoredDocument] = {}
+        self.clusters = {signing.identity.cluster}
+        self._signing = signing
+        self._sightings = signing.first_seen.read_all()
+        self._readers: dict[str, Callable[[], bytes]] = {}
+        self._former_trusts = self.catalog.list_former_trusts()
+        self.first_seen_ms = {digest: entry.at_ms for digest, entry in self._sightings.items()}
+        self._add_catalog(self.catalog)
+        # The catalog omits the documents of stewards who have been revoked since, maybe by a thief.
+        for digest in sorted(self._sightings.keys() - self.documents.keys()):
+            if self._sightings[digest].type != ROSTER:
+                self._add_document(find_document(self.catalog, digest, self._former_trusts))
+
+    def read(self, digest: str) -> bytes:
+        """Return the signed file of a document."""
+        return self._readers[digest]()
+
+    def add_home(self, home: Home) -> None:
+        """Add the documents of a local peer, whose database must stay open."""
+        times = home.documents.get_first_seen_times()
+        for document in summarize_documents(home):
+            if document.digest in times:  # A concurrent tick may have stored more.
+                read = partial(_read_stored, home, document.digest)
+                self._add(document, read, times[document.digest])
+
+    def add_folder(self, location: str, cluster: str) -> None:
+        """Add the documents in another cluster's shared folder, if it can be read."""
+        signing = self._signing
+        first_root = self.catalog.documents[signing.identity.network]
+        with suppress(ShareError, UsageError):
+            share = open_share(location, signing.identity.name, signing.entropy, home=signing.home)
+            build = partial(
+                build_catalog,
+                signing.archive.read_all(),
+                share,
+                first_root,
+                signing.clock.wall_ms(),
+            )
+            self._add_catalog(call_with_timeout(build, share=share))
+            self.clusters.add(cluster)
+
+    def get_generation_start_ms(self) -> int:
+        """Return the first time after this home saw the previous reset, or 0 if there was none."""
+        generation = self.catalog.trust.root.generation
+        if generation is None:
+            return 0
+        return 1 + min(
+            self.first_seen_ms[digest]
+            for digest in self.catalog.effective.roots
+            if self.documents[digest].load_body().generation == generation
+        )
+
+    def find_first_use_ms(self, keys: Collection[str]) -> int | None:
+        """Return when this home first saw a document that one of these keys signed elsewhere."""
+        signed_here = {digest for digest, entry in self._sightings.items() if entry.signed_here}
+        start_ms = self.get_generation_start_ms()
+        return min(
+            (
+                self.first_seen_ms[digest]
+                for digest, entry in (self._sightings | self.documents).items()
+                if not entry.keys.isdisjoint(keys)
+                and digest not in signed_here
+                and (entry.type != ROOT or entry.keys.issubset(keys))
+                and not self.is_reviewed(digest)
+                and (digest in self.documents or self.first_seen_ms[digest] >= start_ms)
+            ),
+            default=None,
+        )
+
+    def is_reviewed(self, digest: str) -> bool:
+        """Return whether a document is the first root, or was settled by the previous reset."""
+        return digest in self._reviewed
+
+    @cached_property
+    def _reviewed(self) -> frozenset[str]:
+        digests = set()
+        for digest in self.catalog.effective.roots:
+            root = self.catalog.documents[digest].body
+            assert isinstance(root, Root)
+            digests.add(digest)
+            if root.generation == self.catalog.trust.root.generation:
+                digests.update(entry.hash for entry in root.keep or ())
+                break
+        return frozenset(digests)
+
+    def recover_rosters(self, cut_ms: int) -> None:
+        """Add each cluster's last roster before a time, which may have left the shared folder."""
+        recovered = set()
+        for digest, entry in sorted(self._sightings.items(), key=lambda pair: -pair[1].number):
+            series = (entry.scope, entry.keys)
+            if entry.type != ROSTER or series in recovered or self.first_seen_ms[digest] >= cut_ms:
+                continue
+            if digest not in self.documents and entry.at_ms >= self.get_generation_start_ms() - 1:
+                signing = self._signing
+                packed = iter_packed_rosters(
+                    signing.archive, signing.share, entry.scope, entry.number
+                )
+                with suppress(ShareError):
+                    self._add_document(
+                        find_document(self.catalog, digest, self._former_trusts)
+                        or find_valid_copy(packed, digest, self._former_trusts)
+                    )
+            if digest in self.documents:
+                recovered.add(series)
+
+    def _add_catalog(self, catalog: DocumentCatalog) -> None:
+        now_ms = self._signing.clock.wall_ms()
+        for document in catalog.list_confirmed():
+            file = catalog.documents.get_entry(document.digest).file
+            self._add(document, partial(catalog.cache.read, file.key), now_ms)
+
+    def _add_document(self, document: StewardDocument | None) -> None:
+        if document is not None:
+            summary = StoredDocument(
+                document.type,
+                document.scope,
+                document.number,
+                document.digest,
+                document.keys,
+                lambda: document.body,
+            )
+            self._add(summary, lambda: document.data, self.first_seen_ms[document.digest])
+
+    def _add(self, document: StoredDocument, read: Callable[[], bytes], seen_ms: int) -> None:
+        digest = document.digest
+        self.first_seen_ms[digest] = min(seen_ms, self.first_seen_ms.get(digest, seen_ms))
+        is_rival_root = document.type == ROOT and digest not in self.catalog.effective.roots
+        if digest in self.documents or is_rival_root:
+            return
+        if self.is_reviewed(digest) or not is_void(document, self.catalog.trust):
+            self.documents[digest] = document
+            self._readers[digest] = read
+
+
+def _read_stored(home: Home, digest: str) -> bytes:
+    stored = home.documents.get(digest)
+    assert stored is not None
+    return stored.data
+
+
+@contextmanager
+def collect_evidence(signing: SigningSession) -> Iterator[Evidence]:
+    """Yield everything that a steward and the peers in the same home have seen."""
+    evidence = Evidence(signing)
+    with open_network_homes(signing.home, signing.identity.network) as homes:
+        for home, identity in homes:
+            evidence.add_home(home)
+            if identity.cluster not in evidence.clusters:
+                evidence.add_folder(identity.share, identity.cluster)
+        yield evidence
