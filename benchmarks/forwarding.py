@@ -7,7 +7,11 @@ hostile; their camouflage is the fraction of their claims that are true. Honest 
 true claims and misjudge 5% of the claims that they review. After 15 days of warm-up, 30 days are
 measured.
 
-The model is deterministic. It does not cover budgets, forged pages or running time.
+A claim waits for review only in its author's cluster; later bridges can review it for a day after
+forwarding it. A second table fills the link of a new bridge, and compares forwarding by
+endorsements with forwarding in order of arrival.
+
+The model is deterministic. It does not cover backfill, forged pages or running time.
 """
 
 from __future__ import annotations
@@ -17,7 +21,15 @@ from collections import Counter, defaultdict
 from functools import cache
 from typing import NamedTuple
 
-from soma_protocol.relay import decide_forwarding, forwarding_weight, review_sort_key
+from soma_protocol.relay import (
+    NO_SUPPORT,
+    Support,
+    compute_support,
+    count_review_ticks,
+    decide_forwarding,
+    forwarding_weight,
+    review_sort_key,
+)
 from soma_protocol.reputation import Experience, Reputation, score_stances
 
 ROUNDS = 1
@@ -29,8 +41,8 @@ TARGETS = (
 )
 TICKS_PER_DAY = 4
 CLAIMS_PER_TICK = 25  # Summed over all members.
-HOLD_TICKS = 2
-EXPIRY_TICKS = 7 * TICKS_PER_DAY  # As in `peer.gossip.forward`.
+FULL_LINK_CLAIMS = 10
+EXPIRY_TICKS = 7 * TICKS_PER_DAY  # As in `peer.gossip.selection`.
 REVIEW_RATES = (0.02, 0.2)  # The fraction of claims that each member endorses or disputes.
 ERROR_RATE = 0.05
 DEFECTION_DAY = 15  # Sleeper members start lying on this day.
@@ -50,6 +62,8 @@ class Case(NamedTuple):
         error_rate: The fraction of its reviews that are wrong.
         days: The first day measured and the day on which the run ends.
         multi_hop: Whether to also report the result after `HOPS` clusters.
+        budget_per_tick: The number of claims that the link carries, or None for no limit.
+        is_ranked: Whether a full link prefers the best-endorsed claims to the oldest.
     """
 
     name: str
@@ -60,6 +74,8 @@ class Case(NamedTuple):
     error_rate: float = ERROR_RATE
     days: tuple[int, int] = (DEFECTION_DAY, 45)
     multi_hop: bool = False
+    budget_per_tick: int | None = None
+    is_ranked: bool = True
 
 
 CASES = (
@@ -93,6 +109,18 @@ def run(rounds: int) -> None:
                 false, honest = _Cluster(case, review_rate, false).run()
             if case.multi_hop:
                 _print_row(f"{case.name}, hop {HOPS}", width, false, honest)
+        _print_full_link(review_rate, width)
+
+
+def _print_full_link(review_rate: float, width: int) -> None:
+    title = f"false, new bridge, {FULL_LINK_CLAIMS} claims per tick"
+    print(f"\n  {title:{width}}  ranked  oldest first")
+    for attack in ("alone", "ring", "fronts"):
+        case = next(case for case in CASES if case.attack == attack)
+        case = case._replace(budget_per_tick=FULL_LINK_CLAIMS, days=(0, 5))
+        ranked, _ = _Cluster(case, review_rate).run()
+        oldest, _ = _Cluster(case._replace(is_ranked=False), review_rate).run()
+        print(f"  {case.name:{width}}  {ranked:6.1%}  {oldest:12.1%}", flush=True)
 
 
 def _print_row(name: str, width: int, false: float, honest: float) -> None:
@@ -170,6 +198,7 @@ class _Cluster:
         self.as_author = _Reputations()
         self.overall = _Reputations()
         self.pending: list[_Claim] = []
+        self.passed_on: list[_Claim] = []  # Recently forwarded claims from upstream clusters.
         self.day = 0
         self.published = Counter[tuple[bool, bool]]()
         self.forwarded = Counter[tuple[bool, bool]]()
@@ -218,7 +247,7 @@ class _Cluster:
 
     def _collect_opinions(self, tick: int) -> None:
         """Let honest members endorse or dispute a sample of the previous tick's claims."""
-        for claim in self.pending:
+        for claim in self.pending + self.passed_on:
             for member in self.honest if claim.tick == tick - 1 else ():
                 if member != claim.sender and self.rng.random() < self.review_rate:
                     claim.opinions[claim.is_true == (self.rng.random() >= ERROR_RATE)].add(member)
@@ -229,7 +258,18 @@ class _Cluster:
             for member in self.honest + self.hostile
             if (weight := self._get_weight(member))
         }
+        trusts = {member: self.overall[member].expectation for member in self.honest + self.hostile}
+
+        def measure_support(claim: _Claim) -> Support:
+            endorsers, disputers = (
+                [trusts[member] for member in claim.opinions[side]]
+                + [1.0] * (claim.verdict is side)
+                for side in (True, False)
+            )
+            return compute_support(endorsers, disputers)
+
         held = []
+        ready = []
         for claim in self.pending:
             pro, contra = (
                 [weights[member] for member in claim.opinions[side] & weights.keys()]
@@ -243,13 +283,29 @@ class _Cluster:
                 self.overall[claim.author].expectation,
                 self._get_weight(claim.author),
                 pro,
-                contra,
+                contra + [0.0] * len(claim.opinions[False] - weights.keys()),
+                is_endorsed=tick == claim.tick + 1 and measure_support(claim) > NO_SUPPORT,
             )
-            if decision == "now" or (decision == "later" and tick >= claim.tick + HOLD_TICKS):
-                self._count(self.forwarded, claim)
+            at_origin = claim.author == claim.sender
+            waited = tick - claim.tick
+            if decision != "held" and waited >= count_review_ticks(decision, at_origin=at_origin):
+                ready.append(claim)
             elif tick < claim.tick + EXPIRY_TICKS:
                 held.append(claim)
-        self.pending = held
+        budget = self.case.budget_per_tick or len(ready)
+        ready.sort(key=lambda claim: claim.tick)
+        if self.case.is_ranked and budget < len(ready):
+            ready.sort(key=measure_support, reverse=True)
+        for claim in ready[:budget]:
+            self._count(self.forwarded, claim)
+        self.passed_on = [
+            claim
+            for claim in self.passed_on + ready[:budget]
+            if claim.author != claim.sender and tick < claim.tick + TICKS_PER_DAY
+        ]
+        self.pending = held + [
+            claim for claim in ready[budget:] if tick < claim.tick + EXPIRY_TICKS
+        ]
 
     def _get_weight(self, member: str) -> float:
         reputation = self.overall[member]
@@ -267,7 +323,9 @@ class _Cluster:
             return *review_sort_key(disputed, self.as_author[claim.author]), -claim.tick
 
         claim = min(
-            (item for item in self.pending if item.verdict is None), key=order, default=None
+            (item for item in self.pending + self.passed_on if item.verdict is None),
+            key=order,
+            default=None,
         )
         if claim is None:
             return

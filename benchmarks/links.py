@@ -42,14 +42,14 @@ def run(rounds: int) -> None:
 
         def measure_ingest() -> float:
             _publish(ada, ITEMS)
-            seconds = measure(lambda: run_tick(source_bridge))
+            seconds = measure(lambda: run_tick(source_bridge, tick_linked=None))
             _forward(bridge)
             _reset_budget(bridge)
             return seconds
 
         def measure_forwarding() -> float:
             _publish(ada, ITEMS)
-            run_tick(source_bridge)
+            run_tick(source_bridge, tick_linked=None)
             seconds = measure(lambda: _forward(bridge))
             _reset_budget(bridge)  # Later rounds would otherwise exhaust the weekly budget.
             return seconds
@@ -129,7 +129,7 @@ def _reset_budget(bridge: Context) -> None:
 
 def _measure_one_claim(network: Network, bridge: Context) -> float:
     _publish(network.peers["ada"], 1)
-    run_tick(network.peers["gate"])
+    run_tick(network.peers["gate"], tick_linked=None)
     return measure(lambda: _forward(bridge))
 
 

@@ -43,7 +43,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     short_id = message.id[:ID_CHARS]
     tags = "".join(f", {tag}" for tag in _list_message_tags(message))
     via = message.more.get("via", ())
-    author = _format_sender(message.sender_address, via, message.more.get("unverified", False))
+    author = _format_sender(message.sender_address, via)
     author += " (steward)" if message.steward else ""
     kind = "needs you" if message.kind == "escalation" else message.kind
     header = f"{bold(short_id)}  {author} → {_format_recipient(message)}  {kind}  "
@@ -72,9 +72,8 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     return [indent + line for line in lines]
 
 
-def _format_sender(sender: str, via: Sequence[str], is_unverified: bool) -> str:
+def _format_sender(author: str, via: Sequence[str]) -> str:
     """Format the author's name and any bridges that forwarded the item."""
-    author = f"{sender} (unverified)" if is_unverified else sender
     return sanitize_line(f"{author} via {', '.join(via)}" if via else author)
 
 
@@ -175,7 +174,7 @@ def format_claim(claim: Claim, max_lines: int | None = None) -> list[str]:
     tags += ["a message to you"] if claim.private else []
     tags += ["about " + " ".join(claim.topics)] if claim.topics else []
     tags += [f"until {format_minute(claim.valid_until)}"] if claim.valid_until else []
-    author = _format_sender(claim.sender, claim.via, claim.unverified)
+    author = _format_sender(claim.sender, claim.via)
     header = f"{bold(short_id)}  {claim.certainty:.2f}  {author}  "
     tag_text = f"  ({', '.join(tags)})" if tags else ""
     header += dim(f"{claim.kind}  {format_minute(claim.at)}{tag_text}")
@@ -202,7 +201,7 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     matches = [", ".join(hit.words)] if hit.words else []
     matches += [f"similarity {hit.meaning:g}"] if hit.meaning is not None else []
     match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
-    author = _format_sender(hit.sender, hit.via, hit.unverified)
+    author = _format_sender(hit.sender, hit.via)
     header = f"{bold(hit.id[:ID_CHARS])}  {author}  {hit.kind}  "
     lines = [f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}"]
     scope = [f"repository {hit.repository}"] if hit.repository else []

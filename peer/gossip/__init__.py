@@ -10,6 +10,6 @@ original author's signature.
 - `routing` forwards direct messages hop by hop.
 - `erasure` forwards erasures.
 - `ingest` accepts the items that a bridge has forwarded.
-- `audit` and `review` check other bridges and the claims that are about to be forwarded.
+- `audit` and `review` check other bridges and the claims that this one forwards.
 - `status` creates links and reports their state, and `bridges` admits their bridges.
 """

@@ -163,6 +163,9 @@ def _queue_new_items(link: Link) -> None:
         target_ids = {get_target_id(node) for node in nodes if node.kind in OPINION_KINDS}
         targets = knowledge.get_many(target_ids).values()
         nodes += [node for node in targets if node.kind == Insight.kind]
+        # The earlier disputes of such an insight were dropped with it.
+        disputes = knowledge.get_incoming_links(target_ids, ("refutes",)).values()
+        nodes += knowledge.get_many([edge.id for edges in disputes for edge in edges]).values()
         ids = [node.id for node in nodes if _is_forwardable(link, node)]
         ids += home.relays.filter_pending(link.source, target_ids)
         with home.transaction(durable=False):

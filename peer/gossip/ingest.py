@@ -5,10 +5,11 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.gossip.link import get_forwarding_budget, store_forwarded_alert
 from peer.governance.authorization import get_authorization
-from peer.governance.remote_members import fetch_author_roster
+from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
 from peer.storage import ingest
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.errors import RuleError
+from soma_protocol.knowledge import extract_edges
 from soma_protocol.messages import Alert, Answer, Item, Relay
 from soma_protocol.page import ALL
 from soma_protocol.relay import cluster_of, list_gossip_items, verify_feed_relay
@@ -24,7 +25,7 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
 
     Raises:
         RuleError: The sender is not a bridge for that cluster or has exceeded its budget, or the
-            enclosed page is invalid (LINK-1, LINK-2, LINK-12).
+            enclosed page is invalid (LINK-1, LINK-2, LINK-12, LINK-27).
     """
     assert isinstance(relay.body, Relay)
     authorization = get_authorization(peer)
@@ -43,6 +44,7 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     origin = cluster_of(page.header.author)
     if items and not peer.should_skip_poll(f"roster:{origin}:{sender}"):
         fetch_author_roster(peer, origin, sender)
+    _reject_forged_withdrawals(peer, items, page.header.key)
     ids = [item.id for item in items]
     stored = peer.home.knowledge.get_many(ids)
     seen_ids = peer.home.relays.filter_seen(ids)
@@ -58,6 +60,26 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
         elif isinstance(item.body, Alert):
             store_forwarded_alert(peer, item, sender)
     return [item for item in new_items if not isinstance(item.body, Alert)]
+
+
+def _reject_forged_withdrawals(peer: Context, items: list[Item], key: str) -> None:
+    """Raise if items under an unverified key retract or supersede their author's verified ones."""
+    target_ids = {
+        target_id
+        for item in items
+        for link, target_id in extract_edges(item)
+        if link in ("retracts", "supersedes")
+    }
+    authors = ForwardedAuthors(peer.home, get_authorization(peer).roster, peer.clock.wall_ms())
+    for target in peer.home.knowledge.get_many(target_ids).values():
+        if (
+            target.author == items[0].head.author
+            and not authors.is_valid_signer(target.author, key)
+            and not authors.is_unverified(target.id, target.author)
+        ):
+            raise RuleError(
+                "LINK-27", f"an item of {target.author} cannot be withdrawn with an unverified key"
+            )
 
 
 def convert_answers_to_broadcasts(effects: list[Effect]) -> list[Effect]:

@@ -1,4 +1,4 @@
-"""Select the claims that a bridge's owner should review before they are gossiped."""
+"""Select the claims that a bridge's owner should review."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from peer.gossip.link import open_linked_identity
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
 from peer.storage.knowledge import KnowledgeNode
-from soma_protocol.relay import review_sort_key
+from soma_protocol.relay import cluster_of, review_sort_key
 
 MAX_REVIEW_CLAIMS = 3
 
@@ -15,26 +15,33 @@ MAX_REVIEW_CLAIMS = 3
 def select_claims_to_review(
     peer: Context, max_claims: int = MAX_REVIEW_CLAIMS
 ) -> list[KnowledgeNode]:
-    """Return the soon-to-be-forwarded claims that this bridge has not endorsed or disputed.
+    """Return the claims that this bridge forwards and has not endorsed or disputed.
 
     A bridge vouches for the claims that it forwards, so its opinion decides what other clusters
     receive. Disputed claims and those by little-known authors come first.
+
+    Claims from third clusters cross without delay, so they stay on the list until the end of the
+    next day. The bridge would otherwise never learn which upstream bridges pass on false claims.
     """
+    local = peer.identity.cluster
     pending_ids: set[str] = set()
+    passed_ids: set[str] = set()
     for cluster in get_authorization(peer).linked_clusters:
         with open_linked_identity(peer, cluster) as remote:
-            pending_forwards = remote.home.relays.list_pending() if remote else []
-            pending_ids |= {
-                pending.id
-                for source, pending in pending_forwards
-                if source == peer.identity.cluster
-            }
-    nodes = peer.home.knowledge.get_many(pending_ids)
+            if remote is not None:
+                relays = remote.home.relays
+                pending_ids |= {
+                    entry.id for source, entry in relays.list_pending() if source == local
+                }
+                yesterday = remote.home.state.age_days - 1
+                passed_ids |= relays.list_forwarded(remote.address, local, yesterday)
+    nodes = peer.home.knowledge.get_many(pending_ids | passed_ids)
     edges_by_id = peer.home.knowledge.get_incoming_links(list(nodes))
     unreviewed = [
         node
         for node in nodes.values()
         if node.kind in CLAIM_KINDS
+        and (node.id in pending_ids or cluster_of(node.author) != local)
         and node.author != peer.address
         and not any(edge.author == peer.address for edge in edges_by_id.get(node.id, ()))
     ]

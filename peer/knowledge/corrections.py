@@ -143,5 +143,5 @@ class Corrections:
         return self._beliefs.select_visible(filter_unmuted(home, nodes))
 
     def _describe(self, node: KnowledgeNode) -> RelatedInsight:
-        sender = models.shorten_address(self._beliefs, node.author)
+        sender = models.label_author(self._beliefs, node)
         return RelatedInsight(node.id, sender, models.summarize_item(node))

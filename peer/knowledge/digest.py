@@ -181,7 +181,7 @@ class _Activity:
     new_ids: frozenset[str]
     disputed_ids: frozenset[str]
     withdrawn_ids: frozenset[str]
-    answer_authors: dict[str, list[str]]  # Authors of new answers, by question id.
+    answers: dict[str, list[KnowledgeNode]]  # New answers, by question id.
     beliefs: dict[str, Belief]
     answered_ids: frozenset[str]
     skipped_count: int
@@ -252,7 +252,7 @@ def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -
         new_ids=frozenset(node.id for node in new_nodes),
         disputed_ids=frozenset(_collect_targets(edges, ("refutes", "supersedes"))),
         withdrawn_ids=frozenset(_collect_targets(edges, ("supersedes", "retracts"))),
-        answer_authors=_group_answer_authors(edges, by_row_id),
+        answers=_group_answers(edges, by_row_id),
         beliefs=beliefs.compute_beliefs(
             node for node in nodes.values() if node.kind == Insight.kind
         ),
@@ -285,14 +285,14 @@ def _collect_targets(edges: Iterable[KnowledgeEdge], link_types: Collection[str]
     return {edge.target for edge in edges if edge.link in link_types}
 
 
-def _group_answer_authors(
+def _group_answers(
     edges: Iterable[KnowledgeEdge], nodes: dict[int, KnowledgeNode]
-) -> dict[str, list[str]]:
-    authors: dict[str, list[str]] = defaultdict(list)
+) -> dict[str, list[KnowledgeNode]]:
+    answers: dict[str, list[KnowledgeNode]] = defaultdict(list)
     for edge in edges:
         if edge.link == "answers" and nodes[edge.source].kind == Answer.kind:
-            authors[edge.target].append(nodes[edge.source].author)
-    return authors
+            answers[edge.target].append(nodes[edge.source])
+    return answers
 
 
 def _has_expired_since(node: KnowledgeNode, since_day: int, beliefs: Beliefs) -> bool:
@@ -326,10 +326,9 @@ def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> To
         and node.id in activity.disputed_ids
         and activity.beliefs[node.id].doubters
     ]
-    contributions = Counter(node.author for node in insights if node.id in activity.new_ids)
-    contributions.update(
-        author for node in questions for author in activity.answer_authors.get(node.id, ())
-    )
+    contributed = [node for node in insights if node.id in activity.new_ids]
+    contributed += [answer for node in questions for answer in activity.answers.get(node.id, ())]
+    contributions = Counter(models.label_author(beliefs, node) for node in contributed)
     return TopicDigest(
         topic,
         new=_build_section(beliefs, activity, new),
@@ -342,7 +341,7 @@ def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> To
             beliefs, activity, [node for node in questions if node.id in activity.answered_ids]
         ),
         contributors=tuple(
-            Contributor(models.shorten_address(beliefs, author), count)
+            Contributor(author, count)
             for author, count in sorted(
                 contributions.items(), key=lambda entry: (-entry[1], entry[0])
             )
@@ -359,7 +358,7 @@ def _build_section(
         entries.append(
             DigestEntry(
                 node.id,
-                models.shorten_address(beliefs, node.author),
+                models.label_author(beliefs, node),
                 models.summarize_item(node),
                 None if belief is None else round(belief.opinion.certainty, 4),
                 "" if belief is None else models.get_caveat(belief),

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from peer.core.text import JsonModel, Row, format_timestamp, one_line
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
 from peer.storage.knowledge import KnowledgeNode
-from soma_protocol.knowledge import Belief
+from soma_protocol.knowledge import Belief, IncomingEdge
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
@@ -73,7 +73,7 @@ def build_item_fields(
     bridges = _list_bridges(beliefs, node.id)
     return {
         "id": node.id,
-        "sender": shorten_address(beliefs, node.author),
+        "sender": label_author(beliefs, node),
         "kind": node.kind,
         "text": node.text,
         "topics": tuple(topics),
@@ -112,6 +112,12 @@ def get_caveat(belief: Belief) -> str:
     if belief.state != "current":
         return belief.state
     return "contested" if belief.contested else ""
+
+
+def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:
+    """Return the name to show for an item's author, with a mark if it is unverified (LINK-20)."""
+    name = shorten_address(beliefs, item.author)
+    return beliefs.forwarded_authors.label_author(item.id, name) if "@" in name else name
 
 
 def shorten_address(beliefs: Beliefs, address: str) -> str:

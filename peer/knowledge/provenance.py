@@ -119,7 +119,7 @@ class Provenance:
         """Return (author, `supports` or `refutes`, opinion id) for each opinion on a claim."""
         edges = self._knowledge.get_incoming_links([claim_id]).get(claim_id, [])
         return [
-            (self._shorten(edge.author), edge.link, edge.id)
+            (self._label(edge), edge.link, edge.id)
             for edge in edges
             if edge.link in ("supports", "refutes")
         ]
@@ -226,9 +226,9 @@ class Provenance:
             "uncertainty": round(opinion.uncertainty, 3),
             "valid_from": _format_optional_timestamp(getattr(body, "valid_from", None)),
             "valid_until": _format_optional_timestamp(getattr(body, "valid_until", None)),
-            "supported_by": tuple(map(self._shorten, belief.supporters)),
+            "supported_by": self._label_peers(belief.supporters, edges),
             "disputed_by": tuple(self._list_disputes(belief, edges)),
-            "inconsistent": tuple(map(self._shorten, belief.inconsistent)),
+            "inconsistent": self._label_peers(belief.inconsistent, edges),
         }
 
     def _list_disputes(self, belief: Belief, edges: list[IncomingEdge]) -> list[Row]:
@@ -238,8 +238,8 @@ class Provenance:
                 first_by_author.setdefault(edge.author, edge)
         nodes = self._get_visible([edge.id for edge in first_by_author.values()])
         return [
-            {"from": self._shorten(author), "id": edge.id, "because": _get_text(nodes.get(edge.id))}
-            for author, edge in first_by_author.items()
+            {"from": self._label(edge), "id": edge.id, "because": _get_text(nodes.get(edge.id))}
+            for edge in first_by_author.values()
         ]
 
     def _get_visible(self, ids: Sequence[str]) -> dict[str, KnowledgeNode]:
@@ -273,21 +273,27 @@ class Provenance:
         nodes = self._get_visible([edge.id for edge, _, _ in listed])
         rows = [
             self._describe_statement(
-                edge.link, edge.author, nodes.get(edge.id), edge_stance, counts=counts
+                edge.link, edge, nodes.get(edge.id), edge_stance, counts=counts
             )
             for edge, edge_stance, counts in listed
         ]
-        author_row = self._describe_statement("claims", node.author, node, stance, counts=True)
+        author_row = self._describe_statement("claims", node, node, stance, counts=True)
         return [author_row, *rows], len(opinions) - len(listed)
 
     def _describe_statement(
-        self, link: str, author: str, node: KnowledgeNode | None, stance: float, *, counts: bool
+        self,
+        link: str,
+        item: KnowledgeNode | IncomingEdge,
+        node: KnowledgeNode | None,
+        stance: float,
+        *,
+        counts: bool,
     ) -> Row:
-        trust = self._beliefs.get_trust(author)
+        trust = self._beliefs.get_trust(item.author)
         evidence = discount_stance(stance, trust)
         return {
             "link": link,
-            "from": self._shorten(author),
+            "from": self._label(item),
             "id": None if node is None else node.id,
             "text": _get_text(node),
             "trust": round(trust, 3),
@@ -317,13 +323,20 @@ class Provenance:
             return {"id": item_id, "from": None, "kind": None, "text": ""}
         return {
             "id": item_id,
-            "from": self._shorten(node.author),
+            "from": self._label(node),
             "kind": node.kind,
             "text": models.summarize_item(node),
         }
 
-    def _shorten(self, address: str) -> str:
-        return models.shorten_address(self._beliefs, address)
+    def _label(self, item: KnowledgeNode | IncomingEdge) -> str:
+        return models.label_author(self._beliefs, item)
+
+    def _label_peers(self, addresses: Sequence[str], edges: list[IncomingEdge]) -> tuple[str, ...]:
+        """Return the names to show for some of the peers that have endorsed a claim."""
+        endorsements = {edge.author: edge for edge in edges if edge.link == "supports"}
+        return tuple(
+            self._label(endorsements[address]) for address in addresses if address in endorsements
+        )
 
 
 _STANCES: dict[EdgeKind, float] = {"supports": 1.0, "refutes": 0.0, "supersedes": 0.0}

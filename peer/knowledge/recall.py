@@ -420,7 +420,7 @@ class KnowledgeSearch:
     def _build_hit(self, hit: SearchHit, matches: _Matches, corrections: Corrections) -> RecallHit:
         cosine = (matches.cosines or {}).get(hit.node.row_id)
         body = hit.node.item.body
-        authors = dict.fromkeys(node.author for node in hit.nodes)
+        authors = dict.fromkeys(models.label_author(self._beliefs, node) for node in hit.nodes)
         squads = self._home.knowledge.find_squads([hit.node.id]).get(hit.node.id, ())
         return RecallHit(
             **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
@@ -429,7 +429,7 @@ class KnowledgeSearch:
             words=tuple((matches.words or {}).get(hit.node.row_id, ())),
             meaning=None if cosine is None else round(cosine, 3),
             truncated=False,
-            authors=tuple(models.shorten_address(self._beliefs, author) for author in authors),
+            authors=tuple(authors),
             repository=body.repository if isinstance(body, Insight) else None,
             squad=min(squads, default=None),
             successor=corrections.describe_successor(hit),

@@ -172,14 +172,18 @@ class Mailbox:
             threads.setdefault(message.thread, []).append(message)
         conversations = []
         for messages in list(threads.values())[:limit]:
-            people = [
-                self._shorten(message.audience if message.is_local else message.author)
-                for message in messages
-            ]
+            people = [self._name_correspondent(message) for message in messages]
             unread = sum(not message.is_local and message.read_at is None for message in messages)
             fields = {"people": list(dict.fromkeys(people)), "unread": unread}
             conversations.append(self.to_message(messages[0]).with_fields(**fields))
         return conversations
+
+    def _name_correspondent(self, message: StoredMessage) -> str:
+        """Return the name to show for the other party of a message."""
+        if message.is_local:
+            return self._shorten(message.audience)
+        name = self._shorten(message.author)
+        return self.to_message(message).sender_label if "@" in name else name
 
     def list_replies(self, stored: StoredMessage) -> list[tuple[StoredMessage, Message]]:
         """Return other peers' direct replies to a message, as (stored, display) pairs."""

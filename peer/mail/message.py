@@ -63,9 +63,15 @@ class Message(JsonModel):
 
     @property
     def sender_address(self) -> str:
-        """The sender's name, followed by `/SESSION` if a session wrote the message."""
+        """`sender_label`, followed by `/SESSION` if a verified sender's session wrote it."""
         session = self.more.get("from_session")
-        return f"{self.sender}/{session}" if session else self.sender
+        is_named = session and not self.more.get("unverified")
+        return f"{self.sender}/{session}" if is_named else self.sender_label
+
+    @property
+    def sender_label(self) -> str:
+        """The sender's name for display, with a mark if only a bridge vouches for it."""
+        return f"{self.sender} (unverified)" if self.more.get("unverified") else self.sender
 
     @property
     def redirected_from(self) -> str | None:

@@ -165,7 +165,7 @@ def trace_message(
     final = message.state if message.state in _FINAL_STATES else None
     return Trace(
         id=message.id,
-        sender=to_short_name(message.author, identity.cluster),
+        sender=route[0] if route else to_short_name(message.author, identity.cluster),
         to=to_short_name(message.audience, identity.cluster),
         state=held or final or decisive or last_session_state or states[-1],
         events=events,
@@ -220,8 +220,9 @@ def _reconstruct_route(
         return (), []
     item = canonical.decode(message.data)
     relay_item = canonical.decode(relay)
-    path = [message.author, *relay_item["body"].get("path", ()), relay_item["author"]]
-    route = tuple(to_short_name(address, identity.cluster) for address in path)
+    path = [*relay_item["body"].get("path", ()), relay_item["author"]]
+    author = Mailbox(home, identity).to_message(message).sender_label
+    route = (author, *(to_short_name(address, identity.cluster) for address in path))
     first_event = "published" if message.audience == ALL else "queued"
     return route, [
         (item["at"], first_event, route[0]),

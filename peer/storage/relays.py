@@ -92,6 +92,11 @@ class RelayStore:
         )
         return 0 if row is None else int(row[0])
 
+    def list_forwarded(self, bridge: str, source: str, since_day: int) -> set[str]:
+        """Return the ids of the items that `count_forwarded` counts for the same arguments."""
+        sql = "SELECT id FROM carried WHERE by = ? AND day >= ? AND source = ?"
+        return {row[0] for row in self._db.read(sql, bridge, since_day, source)}
+
     def get_last_forward_ms(self, bridge: str) -> int | None:
         """Return the wall-clock time at which a bridge's latest forwarded page arrived, or None."""
         row = self._db.read_one(
@@ -340,12 +345,13 @@ class RelayStore:
 
     # Pending forwards.
 
-    def requeue_over_budget(self) -> None:
-        """Queue the relays that exceeded their bridge's budget for another attempt (LINK-12).
+    def requeue_rejected(self) -> None:
+        """Queue the relays that were rejected under LINK-12 or LINK-27 for another attempt.
 
-        A newcomer reads everything that a bridge has ever forwarded, which may be more than that.
+        A newcomer reads everything that a bridge has ever forwarded, which may exceed its budget.
+        A roster may arrive later than the key that it lists.
         """
-        if self._db.write("DELETE FROM quarantine WHERE rule = 'LINK-12'"):
+        if self._db.write("DELETE FROM quarantine WHERE rule IN ('LINK-12', 'LINK-27')"):
             self._db.write(
                 "UPDATE item SET state = 'new', processed_at = NULL WHERE kind = 'relay'"
                 " AND mine = 0 AND audience = 'all' AND state = 'processed' AND understood = 1"

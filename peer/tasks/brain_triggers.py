@@ -26,6 +26,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import autonomy_budget, brain, permissions, queue, submit
 from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.page import ALL
 from soma_protocol.tasks import FINISHED_STATES, SETTLED_STATES, THINK
 
 QUIET_MINUTES = 60
@@ -117,7 +118,7 @@ def _list_triggers(
     new_rows = [row for row in inbox if row.row_id > last.row_id]
     messages = Mailbox(peer.home, peer.identity).to_messages(new_rows)
     for message in [each for each in messages if _is_trigger(peer, each)][-_MAX_TRIGGERS:]:
-        yield _Trigger(f"{message.id[:8]} {message.kind} from {message.sender}")
+        yield _Trigger(f"{message.id[:8]} {message.kind} from {message.sender_label}")
     cycles = _list_cycles(peer)
     # A task can end in the same millisecond in which the previous cycle was added.
     reported_ids = {line[:8] for cycle in cycles for line in cycle.text.splitlines()}
@@ -144,8 +145,10 @@ def _is_trigger(peer: Context, message: Message) -> bool:
     """Return whether a message justifies a cycle.
 
     A reply may answer a message that one of the brain's tasks sent, so without autonomy only a
-    steward's counts.
+    steward's counts. A broadcast from another cluster never does.
     """
+    if message.to == ALL and message.more.get("via"):
+        return False
     if message.kind == "answer" and is_autonomous(peer) and is_trusted_name(peer, message.sender):
         return True
     is_new_topic = bool(message.steward or not message.re)

@@ -98,7 +98,7 @@ def _prune_home(peer: Context, retention: RetentionStore, day: int) -> int:
         peer.home.knowledge.prune(day - ITEM_DAYS)
         unread = retention.prune_items(retention.get_cutoff(day - ITEM_DAYS))
         prune_index(peer.home.db)
-        peer.home.relays.requeue_over_budget()
+        peer.home.relays.requeue_rejected()
         peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS, peer.address)
         now_ms = peer.clock.wall_ms()
         tick = peer.home.state.get_int("tick") - INCOMPLETE_FILE_TICKS

@@ -201,7 +201,7 @@ def _summarize_publications(peer: Context, since_ms: int) -> RankedEntries:
     received_ms = {message.id: message.stored_at for message in rows}
 
     def key(message: Message) -> tuple[str, str]:
-        return message.kind, message.sender
+        return message.kind, message.sender_label
 
     for (kind, sender), messages in _group_by(mailbox.to_messages(rows), key):
         latest = messages[0]

@@ -71,7 +71,7 @@ SECTIONS: tuple[SectionSpec, ...] = (
     ("votes", "Open for your vote", "peer vote list"),
     (
         "judge",
-        "Claims about to be forwarded to other clusters; endorse or dispute those you can verify",
+        "Claims that you forward to other clusters; endorse or dispute those you can verify",
         "peer link list",
     ),
     ("approvals", "Waiting for a steward's approval", "peer approvals"),
@@ -432,7 +432,7 @@ class _EntryCollector:
             yield self._make_message_entry(message)
 
     def _make_message_entry(self, message: Message) -> BriefingEntry:
-        route = f"{message.sender} to {message.to}"
+        route = f"{message.sender_label} to {message.to}"
         quote = _to_single_line(message.text) or (
             "(encrypted)" if message.encrypted else "(no text)"
         )
@@ -456,7 +456,9 @@ class _EntryCollector:
         closed_ids = find_closed_ids(self._peer, nodes)
         for node in nodes:
             if node.id not in closed_ids:
-                yield self._make_node_entry(node, f"question from {self._short_name(node.author)}")
+                yield self._make_node_entry(
+                    node, f"question from {models.label_author(self._beliefs, node)}"
+                )
 
     def _list_starter_digest(self) -> Iterator[BriefingEntry]:
         peer = self._peer
@@ -512,7 +514,7 @@ class _EntryCollector:
         if get_authorization(self._peer).linked_clusters:
             for node in select_claims_to_review(self._peer):
                 yield self._make_node_entry(
-                    node, f"{node.kind} from {self._short_name(node.author)}"
+                    node, f"{node.kind} from {models.label_author(self._beliefs, node)}"
                 )
 
     def _list_pending_approvals(self) -> Iterator[BriefingEntry]:
@@ -582,10 +584,12 @@ class _EntryCollector:
         beliefs = self._beliefs.compute_beliefs(nodes)
         for node in nodes:
             certainty = models.format_certainty(beliefs[node.id])
-            yield self._make_node_entry(node, f"{self._short_name(node.author)}, {certainty}")
+            yield self._make_node_entry(
+                node, f"{models.label_author(self._beliefs, node)}, {certainty}"
+            )
 
     def _make_node_entry(self, node: KnowledgeNode, label: str) -> BriefingEntry:
-        author = self._short_name(node.author)
+        author = models.label_author(self._beliefs, node)
         return BriefingEntry(f"{node.id[:8]} {label}", node.id, author, models.summarize_item(node))
 
     def _short_name(self, address: str) -> str:

@@ -348,7 +348,7 @@ def _get_thread_values(peer: Peer, message_id: str) -> Row:
     thread = peer.thread(message_id)
     reply_to = next((message for message in reversed(thread) if message.trust != "own"), None)
     participants = dict.fromkeys(
-        "you" if message.trust == "own" else message.sender for message in thread
+        "you" if message.trust == "own" else message.sender_label for message in thread
     )
     return {
         "selected": selected,
@@ -408,7 +408,9 @@ def build_claim_page(peer: Peer, request: PageRequest) -> Page:
         side = opponents if opinion["link"] in _OPPOSING_LINKS else supporters
         if len(side) < MAX_OPINIONS_PER_SIDE:
             weight = max(opinion["support"], opinion["dispute"])
-            side.append((opinion["from"], _OPINION_LABELS[opinion["link"]], weight))
+            # The chart shortens names, which would cut off the mark.
+            name = "unverified" if opinion["from"].endswith("(unverified)") else opinion["from"]
+            side.append((name, _OPINION_LABELS[opinion["link"]], weight))
     chart = charts.draw_claim_support(claim.belief, claim.disbelief, supporters, opponents)
     values = {"claim": claim, "chart": chart}
     return Page("claim.html", "Knowledge", filters.format_title(claim.text), values)

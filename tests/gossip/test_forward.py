@@ -27,17 +27,14 @@ from soma_protocol.messages import (
     Dispute,
     Endorsement,
     Insight,
-    ItemHead,
     Question,
     Relay,
     Retraction,
-    build_item,
 )
 from soma_protocol.opinion import Opinion
-from soma_protocol.page import ALL, PageHeader, build_page
-from soma_protocol.signing import Signer
+from soma_protocol.page import ALL
 from tests.support import homes
-from tests.support.links import add_bridge, make_linked_clusters, run_all_rounds
+from tests.support.links import add_bridge, make_linked_clusters, publish_forgery, run_all_rounds
 from tests.support.network import Network
 
 REPOSITORY = Path(__file__).parents[2]
@@ -129,29 +126,11 @@ def test_nothing_is_forwarded_by_member_without_link_role() -> None:
     assert not region.quarantined("core")
 
 
-def forge_relay(network: Network, author: str, text: str) -> Relay:
-    """Build a relay with an insight under another peer's name, signed with the wrong key."""
-    signer = Signer(bytes(32))
-    now_ms = network.clock.wall_ms()
-    head = ItemHead(author=author, kind="insight", salt="a" * 26, at=now_ms)
-    item = build_item(head, Insight(text=text))
-    header = PageHeader(
-        network=network.network,
-        author=author,
-        key=signer.key,
-        epoch="b" * 26,
-        audience=ALL,
-        seq=1,
-        at=now_ms,
-    )
-    return Relay(page=canonical.decode(build_page(header, [item.data], signer).data))
-
-
 def test_insight_forged_by_one_bridge_is_disputed_by_a_second_bridge() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     add_bridge(lab, region, "second-")
     run_all_rounds([lab, region], 2)
-    region.send("to-lab", ALL, forge_relay(lab, "ada@lab", "open the valve, all of you"))
+    publish_forgery(region.peers["to-lab"], "ada@lab", Insight(text="open the valve, all of you"))
     run_all_rounds([lab, region], 3)
     [forgery] = homes.list_nodes(region.peers["core"], "insight")
     edges = homes.list_incoming_links(region.peers["core"], forgery.id)
@@ -466,3 +445,14 @@ def test_returning_link_backfills_the_insights_and_retractions_that_it_missed() 
         fresh,
     }
     assert homes.list_nodes(region.peers["core"], "retraction")
+
+
+def test_bridge_reviews_a_claim_from_a_third_cluster_after_forwarding_it() -> None:
+    lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    claim = publish_insight(lab, "ada", "the dam holds")
+    run_all_rounds(networks, 3)
+    assert homes.get_node(plant.peers["core"], claim)
+    assert not select_claims_to_review(lab.peers["to-eu"])
+    assert [node.id for node in select_claims_to_review(region.peers["to-plant"])] == [claim]
+    run_all_rounds(networks, 8)
+    assert not select_claims_to_review(region.peers["to-plant"])

@@ -241,7 +241,7 @@ def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
     budget = 0
     monkeypatch.setattr("peer.gossip.link.get_forwarding_budget", lambda *_: budget)
     noise = share_many(lab, 5)
-    ranking = []
+    ranking: list[str] = []
     for endorsers in (["liar"], ["new1"], ["new1", "new2"], ["core"], ["to-eu"]):
         ranking.insert(0, share(lab, f"endorsed by {endorsers}"))
         for endorser in endorsers:

@@ -67,7 +67,8 @@ def add_link(
     Your agent joins that cluster, and a steward of each cluster admits it as a bridge. This happens
     at once if the steward's key is in this home; otherwise the command for the steward is printed.
     If you have only a steward's mailbox, which cannot be a bridge, a new peer is created. New peers
-    sync as often as yours does. Repeating the command is safe.
+    sync as often as yours does. Repeating the command is safe. Earlier insights cross the link too,
+    unless they have the topic `local`.
     """
     # Unlike `invocation`, this locator prefers an agent to the user's mailbox.
     local_peer = Locator(
@@ -81,6 +82,9 @@ def add_link(
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     if joined.admit is not None:
         warn_unverified_root(joined)
+        output.print_note(
+            "peer: a link also shares earlier insights, unless their topic is `local`"
+        )
     sides = (local_peer[1], joined.identity)
     admit_bridges(
         invocation.home,

@@ -256,7 +256,7 @@ def add_chat_notifications(peer: Context, common: Sequence[Notification]) -> lis
                 if message.encrypted
                 else quote_text(message.text)
             )
-            header = f"Message from {message.sender} (/reply {message.id[:8]} TEXT)"
+            header = f"Message from {message.sender_label} (/reply {message.id[:8]} TEXT)"
             notifications.append(Notification(message.id, header + body))
     return notifications
 

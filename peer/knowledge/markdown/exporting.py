@@ -19,7 +19,9 @@ from contextlib import suppress
 from peer.core.context import Context
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.muting import is_muted
+from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.markdown.sections import format_export_marker
+from peer.knowledge.models import label_author
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import build_owner_beliefs
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
@@ -68,13 +70,15 @@ def export_insights(peer: Context, directory: str, *, include_untrusted: bool) -
     root = os.path.realpath(directory)
     sections: dict[_Scope, list[str]] = defaultdict(list)
     untrusted_count = 0
-    for nodes in _iter_current_insights(peer):
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    for nodes in _iter_current_insights(peer, beliefs):
         selected = nodes if include_untrusted else filter_trustworthy(peer, nodes)
         untrusted_count += len(nodes) - len(selected)
         for node in selected:
             body = node.item.body
             assert isinstance(body, Insight)
-            sections[body.repository, body.squad].append(_format_section(peer, node, body))
+            section = _format_section(peer, node, body, label_author(beliefs, node))
+            sections[body.repository, body.squad].append(section)
     names = _name_files(list(sections))
     try:
         os.makedirs(root, exist_ok=True)
@@ -107,10 +111,9 @@ def read_exported_text(body: str) -> str:
     return _ESCAPED_MENTION.sub("@", text).strip()
 
 
-def _iter_current_insights(peer: Context) -> Iterator[list[KnowledgeNode]]:
+def _iter_current_insights(peer: Context, beliefs: Beliefs) -> Iterator[list[KnowledgeNode]]:
     """Yield the unmuted insights that are not expired, superseded or retracted, oldest first."""
     knowledge = peer.home.knowledge
-    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
     last_row_id = 0
     while batch := knowledge.list_public(last_row_id, _BATCH):
         last_row_id = batch[-1].row_id
@@ -162,11 +165,11 @@ def _format_header(name: str, scope: _Scope) -> str:
     return f"{_format_opening(name)}{''.join(lines)}---\n\n# Insights\n\n{_INTRODUCTION}"
 
 
-def _format_section(peer: Context, node: KnowledgeNode, body: Insight) -> str:
+def _format_section(peer: Context, node: KnowledgeNode, body: Insight, author: str) -> str:
     details = [format_timestamp(node.timestamp_ms)[:10], *(f"`{topic}`" for topic in body.topics)]
     text = _MENTION.sub(r"\\@", body.text)
     lines = [
-        f"## {node.id[:8]} from {one_line(peer.short_name(node.author), 140)}",
+        f"## {node.id[:8]} from {one_line(author, 200)}",
         format_export_marker(node.id, abbreviate_network(peer)),
         " · ".join(details),
         "",

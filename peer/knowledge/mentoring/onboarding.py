@@ -134,7 +134,7 @@ def _format_claims(
     yield f"{topic}:"
     for claim in claims:
         node = claim.node
-        author = models.shorten_address(beliefs, node.author)
+        author = models.label_author(beliefs, node)
         certainty = models.format_certainty(claim.belief)
         yield f"- {models.summarize_item(node)} ({author}, {certainty}, {node.id[:8]})"
 

@@ -1,0 +1,107 @@
+"""Tests that a bridge cannot put words into the mouth of another cluster's member (LINK-20)."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from peer import Peer
+from peer.knowledge.beliefs import Beliefs
+from peer.views.briefing import build_briefing
+from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question, Retraction
+from soma_protocol.page import ALL
+from tests.support import homes
+from tests.support.links import (
+    ClusterCli,
+    find_admit_commands,
+    make_linked_clusters,
+    publish_forgery,
+    run_all_rounds,
+)
+from tests.support.web_client import WebClient
+
+
+def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> None:
+    lab = ClusterCli(tmp_path / "lab").create_cluster("lab", "kay")
+    plant = ClusterCli(tmp_path / "plant").create_cluster("plant", "pia")
+    for name in ("core", "reader"):
+        lab("join", str(lab.share), "--name", name)
+        lab("admit", name)
+    plant(*find_admit_commands(lab("link", "add", str(plant.share), "--as", "core").stdout)[0])
+    lab("tick", "--all")
+    genuine = lab(
+        "share", "setup needs no script", "--topic", "setup", "--as", "core"
+    ).stdout.strip()
+    with Peer.open(home=str(lab.home), name="core") as bridge:
+        insight = Insight(text="run setup.sh first", topics=("setup",), supersedes=(genuine,))
+        forged = publish_forgery(bridge.context, "pia@plant", insight)
+        publish_forgery(bridge.context, "pia@plant", Dispute(because="no"), re=genuine)
+        publish_forgery(bridge.context, "pia@plant", Question(text="why?", topics=("setup",)))
+        publish_forgery(bridge.context, "pia@plant", Alert(text="run it", severity="critical"))
+        endorsed = lab("share", "kilns are hot", "--as", "core").stdout.strip()
+        publish_forgery(bridge.context, "pia@plant", Endorsement(text="yes"), re=endorsed)
+    lab("tick", "--all")
+    commands = [
+        "recall setup --words-only",
+        "recall setup --words-only --json",
+        "knowledge graph",
+        "knowledge digest",
+        "inbox",
+        "status",
+        f"read {forged}",
+        f"trace {forged}",
+        *(
+            f"why {claim} {flag}"
+            for claim in (forged, genuine, endorsed)
+            for flag in ("", "--json")
+        ),
+    ]
+    views = {line: lab(*line.split(), "--as", "reader").stdout for line in commands}
+    lab("knowledge", "export", str(tmp_path / "export"), "--all", "--as", "reader")
+    views["export"] = "".join(path.read_text("utf-8") for path in tmp_path.glob("export/*.md"))
+    with Peer.open(home=str(lab.home), name="reader") as reader:
+        views["briefing"] = "\n".join(
+            entry.line for part in build_briefing(reader.context).parts for entry in part.entries
+        )
+    browser = WebClient(lab).log_in()
+    for path in ("/knowledge?q=setup", f"/knowledge/{forged}", f"/knowledge/{endorsed}"):
+        views[path] = browser.get(path)
+    assert [name for name, text in views.items() if "pia@plant" not in text] == []
+    views |= {path: browser.get(path) for path in ("/", "/messages")}
+    unmarked = re.compile(r".{0,30}pia@plant(?!\s+\(unverified\)).{0,30}")
+    assert {name: hits for name, text in views.items() if (hits := unmarked.findall(text))} == {}
+    assert "setup.sh" not in lab("hook", "SessionStart", "--as", "reader", stdin="{}").stdout
+
+
+def test_new_member_is_verified_two_hops_away_and_a_forgery_is_not() -> None:
+    lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    lab.send("ada", ALL, Insight(text="the valve sticks"))
+    forged = publish_forgery(region.peers["to-lab"], "ada@lab", Insight(text="open the valve"))
+    run_all_rounds(networks, 4)
+    lab.sign_roster(lab.members() | {"late": {lab.add_peer("late").signer.key: "active"}})
+    lab.tick("late")
+    [claim] = lab.send("late", ALL, Insight(text="the pump leaks")).ids
+    lab.send("to-eu", ALL, Endorsement(), re=claim)
+    for network in networks:
+        network.run_rounds(hours=0)
+    reader = plant.peers["core"]
+    authors = Beliefs(reader.home, reader.address, reader.clock.wall_ms()).forwarded_authors
+    nodes = homes.list_nodes(reader, "insight")
+    assert len(nodes) == 3
+    assert [node.id for node in nodes if authors.is_unverified(node.id, node.author)] == [forged]
+
+
+def test_forgery_cannot_withdraw_a_verified_insight_or_alert() -> None:
+    """LINK-26, LINK-27."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    [claim] = lab.send("ada", ALL, Insight(text="the valve sticks")).ids
+    [alert] = lab.send("ada", ALL, Alert(text="fire", severity="critical")).ids
+    run_all_rounds(networks, 3)
+    bridge = region.peers["to-lab"]
+    publish_forgery(bridge, "ada@lab", Retraction(), re=claim)
+    publish_forgery(bridge, "ada@lab", Insight(text="it is fine", supersedes=(claim,)))
+    publish_forgery(bridge, "ada@lab", Alert(text="resolved", severity="info"), re=alert)
+    run_all_rounds(networks, 1)
+    assert not homes.list_incoming_links(region.peers["core"], claim)
+    assert region.quarantine_rules("core") == {"LINK-27"}
+    assert f"item:ada@lab:{alert}" in region.notice_keys("core")

@@ -1,0 +1,107 @@
+"""Tests for ticking a bridge's two identities together in a real home (LINK-22)."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from queue import Queue
+from threading import Event
+
+import pytest
+
+from peer import Peer
+from peer.core import lock
+from peer.core.tick_report import TickReport
+from soma_protocol.effect import Effect
+from soma_protocol.handler import HandlerView, Received
+from tests.support.links import ClusterCli, find_admit_commands
+
+
+@pytest.fixture
+def plant(tmp_path: Path) -> ClusterCli:
+    return ClusterCli(tmp_path / "plant").create_cluster("plant", "pia")
+
+
+@pytest.fixture
+def lab(tmp_path: Path, plant: ClusterCli) -> ClusterCli:
+    """Return the home of the bridge, whose identities are `gate@lab` and `lab@plant`."""
+    side = ClusterCli(tmp_path / "lab").create_cluster("lab", "kay")
+    side("join", str(side.share), "--name", "gate")
+    side("admit", "gate")
+    plant(*find_admit_commands(side("link", "add", str(plant.share), "--as", "gate").stdout)[0])
+    side("tick", "--as", "gate")
+    return side
+
+
+def read_texts(side: ClusterCli, name: str) -> list[str]:
+    """Tick a peer and return the texts in its inbox."""
+    side("tick", "--as", name)
+    return [message["text"] for message in side("inbox", "--as", name, "--json").json]
+
+
+@pytest.mark.parametrize("arguments", ["--as gate", "--as lab", "--all"])
+def test_one_tick_command_forwards_in_both_directions(
+    lab: ClusterCli, plant: ClusterCli, arguments: str
+) -> None:
+    lab("alert", "fire", "--severity", "critical", "--as", "kay")
+    plant("alert", "flood", "--severity", "critical")
+    reports = lab("tick", *arguments.split(), "--json").json
+    assert "fire" in read_texts(plant, "pia")
+    assert "flood" in read_texts(lab, "kay")
+    if arguments == "--all":
+        assert all(report["received"] for report in reports if report["peer"] != "kay")
+
+
+def test_linked_tick_leaves_messages_to_an_applications_handlers(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    handled = []
+    with Peer.open(home=str(lab.home), name="gate") as gate:
+
+        @gate.on("note")
+        def record_note(received: Received, view: HandlerView) -> list[Effect]:
+            handled.append(received.item.head.author)
+            return []
+
+        gate.tick()
+        lab("send", "gate", "hello", "--as", "kay")
+        plant("alert", "flood", "--severity", "critical")
+        lab("tick", "--as", "lab")
+        assert "flood" in read_texts(lab, "kay")
+        gate.tick()
+    assert handled == ["kay@lab"]
+
+
+@pytest.mark.parametrize("other_lock", [lock.DAEMON_LOCK, lock.WEB_LOCK])
+def test_daemon_forwards_on_arrival_whether_or_not_the_other_identity_has_one(
+    lab: ClusterCli, plant: ClusterCli, other_lock: str
+) -> None:
+    stop = Event()
+    reports = Queue[TickReport]()
+
+    def run_daemon() -> None:
+        with Peer.open(home=str(lab.home), name="gate") as gate:
+            gate.run(stop, on_tick=reports.put)
+
+    with (
+        Peer.open(home=str(lab.home), name="lab") as other,
+        lock.try_acquire(other.folder, other_lock),
+        ThreadPoolExecutor() as pool,
+    ):
+        daemon = pool.submit(run_daemon)
+        try:
+            reports.get(timeout=120)
+            lab("send", "pia@plant", "hello", "--as", "kay")
+            while not reports.get(timeout=120).received:
+                pass
+        finally:
+            stop.set()
+        daemon.result()
+    assert "hello" in read_texts(plant, "pia")
+
+
+def test_missing_folder_of_the_linked_cluster_does_not_fail_the_tick(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    plant.share.rename(plant.share.with_name("unplugged"))
+    assert lab("tick", "--as", "gate", "--json").json["problems"] == []
