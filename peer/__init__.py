@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from peer.views.activity import ActivityEntry as ActivityEntry
     from peer.views.autonomy import AutonomyStatus as AutonomyStatus
     from peer.views.briefing import Briefing as Briefing
+    from peer.views.clusters import ClusterReport as ClusterReport
     from peer.views.models import Approval as Approval
     from peer.views.models import Goal as Goal
     from peer.views.models import Neighbour as Neighbour
@@ -73,6 +74,7 @@ _MODULES = {
     "peer.mail.message": ("Message",),
     "peer.views.autonomy": ("AutonomyStatus",),
     "peer.views.briefing": ("Briefing",),
+    "peer.views.clusters": ("ClusterReport",),
     "peer.views.models": ("Approval", "Goal", "Neighbour", "Session", "Status", "Task"),
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),

@@ -24,6 +24,7 @@ import os
 from typing import TYPE_CHECKING, Self
 
 from peer.api.autonomy import AutonomyApi
+from peer.api.clusters import ClustersApi
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
 from peer.api.merging import MergingApi
@@ -36,7 +37,16 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, AutonomyApi, SpendingApi):
+class Peer(
+    OutboxApi,
+    InboxApi,
+    KnowledgeApi,
+    ReputationApi,
+    MergingApi,
+    AutonomyApi,
+    SpendingApi,
+    ClustersApi,
+):
     """A local identity that sends and receives messages, shares knowledge and runs tasks.
 
     Attributes:

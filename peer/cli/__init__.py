@@ -31,6 +31,7 @@ COMMANDS = {
         "rekey": "Request a new key for a peer",
         "leave": "Leave the network",
         "link": "Link two clusters, so they exchange knowledge and messages",
+        "clusters": "Show the health, alerts and spending of linked clusters",
         "connect": "Connect Claude Code, Codex or another agent",
         "doctor": "Check the folder, keys, database and clock; suggest fixes",
         "repair": "Recover a peer whose home was damaged or restored",

@@ -19,12 +19,17 @@ from peer.delivery.verify_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
 from peer.governance.authorization import Authorization
 from peer.sessions.announcements import store_remote_sessions
+from peer.storage.key_value import (
+    ANNOUNCED_BUNDLE_PREFIX,
+    CONFIRMED_ORDERS_PREFIX,
+    VOTING_BUNDLE_PREFIX,
+)
 from peer.storage.neighbours import Neighbour
 from peer.storage.quarantine import to_rule_violation
 from soma_protocol import canonical, wire
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness, update_mean_interval
-from soma_protocol.governance.documents import Member
+from soma_protocol.governance.documents import ORDER, Member
 from soma_protocol.page import ALL, Stream
 from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_registry import layout, peer_folder
@@ -76,6 +81,7 @@ def read_member_heartbeats(
                     )
             elif isinstance(data, ShareError) and not isinstance(data, MissingError):
                 _report_unreadable(peer, member.name, data, report)
+        _store_cluster_reports(peer, authorization, heartbeats)
         unknown = withheld.find_unknown_heads(
             peer, [*chain.from_iterable(map(_get_heads, heartbeats))]
         )
@@ -87,6 +93,37 @@ def read_member_heartbeats(
         with peer.home.transaction(durable=False):
             peer.home.neighbours.put(changed)
     return [neighbour.name for neighbour in changed]
+
+
+def _store_cluster_reports(
+    peer: Context, authorization: Authorization, heartbeats: list[Heartbeat]
+) -> None:
+    """Record the bridges' announced summaries and, in a linked cluster, the members' orders."""
+    state = peer.home.state
+    is_linked = authorization.linked_clusters or (
+        authorization.roster and authorization.roster.linked
+    )
+    for heartbeat in heartbeats:
+        bundle = heartbeat.summaries
+        values = {}
+        if bundle is not None:
+            values[ANNOUNCED_BUNDLE_PREFIX] = bundle.hash
+            values[VOTING_BUNDLE_PREFIX] = "1" if bundle.votes else ""
+        if is_linked:
+            values[CONFIRMED_ORDERS_PREFIX] = " ".join(_list_announced_orders(heartbeat))
+        for prefix, value in values.items():
+            name = peer.short_name(heartbeat.author)
+            if value and value != state.get_text(prefix + name):
+                state.put(prefix + name, value)
+            elif not value and name in state.list_suffixes(prefix):
+                state.delete(prefix + name)
+
+
+def _list_announced_orders(heartbeat: Heartbeat) -> list[str]:
+    """Return the distinct digests of the orders that a heartbeat's author claims to have."""
+    heads = [head.get("signed") for head in heartbeat.heads]
+    orders = [head for head in heads if isinstance(head, dict) and head.get("of") == ORDER]
+    return sorted({str(head.get("hash"))[:64] for head in orders})
 
 
 def _fetch_changed_heartbeats(

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from peer.core.context import Context
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.delivery.announced_tasks import is_announcing
+from peer.governance.authorization import get_authorization
 from peer.storage.neighbours import Neighbour
 from peer.storage.spending import Usage
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
@@ -209,3 +210,21 @@ def expand_report(report: Spending, since_ms: int, shift_ms: int = 0) -> Iterabl
                 is_private=bool(group.private),
             )
         yield usage
+
+
+def is_report_valid(peer: Context, name: str) -> bool:
+    """Return whether a neighbour is a member, and its stored report has no revoked signer."""
+    member = get_authorization(peer).find_member(name)
+    if member is None or not member.active:
+        return False
+    key = get_signing_key(peer, name)
+    return not key or member.get_key_state(key) in ("active", "retired")
+
+
+def list_usage_by_member(peer: Context, since_ms: int) -> dict[str, list[Usage]]:
+    """Return the usage since a local time of the local peer and each valid reporter, by name."""
+    return {
+        name: list_remote_usage(peer, name, since_ms)
+        for name in list_reporters(peer)
+        if is_report_valid(peer, name)
+    } | {peer.name: peer.home.spending.list_local_usage(since_ms, peer.clock.wall_ms())}

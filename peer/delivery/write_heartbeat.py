@@ -11,9 +11,10 @@ from peer.delivery import announced_tasks, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
 from peer.storage import statistics
+from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
 from soma_protocol import canonical, limits, peer_documents, wire
 from soma_protocol.governance.documents import GOVERNANCE_VERSION
-from soma_protocol.peer_documents import AnnouncedSession, Capacity, FeedHead, Heartbeat
+from soma_protocol.peer_documents import AnnouncedSession, BundleHead, Capacity, FeedHead, Heartbeat
 from soma_protocol.records import replace
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
@@ -22,7 +23,17 @@ from soma_registry.interface import content_digest
 # A header takes about 600 bytes for one item and 2,000 for twenty.
 MAX_WITNESSED_PAGE_BYTES = 2_048
 # Other peers wait for changes of these fields. The others can travel with the next push.
-_URGENT_FIELDS = ("key", "epoch", "halted", "software", "feed", "mail", "heads", "work")
+_URGENT_FIELDS = (
+    "key",
+    "epoch",
+    "halted",
+    "software",
+    "feed",
+    "mail",
+    "heads",
+    "work",
+    "summaries",
+)
 _MAX_INTERVAL_RATIO = 1.25  # A peer counts as late after about 1.3 announced intervals.
 
 
@@ -162,7 +173,17 @@ def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> He
         heads=get_heartbeat_heads(peer),
         seen=_sample_witnessed_page(peer),
         work=_load_capacity(peer),
+        summaries=load_bundle_head(peer),
     )
+
+
+def load_bundle_head(peer: Context) -> BundleHead | None:
+    """Return the reference to the bundle that `peer.gossip.summaries` last wrote, if any."""
+    digest = peer.home.state.get_text(ANNOUNCED_BUNDLE_PREFIX + peer.name)
+    if digest is None:
+        return None
+    has_votes = bool(peer.home.state.get_int(VOTING_BUNDLE_PREFIX + peer.name))
+    return BundleHead(hash=digest, votes=has_votes)
 
 
 def _load_capacity(peer: Context) -> Capacity | None:

@@ -11,5 +11,6 @@ original author's signature.
 - `erasure` forwards erasures.
 - `ingest` accepts the items that a bridge has forwarded.
 - `audit` and `review` check other bridges and the claims that this one forwards.
+- `summarize` describes the local cluster, and `summaries` passes such summaries on.
 - `status` creates links and reports their state, and `bridges` admits their bridges.
 """

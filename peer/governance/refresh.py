@@ -5,8 +5,8 @@ changes nothing. An effective document that is missing from the shared folder is
 
 Two local sources are read as well. Documents that a steward signed on this machine are read from
 that steward's directory, so deleting them from the shared folder does not suppress them. Documents
-that apply to this peer are read from local peers of the network's other clusters, which is how a
-halt passes from one shared folder to the next.
+that apply to this peer, and orders for the clusters beyond it, are read from local peers of the
+network's other clusters. This is how a halt passes from one shared folder to the next.
 
 `verify_documents` is imported only when there is something new, so an idle tick does not pay for
 loading the validator.
@@ -30,10 +30,12 @@ from peer.governance.authorization import (
 )
 from peer.storage import open_home
 from peer.storage.documents import StoredDocument
+from peer.storage.key_value import ROUTES_PREFIX
 from peer.storage.paths import (
     DATABASE_FILE,
     find_local_steward_documents,
     find_sibling_identities,
+    get_folder_cluster,
     read_private,
 )
 from peer.storage.quarantine import TRUST_DEPENDENT_RULES, to_rule_violation
@@ -48,7 +50,15 @@ from soma_protocol.errors import (
     SpecialFileError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import ROOT, Order, Revocation, scope_contains
+from soma_protocol.governance.documents import (
+    DELEGATION,
+    ORDER,
+    REVOCATION,
+    ROOT,
+    Order,
+    Revocation,
+    scope_contains,
+)
 from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
 from soma_protocol.governance.trust import Trust
 from soma_protocol.records import replace
@@ -135,7 +145,8 @@ def _find_documents_in_other_home(peer: Context, folder: str) -> dict[str, Calla
         new_digests = {
             stored.digest
             for stored in home.documents.list_metadata()
-            if stored.digest not in known_digests and scope_contains(stored.scope, peer.address)
+            if stored.digest not in known_digests
+            and (scope_contains(stored.scope, peer.address) or _is_in_transit(peer, stored, folder))
         }
         sibling = replace(peer, home=home)
         new_digests -= find_orphaned_documents(sibling) if new_digests else set()
@@ -148,6 +159,26 @@ def _find_documents_in_other_home(peer: Context, folder: str) -> dict[str, Calla
                 path = layout.document_path(stored.type, stored.number, stored.digest)
                 loaders[path] = partial(bytes, stored.data)
     return loaders
+
+
+def _is_in_transit(peer: Context, stored: StoredDocument, source_folder: str) -> bool:
+    """Return whether a sibling's document is needed to halt or resume a cluster beyond this one.
+
+    Delegations and revocations travel with orders, because they decide who may sign (REGION-5).
+    """
+    if stored.type not in (ORDER, DELEGATION, REVOCATION) or "@" in stored.scope:
+        return False
+    if peer.identity.network not in peer.home.documents.get_digests():
+        return False
+    state = peer.home.state
+    roster = get_authorization(peer).roster
+    routes = [[link.cluster, link.cluster] for link in (roster and roster.linked) or ()]
+    for bridge in state.list_suffixes(ROUTES_PREFIX):
+        routes += [
+            route.split(">") for route in str(state.get_text(ROUTES_PREFIX + bridge)).split()
+        ]
+    source = get_folder_cluster(source_folder)
+    return any(link != source and scope_contains(stored.scope, cluster) for link, cluster in routes)
 
 
 def _trust_order_key(path: str) -> tuple[bool, bool, str]:

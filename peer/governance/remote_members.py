@@ -1,8 +1,8 @@
 """Track the members of other clusters, as signed by those clusters' own stewards.
 
-A bridge publishes, in its own folder, the roster of the linked cluster and of every cluster from
-which it has forwarded mail (`peer.gossip.routing`). A peer fetches a roster whenever it receives
-mail or knowledge from that cluster, and once a day after that.
+A bridge publishes, in its own folder, the roster of the linked cluster and of every cluster known
+behind it. A peer fetches a roster whenever it receives mail or knowledge from that cluster, or a
+summary that needs it, and once a day after that.
 
 A roster is published as a chain of signed documents (`soma_protocol.governance.remote_roster`), so
 the bridge need not be trusted. Stored chains are never deleted, because an older chain, or one
@@ -18,12 +18,13 @@ from peer.governance.authorization import (
     get_authorization,
     load_effective_documents,
 )
-from peer.storage.key_value import MEMBERS_SOURCE_PREFIX
+from peer.storage.key_value import MEMBERS_SOURCE_PREFIX, ROUTES_PREFIX
 from peer.storage.remote_peers import MEMBERS_PREFIX, MEMBERS_TIME_PREFIX, PUBLISHED_MEMBERS_PREFIX
-from soma_protocol import limits
+from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
 from soma_protocol.governance.documents import DELEGATION, REVOCATION, ROSTER, scope_contains
 from soma_registry import peer_folder
+from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
@@ -187,27 +188,54 @@ def publish_remote_rosters(
         remote: The bridge's identity in the linked cluster.
         direct_clusters: The clusters that this bridge links directly, which need no indirect chain.
     """
-    from soma_protocol.governance.remote_roster import build_roster_chain
-
+    state = peer.home.state
     source = remote.identity.cluster
-    today = peer.home.state.age_days
+    routes = (
+        route.split(">") for route in (state.get_text(ROUTES_PREFIX + peer.name) or "").split()
+    )
+    # Each file has one source, or two links of this bridge would overwrite each other.
+    other_routes = {
+        cluster for link, cluster in routes if link != source and link in direct_clusters
+    }
     indirect_clusters = {*remote.home.state.list_suffixes(MEMBERS_PREFIX)} - {
         *direct_clusters,
+        *other_routes,
         peer.identity.cluster,
     }
     documents = _collect_chain_documents(remote)
+    documents_digest = content_digest(b"".join(documents))
+    publications = {}
     for cluster in (source, *sorted(indirect_clusters)):
         onward_chain = (
             None if cluster == source else remote.home.state.get_bytes(MEMBERS_PREFIX + cluster)
         )
-        data = build_roster_chain(source, documents, onward_chain)
-        publication = f"{content_digest(data).hex()} {today} {peer.identity.share}"
-        if len(data) <= limits.steward_bytes_max and (
-            peer.home.state.get_text(PUBLISHED_MEMBERS_PREFIX + cluster) != publication
-        ):
-            peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
+        digest = content_digest(documents_digest + (onward_chain or b""))
+        publication = f"{digest.hex()} {state.age_days} {peer.identity.share}"
+        key = f"{PUBLISHED_MEMBERS_PREFIX}{cluster} {source}"
+        if state.get_text(key) != publication:
+            _write_chain(peer, cluster, source, documents, onward_chain)
+            publications[key] = publication
+
+    def record_outcome(is_durable: bool) -> None:
+        if is_durable:
             with peer.home.transaction(durable=False):
-                peer.home.state.put(PUBLISHED_MEMBERS_PREFIX + cluster, publication)
+                state.put_all(publications)
+
+    if publications:
+        get_batching(peer.share).after_batch(record_outcome)
+
+
+def _write_chain(
+    peer: Context, cluster: str, source: str, documents: list[bytes], onward_chain: bytes | None
+) -> None:
+    """Publish a cluster's chain, unless it is too large or leads back through the local cluster."""
+    from soma_protocol.governance.remote_roster import build_roster_chain
+
+    proofs = canonical.decode(onward_chain)["clusters"] if onward_chain else ()
+    if all(proof["cluster"] != peer.identity.cluster for proof in proofs):
+        data = build_roster_chain(source, documents, onward_chain)
+        if len(data) <= limits.steward_bytes_max:
+            peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
 
 
 def _collect_chain_documents(peer: Context) -> list[bytes]:

@@ -437,9 +437,11 @@ def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
         label = f"the peers of {votable.cluster} may vote on {votable.key}"
         voters = frozenset((votable.roster,))
         key = ("votable", votable.cluster, votable.key)
-        yield Statement(
-            key, label, f"the voters are the members of roster version {votable.roster}", voters
-        )
+        detail = f"the voters are the members of roster version {votable.roster}"
+        if votable.regional:
+            label = f"the region {votable.cluster} may vote on {votable.key}"
+            detail = "each of its linked clusters has one vote"
+        yield Statement(key, label, detail, voters)
 
 
 def _describe_unknown_verdict(rule: Rule) -> str:

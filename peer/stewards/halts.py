@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import chain
+
 from peer.stewards.signing import SigningSession, load_current_roster
 from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError
@@ -9,11 +12,16 @@ from soma_protocol.governance.documents import ORDER, ROSTER, Order, Roster, sco
 from soma_protocol.governance.verify import StewardDocument
 
 
-def resolve_scope(signing: SigningSession, target: str | None) -> str:
+def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterable[str] = ()) -> str:
     """Convert a peer, cluster or region name to the scope that a halt or resume will cover.
 
     None and `*` mean the whole network. A short name means a member if there is one, and otherwise
     a cluster or region. `*.eu` always means the region `eu`.
+
+    Args:
+        signing: The steward's session.
+        target: The name.
+        clusters: Further clusters of this network. They are read only if nothing else matches.
 
     Raises:
         NotFoundError: Nothing has this name.
@@ -32,8 +40,12 @@ def resolve_scope(signing: SigningSession, target: str | None) -> str:
         return region
     if not separator and signing.load_catalog().get_effective(ROSTER, region) is not None:
         return region  # Another cluster of this network.
+    halted = (halt.scope for halt in signing.load_catalog().effective.halts.values())
+    if not separator and any(scope_contains(region, scope) for scope in chain(halted, clusters)):
+        return region
     raise NotFoundError(
-        f"there is no peer, cluster or region named {target}; list the peers with `peer peers`"
+        f"there is no peer, cluster or region named {target}; list them with `peer peers` or "
+        "`peer clusters`"
     )
 
 
@@ -95,3 +107,12 @@ def sign_resume(signing: SigningSession, scope: str) -> list[StewardDocument]:
         for start in range(0, len(lifts), limits.lifts_max)
     ]
     return signing.sign_all(bodies)
+
+
+def covers_linked_clusters(signing: SigningSession, scope: str) -> bool:
+    """Return whether an order may have to cross a link to reach all peers in its scope."""
+    roster = load_current_roster(signing).body
+    assert isinstance(roster, Roster)
+    if scope == roster.cluster:
+        return any(scope_contains(scope, link.cluster) for link in roster.linked or ())
+    return "@" not in scope and bool(roster.linked)

@@ -35,6 +35,13 @@ from soma_protocol.errors import HomeError
 # Followed by a cluster. The value is the bridge that publishes that cluster's roster and the day on
 # which it was last read. It is defined here because every tick checks it.
 MEMBERS_SOURCE_PREFIX = "members-by:"
+# These are followed by a member's short name, and hold parts of its latest heartbeat.
+ANNOUNCED_BUNDLE_PREFIX = "summaries_hash:"  # The hash of its bundle of summaries.
+VOTING_BUNDLE_PREFIX = "summaries_votes:"  # Set if that bundle is needed for a regional vote.
+CONFIRMED_ORDERS_PREFIX = "orders_of:"  # The digests of the orders that it has.
+# Followed by a bridge's short name. The value lists the clusters behind it, each as `LINK>CLUSTER`.
+ROUTES_PREFIX = "routes_of:"
+REGIONAL_VOTES_KEY = "regional_votes"  # Set while the home holds a regional proposal.
 ENGINES_CHECKED_KEY = "engines_checked"  # Without it, the next idle tick searches for engines.
 # Set from the start of an epoch until all lasting items have been queued for its feed.
 RENEW_ALL_KEY = "renew_all"

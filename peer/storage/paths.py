@@ -440,6 +440,11 @@ def find_sibling_identities(folder: str | None) -> list[str]:
     return []
 
 
+def get_folder_cluster(folder: str) -> str:
+    """Return the cluster of the identity in a directory, which is named `NAME.CLUSTER.NETWORK`."""
+    return os.path.basename(folder).partition(".")[2].rpartition(".")[0]
+
+
 def is_nats_url(share: str) -> bool:
     """Return whether a shared folder's location is a NATS URL, `nats://HOST:PORT/NAME`."""
     return share.startswith("nats://")

@@ -18,7 +18,8 @@ FORWARD_COUNT_PREFIX: Final = "handed:"  # The number of its messages forwarded,
 # These prefixes are followed by a cluster.
 MEMBERS_PREFIX: Final = "members:"  # The signed documents that prove its roster.
 MEMBERS_TIME_PREFIX: Final = "members-at:"  # The timestamp of its latest stored roster, in ms.
-PUBLISHED_MEMBERS_PREFIX: Final = "members-shown:"  # The roster published here, and since when.
+# The roster published here, and since when. The linked cluster that supplied it follows too.
+PUBLISHED_MEMBERS_PREFIX: Final = "members-shown:"
 FORWARD_CURSOR_PREFIX: Final = "handed-on:"  # How far the sibling identity's mail was forwarded.
 
 # The day of the latest forward, and the number of days for which its quota counts.

@@ -150,6 +150,22 @@ def has_any_vote(db: Database) -> bool:
     )
 
 
+def summarize_votes(db: Database) -> str:
+    """Return a text that changes with the proposals, ballots, results and steward documents."""
+    tables = ("proposal", "ballot", "certificate", "document")
+    counts = ", ".join(f"(SELECT count(*) FROM {table})" for table in tables)
+    return repr(tuple(db.read(f"SELECT {counts}")[0]))
+
+
+def list_published_alerts(db: Database) -> list[bytes]:
+    """Return the encoded alerts that members have published, last received first."""
+    rows = db.read(
+        "SELECT data FROM item WHERE kind = 'alert' AND audience = 'all' AND understood"
+        " AND state NOT IN ('asked', 'dropped', 'cancelled', 'erased') ORDER BY n DESC"
+    )
+    return [row[0] for row in rows]
+
+
 def count_unacknowledged_messages(db: Database) -> dict[str, int]:
     """Count the outgoing messages without a receipt, as `queued`, `delivered` and `expired`."""
     waiting = _query_count(

@@ -59,7 +59,7 @@ class StoredCertificate(NamedTuple):
         item: The id of the item that contained it.
         slot: The key, roster and version that were voted on.
         choice: The winning proposal.
-        data: The certificate's encoded body, or None for an old one.
+        data: The certificate's encoded body, or None for an old or a regional one.
         day: The home's age in days when it was last published.
     """
 
@@ -235,10 +235,19 @@ class VoteStore:
         )
         self._db.write(
             "UPDATE certificate SET data = NULL WHERE taken AND key = ?1 AND item NOT IN"
-            " (SELECT item FROM certificate WHERE taken AND key = ?1"
+            " (SELECT item FROM certificate WHERE taken AND key = ?1 AND data IS NOT NULL"
             " ORDER BY roster DESC, version DESC LIMIT ?2)",
             slot.key,
             MAX_CERTIFICATE_BODIES,
+        )
+
+    def add_regional_result(self, proposal: StoredProposal, slot: Slot) -> None:
+        """Record that a region's clusters have agreed, as a certificate without a body."""
+        self._db.write(
+            "INSERT OR IGNORE INTO certificate VALUES (?, 1, ?, ?, ?, ?, ?, ?, NULL, 0)",
+            proposal.id,
+            *slot,
+            *proposal.choice,
         )
 
     def list_certificates(self) -> list[StoredCertificate]:
@@ -271,6 +280,14 @@ def find_vote_error(peer: Context, item: Item) -> str | None:
     return None
 
 
+def to_stored_proposal(item: Item) -> StoredProposal:
+    """Convert an item whose body is a proposal."""
+    body = item.body
+    assert isinstance(body, Proposal)
+    fields = (body.key, body.roster, body.version, body.value, body.because)
+    return StoredProposal(item_hash(item.data), item.id, item.head.author, *fields, item.head.at)
+
+
 def store_vote(peer: Context, item: Item) -> None:
     """Store a proposal, vote or proof of a result (certificate) that passed `find_vote_error`.
 
@@ -279,11 +296,7 @@ def store_vote(peer: Context, item: Item) -> None:
     votes = peer.home.votes
     body = item.body
     if isinstance(body, Proposal):
-        fields = (body.key, body.roster, body.version, body.value, body.because)
-        head = item.head
-        votes.add_proposal(
-            StoredProposal(item_hash(item.data), item.id, head.author, *fields, head.at)
-        )
+        votes.add_proposal(to_stored_proposal(item))
     elif isinstance(body, Vote):
         votes.add_ballots([verify_vote(body, peer.identity.network)], item.id)
     elif isinstance(body, Certificate):

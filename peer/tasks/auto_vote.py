@@ -52,7 +52,7 @@ def advance_votes(peer: Context) -> list[str]:
         return []
     problems = []
     busy_keys = set()
-    for proposal in list_proposals(peer):
+    for proposal in list_proposals(peer, include_regional=False):
         if proposal.key in busy_keys or not _awaits_ballot(peer, proposal):
             continue
         try:
@@ -95,7 +95,7 @@ def _list_rivals(peer: Context, proposal: ProposalStatus) -> list[ProposalStatus
     voting_round = (proposal.key, proposal.roster, proposal.version)
     return [
         other
-        for other in list_proposals(peer)
+        for other in list_proposals(peer, include_regional=False)
         if (other.key, other.roster, other.version) == voting_round and other.id != proposal.id
     ]
 
@@ -123,7 +123,7 @@ def _add_vote_task(peer: Context, proposal: ProposalStatus) -> bool:
 
 def _find_open_proposal(peer: Context, task: Task) -> ProposalStatus | None:
     """Return the proposal of a vote task, unless it needs no ballot from this peer any more."""
-    for proposal in list_proposals(peer):
+    for proposal in list_proposals(peer, include_regional=False):
         if proposal.id == task.options.proposal and _awaits_ballot(peer, proposal):
             return proposal
     return None
@@ -163,7 +163,7 @@ def describe_vote(peer: Context, task: Task) -> Iterator[str]:
         f"# Proposal {proposal.id[:8]} from {proposal.sender}\n"
         + quote_untrusted(f"{proposal.key} = {proposal.value}\n{reason}".rstrip())
     )
-    yield from _describe_alternatives(proposal, list_proposals(peer))
+    yield from _describe_alternatives(proposal, list_proposals(peer, include_regional=False))
     yield brain.format_goals(peer)
     if peer.settings.memory.inject == "yes":
         text = f"{proposal.key} {proposal.value} {reason}"

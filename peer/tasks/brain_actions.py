@@ -128,7 +128,9 @@ def _ask_team(peer: Context, proposal: Proposal) -> str:
 def _propose_value(peer: Context, proposal: Proposal) -> str:
     """Start a vote on the proposed value and return a summary, or raise SomaError."""
     key, value, reason = validate_proposal(proposal["key"], proposal["value"], proposal["details"])
-    others = [other for other in list_proposals(peer) if other.key == key]
+    others = [
+        other for other in list_proposals(peer) if other.key == key and "@" not in other.sender
+    ]
     for other in others:
         # Rival proposals split the votes, and each one costs every voter an agent's run.
         if other.state == "open" or other.value == value:

@@ -169,7 +169,7 @@ def _describe_squads(peer: Context) -> Iterator[str]:
 def _list_vote_proposals(peer: Context) -> list[str]:
     """Describe the open, rejected and agreed proposals, without the text of untrusted peers."""
     lines = []
-    for proposal in list_proposals(peer):
+    for proposal in list_proposals(peer, include_regional=False):
         is_shown = proposal.state == "agreed" or is_trusted_name(peer, proposal.sender)
         value = one_line(proposal.value, 200) if is_shown else "(not shown)"
         lines.append(f"{proposal.id[:8]} {proposal.state}: {proposal.key} = {value}")

@@ -17,7 +17,6 @@ from peer.core.text import JsonModel, format_exact_duration
 from peer.delivery import spending
 from peer.governance.authorization import get_authorization
 from peer.governance.escalations import CLUSTER_BUDGET_KEY_PREFIX
-from peer.storage.spending import Usage
 from soma_protocol.governance.documents import CLUSTER_RESOURCES, Budget
 from soma_protocol.records import record
 
@@ -57,28 +56,13 @@ class ClusterBudget(JsonModel):
         return f"${amount:,.4f}" if 0 < amount < 0.01 else f"${amount:,.2f}"
 
 
-def is_report_valid(peer: Context, name: str) -> bool:
-    """Return whether a neighbour is a member, and its stored report has no revoked signer."""
-    member = get_authorization(peer).find_member(name)
-    if member is None or not member.active:
-        return False
-    key = spending.get_signing_key(peer, name)
-    return not key or member.get_key_state(key) in ("active", "retired")
-
-
-def _list_usage_by_member(peer: Context, since_ms: int) -> dict[str, list[Usage]]:
-    return {
-        name: spending.list_remote_usage(peer, name, since_ms)
-        for name in spending.list_reporters(peer)
-        if is_report_valid(peer, name)
-    } | {peer.name: peer.home.spending.list_local_usage(since_ms, peer.clock.wall_ms())}
-
-
 def _evaluate_budget(peer: Context, budget: Budget) -> ClusterBudget:
     resource = CLUSTER_RESOURCES[budget.what]
     totals = {
         name: sum(usage.micro_usd if resource == "money" else usage.tokens for usage in entries)
-        for name, entries in _list_usage_by_member(peer, peer.clock.wall_ms() - budget.ms).items()
+        for name, entries in spending.list_usage_by_member(
+            peer, peer.clock.wall_ms() - budget.ms
+        ).items()
     }
     spent = sum(totals.values())
     is_money = resource == "money"

@@ -18,9 +18,10 @@ from peer.core.context import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.send import deliver_pending
-from peer.delivery.write_heartbeat import publish_current_heartbeat
+from peer.delivery.write_heartbeat import load_bundle_head, publish_current_heartbeat
 from peer.gossip.forward import forward_knowledge
 from peer.gossip.link import open_linked_identity
+from peer.gossip.summaries import exchange_summaries
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
 from peer.storage.sent import UnsentMonitor
@@ -107,15 +108,18 @@ def _controls_own_ticks(peer: Context) -> bool:
 
 def _forward_and_deliver(peer: Context, report: TickReport) -> None:
     """Forward into the peer's cluster and write the result. The caller holds the tick lock."""
-    if not get_authorization(peer).may_act:
+    authorization = get_authorization(peer)
+    if authorization.member is None or authorization.withheld_orders:
         return
     published_before = report.published
+    bundle_before = load_bundle_head(peer)
     with get_batching(peer.share).snapshot():
-        forward_knowledge(peer, report)
-        if not UnsentMonitor(peer.home.db).has_unsent():
-            return
+        if authorization.may_act:
+            forward_knowledge(peer, report)
         with get_batching(peer.share).batch():
-            deliver_pending(peer, report)
-            if report.published > published_before:
-                report.seq = publish_current_heartbeat(peer, halted=False)
+            report.problems += exchange_summaries(peer)
+            if authorization.may_act and UnsentMonitor(peer.home.db).has_unsent():
+                deliver_pending(peer, report)
+            if report.published > published_before or load_bundle_head(peer) != bundle_before:
+                report.seq = publish_current_heartbeat(peer, halted=authorization.halted)
     report.problems[:] = dict.fromkeys(report.problems)  # A failed delivery was tried twice.

@@ -6,6 +6,7 @@
 4. Update the neighbours' liveness, follow up on open questions and expire task leases.
 5. Gossip, deliver, write receipts, apply retention and publish the heartbeat.
 6. On a bridge, tick the linked identities; gossip then follows them (`peer.tick.bridge`).
+5. Gossip, exchange summaries, deliver, write receipts, apply retention and publish the heartbeat.
 
 The process may be killed at any point; the next tick works out the remaining steps from the home
 and the shared folder. A halted peer still receives and writes receipts and heartbeats, but neither
@@ -53,7 +54,12 @@ from peer.knowledge.indexing import embed_new_items, prepare_for_hooks
 from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
-from peer.storage.key_value import ENGINES_CHECKED_KEY, MEMBERS_SOURCE_PREFIX
+from peer.storage.key_value import (
+    ENGINES_CHECKED_KEY,
+    MEMBERS_SOURCE_PREFIX,
+    REGIONAL_VOTES_KEY,
+    VOTING_BUNDLE_PREFIX,
+)
 from peer.tick.question_schedule import is_follow_up_due
 from peer.tick.retention import apply_retention, withdraw_compromised_pages
 from soma_protocol import HOUR_MS, canonical
@@ -222,8 +228,8 @@ def _run_phases(peer: Context, report: TickReport, *, is_alone: bool) -> None:
         from peer.tasks.brain_triggers import schedule_cycle
 
         report.problems += filter(None, [schedule_cycle(peer)])
-    if watcher.authorization.may_act:
-        _gossip(peer, watcher.authorization, report, is_alone=is_alone)
+    _gossip(peer, watcher.authorization, report, is_alone=is_alone)
+    report.problems += _sync_regions(peer, watcher.authorization, is_alone=is_alone)
     _write_results(peer, watcher.authorization, report, received_pages)
     update_wake_notices(peer)
     peer.home.erasures.erase_orphans(peer.home.state.age_days)
@@ -448,10 +454,27 @@ def _gossip(
         is_due = is_alone
     else:  # The state of a link that was removed must be cleared.
         is_due = bool(peer.home.state.list_suffixes(key_state.LINK_STARTED_PREFIX))
-    if is_due:
+    if is_due and authorization.may_act:
         from peer.gossip.forward import forward_knowledge
 
         forward_knowledge(peer, report)
+
+
+def _sync_regions(peer: Context, authorization: Authorization, *, is_alone: bool) -> list[str]:
+    """Exchange summaries with other clusters and count regional votes; return any problems."""
+    state = peer.home.state
+    problems = []
+    if authorization.linked_clusters and not authorization.withheld_orders:
+        from peer.gossip.summaries import exchange_summaries
+
+        problems = exchange_summaries(peer, publish=is_alone)
+    if authorization.may_act and (
+        state.list_suffixes(VOTING_BUNDLE_PREFIX) or state.get_int(REGIONAL_VOTES_KEY)
+    ):
+        from peer.tick.regional_votes import follow_regional_votes
+
+        follow_regional_votes(peer)
+    return problems
 
 
 def _write_results(

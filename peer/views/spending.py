@@ -22,7 +22,7 @@ from peer.delivery import spending
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import get_home_root, list_identities
 from peer.storage.spending import Usage
-from peer.tasks.cluster_budget import is_report_valid, list_cluster_budgets
+from peer.tasks.cluster_budget import list_cluster_budgets
 from peer.tasks.leases import get_advertised_capacity
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.tasks import ENGINE_WORK_VERSION
@@ -105,7 +105,7 @@ def _read_neighbour(
     has_report = name in spending.list_reporters(peer)
     entries = spending.list_remote_usage(peer, name, since_ms) if has_report else delegated
     neighbour = peer.home.neighbours.all().get(name)
-    if not is_report_valid(peer, name):
+    if not spending.is_report_valid(peer, name):
         return MemberUsage(address, "removed", None, entries)
     if neighbour is None:
         return MemberUsage(address, "silent", None, entries)

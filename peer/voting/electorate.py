@@ -18,7 +18,7 @@ from soma_protocol.governance.documents import (
     scope_contains,
 )
 from soma_protocol.records import record
-from soma_protocol.voting import Electorate, build_electorate
+from soma_protocol.voting import Electorate, build_electorate, compute_region_digest
 
 
 @record
@@ -31,12 +31,14 @@ class VotableKey:
         electors: The eligible voters, or None if that roster has not been received yet.
         rosters: Every roster version that the charter has named for this key, including the current
             one.
+        is_regional: Whether the clusters of the region vote, in which case `electors` is empty.
     """
 
     key: str
     roster: int
     electors: Electorate | None
     rosters: frozenset[int]
+    is_regional: bool = False
 
 
 def get_votable_keys(peer: Context) -> dict[str, VotableKey]:
@@ -59,7 +61,12 @@ def _load_votable_keys(peer: Context) -> dict[str, VotableKey]:
             if (entry.key, entry.cluster) == (votable.key, cluster)
         )
         electors = get_electors(peer, votable.roster)
-        by_name[votable.key] = VotableKey(votable.key, votable.roster, electors, roster_versions)
+        if votable.regional:
+            digest = compute_region_digest(peer.identity.network, cluster)
+            electors = Electorate(votable.roster, digest, (), (), {})
+        by_name[votable.key] = VotableKey(
+            votable.key, votable.roster, electors, roster_versions, bool(votable.regional)
+        )
     return by_name
 
 

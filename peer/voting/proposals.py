@@ -6,7 +6,7 @@ was lost. Before voting, it recovers the ballots that the peer published in earl
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
@@ -23,7 +23,8 @@ from peer.voting.electorate import (
     get_vetoed_hashes,
     get_votable_keys,
 )
-from soma_protocol import canonical, voting
+from peer.voting.regional import ClusterTally, RegionalVotes
+from soma_protocol import canonical, limits, voting
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.messages import Item, Proposal, Vote
 from soma_protocol.names import to_short_name
@@ -40,7 +41,10 @@ from soma_protocol.voting import (
 )
 from soma_registry import outbox
 
-ProposalState = Literal["open", "agreed", "rejected", "vetoed", "void", "outdated", "early"]
+ProposalState = Literal[
+    "open", "agreed", "rejected", "vetoed", "void", "outdated", "early", "unverified"
+]
+_MAX_REGIONAL_TEXT_BYTES = limits.regional_proposal_bytes_max - 1_024  # The rest is for the head.
 
 
 @record
@@ -56,6 +60,7 @@ class ProposalStatus(JsonModel):
         at: When it was proposed, as a formatted timestamp.
         state: `open`, `agreed`, `rejected` (too many members voted no), `vetoed`, `void` (its
             voting round was invalidated), `outdated`, or `early` (an earlier round is still open).
+            A region's proposal is `unverified` if the ballots do not prove its reported win.
         version: The voting round for this key.
         roster: The version of the roster whose members vote.
         yes: The members who voted yes.
@@ -65,6 +70,8 @@ class ProposalStatus(JsonModel):
         compromised: The members whose ballots do not count because all their keys are compromised.
         needed: The number of yes votes required, or None if the voters are not known yet.
         voters: The number of eligible voters, or None if they are not known yet.
+        region: For a regional vote, the tally by cluster. The other counts then cover only the
+            local cluster, and are empty if its members cast no ballots.
     """
 
     id: str
@@ -83,6 +90,7 @@ class ProposalStatus(JsonModel):
     compromised: tuple[str, ...] = ()
     needed: int | None = None
     voters: int | None = None
+    region: ClusterTally | None = None
 
 
 class ProposalSummary(NamedTuple):
@@ -111,9 +119,12 @@ def find_proposal(peer: Context, prefix: str) -> ProposalSummary:
         UsageError: The item is not a proposal.
     """
     proposal = _load_proposal(peer, prefix)
+    votable = get_votable_keys(peer).get(proposal.key)
+    is_regional = votable is not None and votable.is_regional
+    voters = "region's clusters" if is_regional else f"members of roster {proposal.roster}"
     description = (
         f"{proposal.author} proposes a value for {proposal.key} (version {proposal.version}); the "
-        f"members of roster {proposal.roster} vote on it"
+        f"{voters} vote on it"
     )
     quoted = (f"{proposal.key} = {proposal.value}",)
     return ProposalSummary(proposal.id, proposal.hash, peer.identity.cluster, description, quoted)
@@ -138,8 +149,13 @@ def publish_proposal(
     check_may_send(peer)
     votable = _get_votable_key(peer, key)
     version = tally.get_open_version(peer, votable)
+    if votable.is_regional and len(canonical.encode([value, reason])) > _MAX_REGIONAL_TEXT_BYTES:
+        raise UsageError(
+            f"a regional proposal may have {_MAX_REGIONAL_TEXT_BYTES} bytes; shorten the reason"
+        )
     for existing in list_proposals(peer):
-        if (existing.key, existing.value, existing.state) == (key, value, "open"):
+        is_local = "@" not in existing.sender
+        if is_local and (existing.key, existing.value, existing.state) == (key, value, "open"):
             short_id = existing.id[:8]
             raise SomaError(
                 f"proposal {short_id} already proposes this value; vote for it with `peer vote "
@@ -165,10 +181,7 @@ def cast_vote(peer: Context, prefix: str, yes: bool, *, auto: bool = False) -> S
         SomaError: Voting is closed, or the peer has already cast a conflicting ballot.
     """
     check_may_send(peer)
-    proposal = _load_proposal(peer, prefix)
-    votable = _get_votable_key(peer, proposal.key)
-    _check_open(peer, proposal, votable)
-    electors = _require_eligible_voter(peer, votable)
+    proposal, electors = _find_open_vote(peer, prefix)
     _recover_earlier_ballots(peer)
     slot = electors.make_slot(proposal.key, proposal.version)
     body = voting.cast_vote(slot, proposal.choice, yes, peer.identity.network, peer.signer)
@@ -192,31 +205,96 @@ def cast_vote(peer: Context, prefix: str, yes: bool, *, auto: bool = False) -> S
     )
 
 
-def list_proposals(peer: Context, *, include_closed: bool = False) -> list[ProposalStatus]:
-    """Return the open, agreed and rejected proposals with their votes; all if `include_closed`."""
-    cluster = peer.identity.cluster
+def list_proposals(
+    peer: Context, *, include_closed: bool = False, include_regional: bool = True
+) -> list[ProposalStatus]:
+    """Return the open, agreed and rejected proposals with their votes.
+
+    Args:
+        peer: The local peer.
+        include_closed: Whether to add the proposals in every other state.
+        include_regional: Whether to include the proposals on which several clusters vote.
+    """
     votable_keys = get_votable_keys(peer)
     statuses = []
     for proposal in peer.home.votes.list_proposals():
-        state = _get_proposal_state(peer, proposal, votable_keys.get(proposal.key))
+        votable = votable_keys.get(proposal.key)
+        if votable is not None and votable.is_regional:
+            continue
+        state = get_proposal_state(peer, proposal, votable)
         if include_closed or state in ("open", "agreed"):
-            status = ProposalStatus(
-                id=proposal.id,
-                key=proposal.key,
-                value=proposal.value,
-                because=proposal.reason,
-                sender=to_short_name(proposal.author, cluster),
-                at=format_timestamp(proposal.timestamp_ms),
-                state=state,
-                version=proposal.version,
-                roster=proposal.roster,
-                **_count_ballots(peer, proposal),
-            )
+            status = _build_status(peer, proposal, state, get_electors(peer, proposal.roster))
             # The round stays open for other values, so the ballots alone decide this state.
             if state == "open" and len(status.no) > (status.voters or 0) - (status.needed or 0):
                 status = replace(status, state="rejected")
             statuses.append(status)
+    if include_regional:
+        statuses += _iter_regional_statuses(peer, include_closed)
     return statuses
+
+
+def _iter_regional_statuses(peer: Context, include_closed: bool) -> Iterator[ProposalStatus]:
+    votes = RegionalVotes(peer)
+    for vote in votes.list_own():
+        state = get_proposal_state(peer, vote.proposal, get_votable_keys(peer)[vote.proposal.key])
+        if include_closed or state in ("open", "agreed"):
+            region = votes.count(vote)
+            if state == "open" and region.vote == "no":
+                state = "rejected"
+            yield replace(_build_status(peer, vote.proposal, state, None), region=region)
+    for vote in votes.list_received():
+        region = votes.count(vote)
+        state = "rejected" if region.vote == "no" else "open"
+        if vote.is_reported_agreed:
+            state = "agreed" if region.vote == "yes" or votes.has_passed(vote) else "unverified"
+        electors = votes.get_local_electorate(vote)
+        yield replace(_build_status(peer, vote.proposal, state, electors), region=region)
+
+
+def _build_status(
+    peer: Context, proposal: StoredProposal, state: ProposalState, electors: Electorate | None
+) -> ProposalStatus:
+    return ProposalStatus(
+        id=proposal.id,
+        key=proposal.key,
+        value=proposal.value,
+        because=proposal.reason,
+        sender=to_short_name(proposal.author, peer.identity.cluster),
+        at=format_timestamp(proposal.timestamp_ms),
+        state=state,
+        version=proposal.version,
+        roster=proposal.roster,
+        **_count_ballots(peer, proposal, electors),
+    )
+
+
+def _find_open_vote(peer: Context, prefix: str) -> tuple[StoredProposal, Electorate]:
+    """Return a local or regional proposal on which the peer may vote, and the local voters."""
+    try:
+        proposal = _load_proposal(peer, prefix)
+    except NotFoundError:
+        votes = RegionalVotes(peer)
+        matches = [vote for vote in votes.list_received() if vote.proposal.id.startswith(prefix)]
+        if not matches:
+            raise
+        if len(matches) > 1:
+            raise UsageError(f"several proposals start with {prefix}; use the full id") from None
+        electors = votes.get_local_electorate(matches[0])
+        if electors is None or peer.signer.key not in electors.name_by_key:
+            raise _make_regional_voter_error(peer) from None
+        return matches[0].proposal, electors
+    votable = _get_votable_key(peer, proposal.key)
+    _check_open(peer, proposal, votable)
+    if votable.is_regional:
+        raise _make_regional_voter_error(peer)
+    return proposal, _require_eligible_voter(peer, votable)
+
+
+def _make_regional_voter_error(peer: Context) -> HumanNeededError:
+    return HumanNeededError(
+        f"{peer.address} has no ballot in this regional vote; vote as a peer of one of the "
+        "clusters whose members `peer vote list` counts"
+    )
 
 
 def find_round_blocker(proposals: Sequence[ProposalStatus]) -> ProposalStatus | None:
@@ -228,7 +306,11 @@ def find_round_blocker(proposals: Sequence[ProposalStatus]) -> ProposalStatus | 
     Args:
         proposals: The results of `list_proposals` for one key.
     """
-    rejected = [proposal for proposal in proposals if proposal.state == "rejected"]
+    rejected = [
+        proposal
+        for proposal in proposals
+        if proposal.state == "rejected" and proposal.region is None
+    ]
     supporters = {name for proposal in rejected for name in proposal.yes}
     if rejected and (rejected[0].voters or 0) - len(supporters) < (rejected[0].needed or 0):
         return rejected[0]
@@ -282,7 +364,7 @@ def _require_eligible_voter(peer: Context, votable: VotableKey) -> Electorate:
 
 def _check_open(peer: Context, proposal: StoredProposal, votable: VotableKey) -> None:
     """Raise SomaError unless the proposal is open for voting."""
-    state = _get_proposal_state(peer, proposal, votable)
+    state = get_proposal_state(peer, proposal, votable)
     if state == "open":
         return
     reasons = {
@@ -337,10 +419,16 @@ def _extract_ballots(page: bytes, peer: Context) -> list[tuple[Item, SignedBallo
     ]
 
 
-def _get_proposal_state(
+def get_proposal_state(
     peer: Context, proposal: StoredProposal, votable: VotableKey | None
 ) -> ProposalState:
-    """Determine a proposal's state from the stored certificates and vetoes."""
+    """Determine a proposal's state from the stored certificates and vetoes.
+
+    Args:
+        peer: The local peer.
+        proposal: A proposal that was published in the local cluster.
+        votable: The charter's declaration of its key, or None if there is none.
+    """
     if proposal.hash in get_vetoed_hashes(peer):
         return "vetoed"
     agreed = tally.get_agreed_values(peer).get(proposal.key)
@@ -361,9 +449,8 @@ def _get_proposal_state(
     return "early" if proposal.version > open_version else "outdated"
 
 
-def _count_ballots(peer: Context, proposal: StoredProposal) -> Row:
+def _count_ballots(peer: Context, proposal: StoredProposal, electors: Electorate | None) -> Row:
     """Return the vote-count fields of `ProposalStatus`, based on the ballots received so far."""
-    electors = get_electors(peer, proposal.roster)
     if electors is None:
         return {}
     slot = electors.make_slot(proposal.key, proposal.version)

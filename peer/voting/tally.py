@@ -92,7 +92,7 @@ def get_agreed_values(peer: Context) -> dict[str, AgreedValue]:
         valid = {
             slot: choice
             for slot, choice in decided.items()
-            if slot.roster in votable.rosters and _has_current_electors(peer, slot)
+            if slot.roster in votable.rosters and _has_current_electors(peer, votable, slot)
         }
         decision = find_effective_decision(valid, key, votable.roster)
         if decision is not None:
@@ -101,9 +101,9 @@ def get_agreed_values(peer: Context) -> dict[str, AgreedValue]:
     return agreed
 
 
-def _has_current_electors(peer: Context, slot: Slot) -> bool:
+def _has_current_electors(peer: Context, votable: VotableKey, slot: Slot) -> bool:
     """Return whether a slot's voters match the roster that now has that version number."""
-    electors = get_electors(peer, slot.roster)
+    electors = votable.electors if votable.is_regional else get_electors(peer, slot.roster)
     return electors is not None and electors.digest == slot.members
 
 
@@ -139,6 +139,8 @@ def tally_votes(peer: Context) -> list[str]:
         return []
     problems: list[str] = []
     for votable in get_votable_keys(peer).values():
+        if votable.is_regional:
+            continue  # The members of a region's own cluster cannot decide for it (REGION-1).
         problems += _adopt_certificates(peer, votable)
         if votable.electors is not None:
             _certify_decided_slots(peer, votable, votable.electors)

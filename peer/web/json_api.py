@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from peer.api.peer import Peer
 from peer.tasks.team_work import list_active_work
 from peer.views.peers import build_peer_rows
+from peer.web.clusters import load_report
 
 JsonHandler = Callable[..., object]  # Takes the peer, the query and the path parameters.
 Query = Mapping[str, str]
@@ -49,6 +50,7 @@ _ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("conversations", lambda peer, query: peer.conversations()),
     ("messages/{id}", lambda peer, query, id: peer.thread(id)),
     ("recall", _search_knowledge),
+    ("clusters", lambda peer, query: load_report(peer)),
     ("spending", _get_spending),
     ("tasks", lambda peer, query: peer.tasks(everything="all" in query, limit=100)),
     ("tasks/{id}", lambda peer, query, id: peer.task(id)),

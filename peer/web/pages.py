@@ -22,7 +22,7 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.describe import format_key_fingerprint
 from peer.views.models import Neighbour, Status
-from peer.web import charts, filters, merging, plans, stewards, tasks
+from peer.web import charts, clusters, filters, merging, plans, stewards, tasks
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
 from peer.web.topology import build_topology
 from soma_protocol import HOUR_MS, canonical
@@ -35,6 +35,7 @@ MENU = (
     ("/tasks", "Tasks"),
     ("/knowledge", "Knowledge"),
     ("/network", "Network"),
+    ("/clusters", "Clusters"),
     ("/spending", "Spending"),
 )
 VISIT_GAP_MS = 4 * HOUR_MS  # Page views closer together than this are one visit.
@@ -428,5 +429,6 @@ PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
     ("/tasks/{id}", tasks.build_task_page),
     ("/merge", merging.build_merge_page),
     ("/plans/{id}", plans.build_plan_page),
+    ("/clusters", clusters.build_clusters_page),
     ("/spending", tasks.build_usage_page),
 )

@@ -80,7 +80,12 @@ def sign_peer_document(document: PeerDocument, signer: Signer) -> bytes:
 
 
 def verify_peer_document(
-    data: bytes, type_: str, document_class: type[T], rule_prefix: str, expected: Mapping[str, str]
+    data: bytes,
+    type_: str,
+    document_class: type[T],
+    rule_prefix: str,
+    expected: Mapping[str, str],
+    max_bytes: int = limits.document_bytes_max,
 ) -> T:
     """Parse a join request, heartbeat or receipt, and verify that the key it names signed it.
 
@@ -90,11 +95,12 @@ def verify_peer_document(
         document_class: The record class to parse it into.
         rule_prefix: The prefix of the rule ids in errors, such as `HB`.
         expected: The values that specific fields must have.
+        max_bytes: The size limit of the document.
 
     Raises:
         RuleError: ENV-*, or rule 1, 2 or 3 of the prefix.
     """
-    envelope = parse_envelope(data, (type_,), limits.document_bytes_max)
+    envelope = parse_envelope(data, (type_,), max_bytes)
     document = wire.validate(document_class, envelope.body, f"{rule_prefix}-1")
     for name, value in expected.items():
         if (actual := getattr(document, name)) != value:
@@ -336,6 +342,19 @@ class Spending:
 
 
 @record(kw_only=True)
+class BundleHead:
+    """A heartbeat's reference to the summaries of other clusters that its author publishes.
+
+    Attributes:
+        hash: The SHA-256 hash of the file.
+        votes: Whether any of the summaries holds regional proposals or ballots.
+    """
+
+    hash: Hash
+    votes: bool = False
+
+
+@record(kw_only=True)
 class Heartbeat:
     """A peer's signed status, which it rewrites after each tick.
 
@@ -355,6 +374,7 @@ class Heartbeat:
         sessions: The peer's live agent sessions.
         tasks: The peer's current and recently completed tasks.
         spending: The recent usage of the peer's agents.
+        summaries: The summaries of other clusters that the peer publishes as a bridge.
     """
 
     type: Literal["soma/heartbeat/1"] = HEARTBEAT
@@ -379,6 +399,7 @@ class Heartbeat:
     sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
     spending: Spending | None = None
+    summaries: BundleHead | None = None
 
 
 @memoized

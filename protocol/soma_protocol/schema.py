@@ -28,6 +28,7 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.verify import NetworkMarker
 from soma_protocol.messages import BODY_TYPES_BY_KIND, ItemHead, Request
 from soma_protocol.peer_documents import Card, Heartbeat, Receipt
+from soma_protocol.summary import Summary
 
 Schema = dict[str, Any]
 
@@ -38,6 +39,7 @@ _PEER_DOCUMENTS = {  # Signed by one peer.
     "card": Card,
     "heartbeat": Heartbeat,
     "receipt": Receipt,
+    "summary": Summary,
 }
 _STEWARD_DOCUMENTS = {  # Signed by stewards, with a signed head.
     "root": Root,

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field
+from hashlib import sha256
 from typing import Final, Literal, NamedTuple
 
 from soma_protocol import canonical, limits, wire
@@ -119,7 +120,7 @@ def verify_vote(vote: Vote, network: str) -> SignedBallot:
     """Verify the signature of a vote item and return its ballot, or raise RuleError (VOTE-3)."""
     slot = get_slot(vote)
     choice = get_choice(vote)
-    return _check_ballot_signature(
+    return check_ballot_signature(
         SignedBallot(slot, choice, vote.yes, vote.voter, vote.sig), network
     )
 
@@ -156,7 +157,7 @@ def verify_ballot(data: bytes, network: str) -> SignedBallot:
     if len(envelope.signatures) != 1:
         raise RuleError("VOTE-3", "a ballot must have exactly one signature")
     ((voter, sig),) = envelope.signatures
-    return _check_ballot_signature(
+    return check_ballot_signature(
         SignedBallot(get_slot(ballot), get_choice(ballot), ballot.yes, voter, sig), network
     )
 
@@ -171,7 +172,8 @@ def _ballot_message(slot: Slot, choice: Choice, yes: bool, network: str) -> byte
     )
 
 
-def _check_ballot_signature(ballot: SignedBallot, network: str) -> SignedBallot:
+def check_ballot_signature(ballot: SignedBallot, network: str) -> SignedBallot:
+    """Return a ballot if its voter signed it for this network, or raise RuleError (VOTE-3)."""
     key = canonical.decode_base64(ballot.voter, limits.key_bytes)
     sig = canonical.decode_base64(ballot.sig, _SIGNATURE_BYTES)
     if not verify_signature(
@@ -195,6 +197,11 @@ def ballots_conflict(first: SignedBallot, second: SignedBallot) -> bool:
     return first.yes and second.yes
 
 
+def compute_quorum(voter_count: int) -> int:
+    """Return two thirds of a number of voters, rounded up, and at least 1."""
+    return max(-(-2 * voter_count // 3), 1)
+
+
 @record
 class Electorate:
     """The members that may vote under one version of a roster.
@@ -216,7 +223,7 @@ class Electorate:
     @property
     def quorum(self) -> int:
         """The number of yes votes that decide: two thirds of the voters, rounded up, at least 1."""
-        return max(-(-2 * len(self.names) // 3), 1)
+        return compute_quorum(len(self.names))
 
     def make_slot(self, key: str, version: int) -> Slot:
         """Return the identifier (slot) of this electorate's `version`-th voting round on `key`."""
@@ -496,3 +503,11 @@ def next_version(
     while version in closed:
         version += 1
     return version
+
+
+def compute_region_digest(network: str, region: str) -> str:
+    """Return the `members` field of ballots on a region's proposals (REGION-2).
+
+    It differs from every roster's digest, so such a ballot never counts in a cluster's own vote.
+    """
+    return sha256(f"soma/region/1 {network} {region}".encode()).hexdigest()

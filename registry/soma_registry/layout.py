@@ -9,7 +9,7 @@
                  outbox/feed/<epoch8>.<seq>.page
                  outbox/mail/<to>/<epoch8>.<seq>.page
                  receipts/<cluster>/<author>.json
-                 links/<cluster>.json
+                 links/<cluster>.json, summaries.json
                  blobs/<sha256>
 
 A name that does not match its format exactly is ignored, which covers the conflict copies and
@@ -230,6 +230,11 @@ def receipt_path(name: str, cluster: str, author: str) -> str:
 def roster_chain_path(name: str, cluster: str) -> str:
     """Return the path at which the peer `name` publishes proof of a remote cluster's members."""
     return f"{PEERS}/{name}/links/{cluster}.json"
+
+
+def summaries_path(name: str) -> str:
+    """Return the path at which the bridge `name` publishes the summaries of other clusters."""
+    return f"{PEERS}/{name}/summaries.json"
 
 
 def is_temporary(name: str, writer: str) -> bool:

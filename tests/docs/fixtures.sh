@@ -25,6 +25,11 @@ create_other_cluster() {
     mkdir "$1" && PEER_HOME=$2 LOGNAME=$2 peer init "$1/net" --cluster "$1" --no-passphrase
 }
 
+# Tick all peers until news has crossed two links.
+sync_clusters() {
+    for _ in 1 2 3 4; do peer tick --all; done
+}
+
 # Usage: restore_outdated_backup PEER
 # Back up the home, run a tick, and restore the backup, which does not know about that tick.
 restore_outdated_backup() {

@@ -52,7 +52,7 @@ def add_bridge(first: Network, second: Network, prefix: str = "to-", *, roots: b
     """
     identities = []
     for local, remote in ((first, second), (second, first)):
-        name = prefix + remote.cluster
+        name = prefix + remote.cluster.partition(".")[0]
         identities.append(local.add_peer(name))
         local.roles[name] = (f"link/{remote.cluster}",)
         if roots:

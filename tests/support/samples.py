@@ -71,6 +71,7 @@ from soma_protocol.peer_documents import (
     StreamReceipt,
 )
 from soma_protocol.signing import Signer, pre_auth_encode, sign_envelope
+from soma_protocol.summary import Summary, Totals
 from soma_protocol.task_messages import (
     Assignment,
     AttemptRecord,
@@ -317,7 +318,18 @@ _VOTE = voting.cast_vote(
     voting.Slot("pace", 1, HASH, 1), voting.Choice(HASH, "slow"), True, NETWORK, CORE
 )
 BALLOT_DATA = voting.encode_ballot(voting.verify_vote(_VOTE, NETWORK), NETWORK)
+SUMMARY = Summary(
+    network=NETWORK,
+    author=AUTHOR,
+    key=CORE.key,
+    at=AT,
+    renew_ms=3_600_000,
+    roster=1,
+    totals=Totals(clusters=1, members=2, alive=2),
+    topics=("tin",),
+)
 DOCUMENTS = {
+    "summary": peer_documents.sign_peer_document(SUMMARY, CORE),
     "ballot": BALLOT_DATA,
     "page": make_page(tuple(make_item(body).data for body in BODIES)).data,
     "item": ITEM.data,

@@ -162,6 +162,7 @@ def browser(cli: PeerCli) -> Iterator[Browser]:
 def list_page_paths(browser: Browser) -> list[str]:
     """Return the path of every page, including a claim and a thread found through links."""
     paths = ["/", "/messages", "/messages/new", "/tasks", "/knowledge", "/network", "/spending"]
+    paths.append("/clusters")
     browser.visit("/knowledge")
     paths.append(
         browser.find("#known .rows a").get_attribute("href").removeprefix(browser.base_url)

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import closing
+
 import click
 
 from peer.cli.arguments import because_option, require_single_line
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
+from peer.core.context import open_peer
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.platform.shell import quote_argument
-from peer.stewards.halts import resolve_scope, sign_halt
+from peer.stewards.halts import covers_linked_clusters, resolve_scope, sign_halt
+from peer.storage.paths import Identity, list_identities
 from soma_protocol.names import describe_scope
 
 
@@ -47,7 +52,9 @@ def command(
     signing = open_signing_with_ring(
         invocation, open_key_ring(invocation, passphrase_file), allow_offline=True
     )
-    resolved_scope = resolve_scope(signing, scope)
+    resolved_scope = resolve_scope(
+        signing, scope, _iter_clusters(invocation.home, signing.identity)
+    )
     order = sign_halt(signing, resolved_scope, reason, duration_ms)
     value = {
         "order": "halt" if duration_ms is None else "pause",
@@ -63,6 +70,11 @@ def command(
         "to see which peers have confirmed the halt: peer network show",
         f"to lift it: {resume_command}",
     ]
+    if not signing.is_offline and covers_linked_clusters(signing, resolved_scope):
+        lines[:2] = [
+            f"{subject} {state} as soon as the bridges deliver the order",
+            "to see which clusters have confirmed it: peer clusters",
+        ]
     if signing.is_offline:
         lines[:1] = [
             f"{subject} {state} for the peers of this machine",
@@ -72,3 +84,18 @@ def command(
             ),
         ]
     output.print_committed(invocation, value, lambda: lines)
+
+
+def _iter_clusters(home: str, steward: Identity) -> Iterator[str]:
+    """Yield the clusters of the steward's network that the peers in this home can reach."""
+    # Deferred: a halt must start quickly, and most scopes are resolved without summaries.
+    from peer.tick.summaries import refresh_summaries
+    from peer.views.clusters import list_network_clusters
+
+    for folder, identity in list_identities(home, "peers", errors=[]):
+        if identity.network == steward.network:
+            peer = open_peer(folder, identity)
+            with closing(peer.home):
+                refresh_summaries(peer)
+                clusters = list_network_clusters(peer)
+            yield from clusters

@@ -9,7 +9,7 @@ from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.stewards.halts import resolve_scope, sign_resume
+from peer.stewards.halts import covers_linked_clusters, resolve_scope, sign_resume
 
 
 @click.command(epilog=output.format_examples("peer resume", "peer resume core"))
@@ -24,5 +24,10 @@ def command(invocation: Invocation, scope: str | None, passphrase_file: str | No
     lifted = sum(len(getattr(order.body, "lifts", ())) for order in orders)
     digests = [order.digest for order in orders]
     value = {"order": "resume", "scope": resolved_scope, "lifted": lifted, "digests": digests}
-    summary = f"{format_count(lifted, 'halt')} lifted; peers resume at their next tick"
-    output.print_committed(invocation, value, lambda: [summary])
+    lines = [f"{format_count(lifted, 'halt')} lifted; peers resume at their next tick"]
+    if covers_linked_clusters(signing, resolved_scope):
+        lines = [
+            f"{format_count(lifted, 'halt')} lifted; peers resume once the order reaches them",
+            "to see which clusters have confirmed it: peer clusters",
+        ]
+    output.print_committed(invocation, value, lambda: lines)

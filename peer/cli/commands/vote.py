@@ -12,6 +12,7 @@ from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count, format_minute
 from peer.formatting import output
 from peer.voting.proposals import ProposalStatus, find_round_blocker
+from peer.voting.regional import ClusterTally
 
 
 @click.group(
@@ -42,9 +43,14 @@ def propose_value(invocation: Invocation, key: str, value: str, because: str) ->
     The proposal passes once two thirds of the voters have voted yes. The charter defines the
     votable keys and the voters. Proposing does not cast a vote; use `peer vote cast ID yes`.
     """
-    sent = invocation.open_peer().propose(key, value, reason=because)
+    peer = invocation.open_peer()
+    sent = peer.propose(key, value, reason=because)
     output.print_sent(invocation, sent)
-    if not invocation.json:
+    if invocation.json:
+        return
+    if any(proposal.region and proposal.id in sent.ids for proposal in peer.proposals()):
+        output.print_note("the members of the region's clusters can vote once their bridges sync")
+    else:
         output.print_note(f"to vote for it: peer vote cast {sent.ids[0][: output.ID_CHARS]} yes")
 
 
@@ -74,7 +80,8 @@ def list_proposals(invocation: Invocation, include_all: bool) -> None:
     open: vote with `peer vote cast ID yes|no`. agreed: the value is in effect. rejected: too many
     members voted no. vetoed: a steward denied it. void: a steward closed the vote, or it was
     decided twice. outdated: another value won, the vote ended long ago, or the charter changed the
-    voters. early: this peer has not yet seen an earlier vote on the key finish.
+    voters. early: this peer has not yet seen an earlier vote on the key finish. unverified: a
+    region reports it as agreed, but the ballots received here do not prove that.
     """
     proposals = invocation.open_peer().proposals(everything=include_all)
     output.print_result(invocation, proposals, lambda: _format_proposals(proposals, include_all))
@@ -108,6 +115,13 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
     )
     if proposal.because:
         yield f"{output.MARGIN}{output.sanitize_line(proposal.because)}"
+    if proposal.region is not None:
+        yield from _format_region(proposal.region, "    ")
+        if proposal.state == "unverified":
+            yield "    reported as agreed, but the ballots received here do not prove it"
+        if proposal.needed is None:
+            return
+        yield "    in your cluster:"
     if proposal.needed is None:
         yield "    the list of voters has not been received yet; run `peer tick`"
         return
@@ -125,6 +139,18 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
             f"    {len(proposal.void)} voted both yes and no, which does not count{names}"
         )
     yield from _format_compromised_votes(proposal, short_id)
+
+
+def _format_region(tally: ClusterTally, indent: str) -> Iterator[str]:
+    """Yield the tally of a region or cluster, followed by those of the clusters inside it."""
+    if tally.vote == "unknown":
+        yield f"{indent}{tally.cluster}: unknown, because its roster has not been verified"
+        return
+    voters = format_count(tally.voters, "cluster" if tally.clusters else "member")
+    counts = f"{tally.yes} yes, {tally.no} no of {voters}; {tally.needed} needed"
+    yield f"{indent}{tally.cluster}: {tally.vote} ({counts})"
+    for part in tally.clusters:
+        yield from _format_region(part, indent + "  ")
 
 
 def _format_compromised_votes(proposal: ProposalStatus, short_id: str) -> Iterator[str]:

@@ -46,5 +46,7 @@ def _format_proposals(peer: Peer) -> Iterator[str]:
             f"{len(proposal.yes)} yes, {len(proposal.no)} no"
             + ("; you have voted" if has_voted else "")
         )
+        if region := proposal.region:
+            yield f"Region {region.cluster}: {region.yes} of {region.voters} clusters voted yes"
         reason = one_line(proposal.because, _MAX_REASON_CHARS)
         yield quote_untrusted(f"{proposal.key} = {proposal.value}\n{reason}".rstrip())

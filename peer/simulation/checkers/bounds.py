@@ -18,7 +18,7 @@ from peer.simulation.parsing import (
     parse_receipt_path,
 )
 from peer.simulation.world import World
-from peer.storage.key_value import MEMBERS_SOURCE_PREFIX
+from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, MEMBERS_SOURCE_PREFIX
 from peer.storage.remote_peers import PUBLISHED_MEMBERS_PREFIX
 from soma_protocol import DAY_MS
 
@@ -28,7 +28,7 @@ MAX_QUARANTINE_BYTES = (64 + 16) * 1024 * 1024
 _match_protocol_path = re.compile(
     r"peers/[a-z0-9-]+/(card\.json|heartbeat\.json|canary|inbox/[a-z0-9-]+\.[a-z2-7]{8}\.\d+\.page"
     r"|outbox/(feed|mail/[a-z0-9-]+)/[a-z2-7]{8}\.\d+\.page|receipts/[a-z0-9.-]+/[a-z0-9-]+\.json"
-    r"|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
+    r"|summaries\.json|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
     r"|NETWORK\.json"  # Peers restore a deleted marker.
     r"|charter/\d+\.(root|charter|roster)\.[0-9a-f]{8}\.json|orders/[0-9a-f]{16}\.json"
 ).fullmatch
@@ -181,8 +181,8 @@ EFFECTIVE_DOCUMENTS_SQL = (
 class QuiescenceChecker(Checker):
     """Check that the network ends idle: nothing pending or paused, all alive, ticks cheap.
 
-    In the last two rounds, peers write only heartbeats and canaries and otherwise leave the shared
-    folder unchanged.
+    In the last two rounds, peers write only heartbeats, summaries and canaries, and otherwise leave
+    the shared folder unchanged.
 
     A tick in those rounds makes at most 14 + M + D + min(8, F) calls, however long the history is.
     It reads M heartbeats and D steward documents (effective or invalid), and audits up to eight of
@@ -216,7 +216,7 @@ class QuiescenceChecker(Checker):
             files = {
                 path: data
                 for path, data in self.world.drive.list_files().items()
-                if not is_heartbeat_path(path)
+                if not _is_periodic(path)
             }
             if self.world.round > self._last_round - FINAL_ROUNDS:
                 for path in sorted(files.keys() | self._previous_files.keys()):
@@ -239,7 +239,7 @@ class QuiescenceChecker(Checker):
         if (
             not self._in_final_rounds
             or not instance.honest
-            or is_heartbeat_path(path)
+            or _is_periodic(path)
             or path.endswith("/canary")
             or self._is_new_renewal(path)
         ):
@@ -277,6 +277,9 @@ class QuiescenceChecker(Checker):
             expired = len(self._expirable_paths[instance.name] - remaining)
             bound = 14 + members + documents + feed + attached + unread + expired
             bound += remote_member_checks + CALLS_PER_RENEWAL * len(self._renewal_rounds)
+            bridges = instance.home.state.list_suffixes(ANNOUNCED_BUNDLE_PREFIX)
+            if instance.name in bridges:  # It reads renewed bundles, then writes and announces one.
+                bound += len(bridges) + 2
             if calls > bound + 40 * (members - len(self.world.list_honest_members())):
                 self.fail(
                     instance.name,
@@ -420,6 +423,11 @@ class QuiescenceChecker(Checker):
                 continue
             if page.to in members and page.author in members:
                 self.fail(page.to, f"cleanup failed: {path} was never removed from the inbox")
+
+
+def _is_periodic(path: str) -> bool:
+    """Return whether a file is renewed even in an idle network, as proof of liveness."""
+    return is_heartbeat_path(path) or path.endswith("/summaries.json")
 
 
 def _list_item_hashes(page: bytes) -> list[str]:

@@ -270,11 +270,16 @@ class Budget:
 
 @record(kw_only=True)
 class VotableKey:
-    """A setting that a charter lets a cluster decide by vote among roster version `roster`."""
+    """A setting that a charter lets a cluster decide by vote among roster version `roster`.
+
+    Attributes:
+        regional: True if the clusters of that cluster's region vote instead, one vote each.
+    """
 
     key: Word
     cluster: ClusterName
     roster: Seq
+    regional: bool | None = None
 
 
 @record(kw_only=True)

@@ -1,0 +1,26 @@
+"""`peer clusters`: show every reachable cluster, from the summaries that their bridges sign."""
+
+from __future__ import annotations
+
+import click
+
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options
+from peer.formatting import output
+from peer.formatting.clusters import format_cluster_report
+
+
+@click.command(epilog=output.format_examples("peer clusters", "peer clusters --json"))
+@common_options
+def command(invocation: Invocation) -> None:
+    """Show the health, critical alerts and spending of every reachable cluster.
+
+    The figures come from a summary that a bridge of each cluster signs. A summary is stale if its
+    renewal is overdue, missing if none has arrived, and unverified if it was rejected. After `peer
+    halt` or `peer resume`, the clusters that have confirmed the order are listed too.
+    """
+    peer = invocation.open_peer()
+    report = peer.clusters()
+    if peer.warning is not None:
+        output.print_note(f"peer: {peer.warning}")
+    output.print_result(invocation, report, lambda: format_cluster_report(report.to_json()))

@@ -1,0 +1,28 @@
+"""Fetch the summaries of other clusters between ticks, when the user asks for them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from peer.core import lock
+from peer.core.context import Context
+from peer.delivery.summaries import fetch_summaries
+from peer.tick.presence import fetch_presence
+from soma_protocol.errors import HomeError, ShareError
+
+
+def refresh_summaries(peer: Context) -> bool:
+    """Read the latest heartbeats and summaries between ticks, and return whether that succeeded."""
+    try:
+        return fetch_presence(peer) and fetch_announced_summaries(peer, retry=True)
+    except HomeError:  # An agent's sandbox can read the home, but not write to it.
+        return False
+
+
+def fetch_announced_summaries(peer: Context, *, retry: bool = False) -> bool:
+    """Run `fetch_summaries` unless a tick is running, and return whether it succeeded."""
+    with lock.try_acquire_briefly(peer.folder) as acquired, suppress(ShareError):
+        if acquired:
+            fetch_summaries(peer, retry=retry)
+            return True
+    return False

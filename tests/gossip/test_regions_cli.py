@@ -1,0 +1,166 @@
+"""End-to-end tests of summaries, votes and halts in a three-level hierarchy of clusters."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer import Peer
+from tests.support.peer_cli import PeerCli
+
+PARENTS = {"lab.eu": "eu", "plant.eu": "eu", "eu": "world", "dock.us": "us", "us": "world"}
+CLUSTERS = ["eu", "lab.eu", "plant.eu", "us", "dock.us", "world"]
+
+
+class Hierarchy:
+    """Six clusters under one root. Every bridge has a home of its own, without a steward's key.
+
+    The home `world` holds the steward and the peer `core@world`. The home named after any other
+    cluster holds its bridge `core`, and the home `ada` holds a second member of `lab.eu`.
+    """
+
+    def __init__(self, base: Path) -> None:
+        self.base = base
+        self.homes = {
+            name: PeerCli(base, {"PEER_HOME": str(base / "homes" / name), "COLUMNS": "80"})
+            for name in ("ada", *PARENTS, "world")
+        }
+        self.steward = self.homes["world"]
+
+    def set_up(self) -> None:
+        create = ("network", "create")
+        self.steward(*create, "world", "--cluster", "world", "--steward", "kay", "--no-passphrase")
+        for cluster in PARENTS:
+            self.steward(*create, cluster, "--cluster", cluster, "--under", "world")
+        members = [(cluster, "core", cluster) for cluster in CLUSTERS]
+        for home, name, cluster in (*members, ("ada", "ada", "lab.eu")):
+            key = self.homes[home]("join", cluster, "--name", name, "--json").json["fingerprint"]
+            self.steward("admit", name, "--network", cluster, "--fingerprint", key)
+        for cluster, parent in PARENTS.items():
+            for end in self.homes[cluster]("link", "add", parent, "--json").json:
+                self.steward(*end["admit"].split()[1:], "--network", end["cluster"])
+        self.sync()
+
+    def sync(self, offline: Collection[str] = ()) -> None:
+        """Tick the homes until news has had time to cross the hierarchy."""
+        for _ in range(5):
+            for name, cli in self.homes.items():
+                home = cli.env["PEER_HOME"]
+                if name not in offline:
+                    with Peer.open(home=home, name="ada" if name == "ada" else "core") as peer:
+                        peer.tick()
+
+    def run(self, cluster: str, *args: str, code: int = 0) -> Any:
+        """Run a command as the peer `core` of a cluster, and return its JSON output."""
+        result = self.homes[cluster](*args, "--as", f"core@{cluster}", "--json", code=code)
+        return None if code else result.json
+
+    def list_clusters(self, viewer: str) -> dict[str, Any]:
+        return {row["name"]: row for row in self.run(viewer, "clusters")["clusters"]}
+
+    def read_confirmations(self, kind: str, viewer: str = "world") -> dict[str, str]:
+        [order] = self.run(viewer, "clusters")["orders"]
+        assert order["order"] == kind
+        return {row["name"]: row["state"] for row in order["clusters"]}
+
+
+@pytest.fixture(scope="module")
+def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    base = tmp_path_factory.mktemp("hierarchy")
+    Hierarchy(base).set_up()
+    return base
+
+
+@pytest.fixture
+def world(template: Path, tmp_path: Path) -> Hierarchy:
+    """Copy the template and rewrite its paths."""
+    shutil.copytree(template, tmp_path, dirs_exist_ok=True)
+    for file in tmp_path.glob("homes/*/*/*/identity.json"):
+        file.write_bytes(file.read_bytes().replace(bytes(template), bytes(tmp_path)))
+    return Hierarchy(tmp_path)
+
+
+def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarchy) -> None:
+    """SUM-7, SUM-10."""
+    ada = world.homes["ada"]
+    text = "the freezer is warm " * 6 + "now"
+    alert_id = ada("alert", text, "--severity", "critical").stdout.split()[0]
+    ada("share", "valves stick below 4 °C", "--topic", "valves")
+    world.sync()
+    rows = world.list_clusters("dock.us")
+    assert list(rows) == CLUSTERS
+    lab = rows["lab.eu"]
+    assert (lab["summary"], lab["health"], lab["signer"]) == ("current", "critical", "core@lab.eu")
+    assert lab["via"] == ["us", "world", "eu"]
+    assert (lab["alerts"], lab["topics"]) == ([{"author": "ada", "text": text}], ["valves"])
+    region = rows["eu"]["region"]
+    assert (region["clusters"], region["alive"], region["critical"]) == (3, 6, 1)
+    assert max(map(len, ada("clusters").stdout.splitlines())) <= 80
+
+    ada("alert", "--over", alert_id)
+    world.sync()
+    with Peer.open(home=world.steward.env["PEER_HOME"], name="core") as peer:
+        assert [cluster.health for cluster in peer.clusters().clusters] == ["ok"] * 6
+
+
+def test_regional_halt_and_resume_report_which_clusters_have_confirmed(world: Hierarchy) -> None:
+    """REGION-6."""
+    world.steward("halt", "*.eu", "--because", "recall")
+    assert set(world.read_confirmations("halt").values()) == {"unconfirmed"}
+    world.sync(offline=("plant.eu", "ada"))
+    expected = {"eu": "partial", "lab.eu": "partial", "plant.eu": "unconfirmed"}
+    assert world.read_confirmations("halt") == expected
+    world.sync()
+    assert world.read_confirmations("halt") == dict.fromkeys(expected, "confirmed")
+    assert world.homes["ada"]("tick", "--json").json["state"] == "paused"
+    assert world.run("dock.us", "tick")["state"] == "idle"
+
+    world.steward("resume")
+    world.sync(offline=("plant.eu",))
+    assert world.read_confirmations("resume") == expected | {"lab.eu": "confirmed"}
+    rows = world.list_clusters("world")
+    assert (rows["lab.eu"]["health"], rows["plant.eu"]["health"]) == ("ok", "halted")
+
+
+def test_halt_crosses_clusters_outside_its_scope_without_halting_them(world: Hierarchy) -> None:
+    """REGION-5."""
+    world.steward("halt", "lab.eu", "--network", "dock.us")
+    # The steward's own peer would carry the order to `world` directly.
+    for _ in range(2):
+        world.sync(offline=("world",))
+    assert world.read_confirmations("halt", "dock.us") == {"lab.eu": "confirmed"}
+    rows = world.list_clusters("dock.us")
+    assert [name for name in rows if rows[name]["health"] == "halted"] == ["lab.eu"]
+    assert not list((world.base / "plant.eu/orders").iterdir())
+    world.steward("halt", "nowhere.eu", code=3)
+
+
+def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) -> None:
+    """REGION-1."""
+    draft = world.base / "charter.toml"
+    votable = '\n[[votable]]\nkey = "pace"\ncluster = "world"\nroster = 1\nregional = true\n'
+    draft.write_text('scope = "world"' + votable)
+    world.steward("charter", "sign", str(draft))
+    world.run("world", "tick")
+    [proposal_id] = world.run("world", "vote", "propose", "pace", "slow")["ids"]
+    world.sync()
+    cast = ("vote", "cast", proposal_id[:8], "yes")
+    for region in ("world", "eu"):
+        world.run(region, *cast, code=6)
+    for cluster in ("lab.eu", "plant.eu", "dock.us"):
+        world.run(cluster, *cast)
+    world.sync()
+    [proposal] = world.run("world", "vote", "list")
+    eu, us = proposal["region"]["clusters"]
+    assert (proposal["state"], eu["vote"], us["vote"]) == ("open", "undecided", "yes")
+    assert [(part["yes"], part["voters"]) for part in eu["clusters"]] == [(1, 2), (1, 1)]
+
+    world.homes["ada"](*cast)
+    world.sync()
+    assert [row["value"] for row in world.run("world", "status")["agreed"]] == ["slow"]
+    assert [row["state"] for row in world.run("dock.us", "vote", "list")] == ["agreed"]
+    assert "lab.eu: yes" in world.homes["ada"]("vote", "list").stdout

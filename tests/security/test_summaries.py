@@ -1,0 +1,331 @@
+"""Tests of summaries and regional votes with hostile, silent and idle bridges.
+
+The clusters `lab.eu` and `plant.eu` are linked to the region `eu`, and each has its own root. The
+attacker holds both keys of the first bridge: `to-eu@lab.eu` and `to-lab@eu`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from hashlib import sha256
+from typing import Any
+
+import pytest
+
+from peer.delivery.summaries import fetch_summaries, list_advertised_topics, load_own_summary
+from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.stewards.halts import sign_halt
+from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
+from peer.storage.spending import Usage
+from peer.views.clusters import ClusterStatus, build_cluster_report
+from peer.voting.electorate import get_electors
+from peer.voting.proposals import ProposalStatus, list_proposals
+from peer.voting.regional import RegionalVotes
+from peer.voting.tally import get_agreed_values
+from soma_protocol import DAY_MS, canonical, limits, voting, wire
+from soma_protocol.cache import enable_cache
+from soma_protocol.governance.documents import Charter, Rule, VotableKey
+from soma_protocol.messages import Alert, Insight
+from soma_protocol.records import replace
+from soma_protocol.signing import Signer, sign_envelope
+from soma_protocol.summary import SUMMARY, BundleEntry, ClusterBallots, Totals, encode_bundle
+from soma_registry import layout
+from tests.support import homes
+from tests.support.links import add_bridge, revoke_key
+from tests.support.network import Network
+from tests.support.votes import cast_votes, propose_value, veto_proposal
+
+STRANGER = Signer(b"7" * 32)
+INVENTED = Totals(clusters=1, members=99, alive=99)
+MEMBERS = ("ada", "core")
+
+
+class Region:
+    """The three clusters, observed by `core@eu`."""
+
+    def __init__(self) -> None:
+        names = ("eu", "lab.eu", "plant.eu")
+        self.networks = [Network(MEMBERS, cluster=name, seed=i) for i, name in enumerate(names)]
+        self.eu, self.lab, self.plant = self.networks
+        for network in (self.lab, self.plant):
+            network.clock = self.eu.clock
+            add_bridge(self.eu, network)
+        self.observer = self.eu.peers["core"]
+        self.sync()
+
+    def sync(self) -> None:
+        for _ in range(4):
+            self.eu.clock.advance(2_000)
+            for network in self.networks:
+                for name in sorted(network.peers):
+                    network.tick(name)
+
+    def observe(self) -> dict[str, ClusterStatus]:
+        self.eu.tick("core")
+        fetch_summaries(self.observer)
+        return {row.name: row for row in build_cluster_report(self.observer).clusters}
+
+    def forge(self, signer: Signer | None = None, **changes: Any) -> BundleEntry:
+        """Sign a modified summary of `lab.eu`, by default with its bridge's real key."""
+        bridge = self.lab.peers["to-eu"]
+        signer = signer or bridge.signer
+        self.eu.clock.advance(2_000)
+        summary = load_own_summary(bridge)
+        assert summary is not None
+        fields = {"key": signer.key, "at": self.eu.clock.wall_ms()} | changes
+        data = sign_envelope(SUMMARY, wire.dump(replace(summary, **fields)), [signer])
+        return BundleEntry(cluster="lab.eu", summary=canonical.decode(data))
+
+    def publish(self, *entries: BundleEntry, data: bytes = b"") -> dict[str, ClusterStatus]:
+        """Publish a bundle as the attacker, and return the observer's view afterwards."""
+        bridge = self.eu.peers["to-lab"]
+        data = data or canonical.encode_unchecked({"summaries": list(map(wire.dump, entries))})
+        bridge.share.write(layout.summaries_path("to-lab"), data)
+        homes.set_value(bridge, ANNOUNCED_BUNDLE_PREFIX + "to-lab", sha256(data).hexdigest())
+        homes.set_value(bridge, VOTING_BUNDLE_PREFIX + "to-lab", 1)
+        publish_heartbeat(bridge, "idle")
+        return self.observe()
+
+    def start_vote(self) -> str:
+        [current] = self.eu.signing.list_documents("soma/charter/1")
+        assert isinstance(current.body, Charter)
+        votable = (VotableKey(key="pace", cluster="eu", roster=1, regional=True),)
+        self.eu.signing.sign(replace(current.body, version=2, prev=current.digest, votable=votable))
+        self.eu.clock.advance(2_000)
+        self.eu.tick("core")
+        proposal_id = propose_value(self.eu, "core", "slow")
+        self.sync()
+        return proposal_id
+
+    def get_proposal(self) -> ProposalStatus:
+        return list_proposals(self.observer, include_closed=True)[-1]
+
+    def count_yes(self) -> list[int]:
+        tally = self.get_proposal().region
+        assert tally is not None
+        return [part.yes for part in tally.clusters]
+
+
+@pytest.fixture
+def region() -> Iterator[Region]:
+    with enable_cache(10_000):
+        yield Region()
+
+
+def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> None:
+    """SUM-1, SUM-2, SUM-3, SUM-4, SUM-5, SUM-10."""
+    tampered = region.forge()
+    tampered.summary["signed"]["totals"]["members"] = 99
+    fractional = region.forge()
+    fractional.summary["signed"]["extra"] = 0.5
+    for entry in (
+        tampered,
+        fractional,
+        region.forge(STRANGER),
+        region.forge(region.lab.peers["ada"].signer, author="ada@lab.eu"),
+        region.forge(author="to-eu@plant.eu"),
+        region.forge(network=region.plant.network),
+        region.forge(roster=99),
+        region.forge(at=region.eu.clock.wall_ms() + 2 * DAY_MS),
+        region.forge(topics=("tin",) * (limits.summary_topics_max + 1)),
+        region.forge(topics=("x" * limits.summary_bytes_max,)),
+    ):
+        lab = region.publish(entry)["lab.eu"]
+        assert (lab.summary, lab.health, lab.totals) == ("unverified", "unknown", None)
+    assert region.publish(region.forge())["lab.eu"].summary == "current"
+
+
+def test_bridge_can_neither_speak_for_nor_invent_nor_hide_a_cluster(region: Region) -> None:
+    entry = region.forge(author="to-eu@plant.eu", network=region.plant.network, totals=INVENTED)
+    names = ("plant.eu", "eu", "ghost.eu")
+    rows = region.publish(*(replace(entry, cluster=name, via=("lab.eu",)) for name in names))
+    members = {name: row.totals and row.totals["members"] for name, row in rows.items()}
+    assert members == {"eu": 4, "lab.eu": None, "plant.eu": 3}
+    assert rows["lab.eu"].summary == "missing"
+
+
+def test_older_summary_does_not_replace_newer_one_even_after_withdrawal(region: Region) -> None:
+    """SUM-5."""
+    older = region.forge()
+    region.publish(region.forge(totals=Totals(critical=1)))
+    for entries in ([older], [], [older]):
+        assert region.publish(*entries)["lab.eu"].health == "critical"
+
+
+def test_replayed_summary_is_stale_on_first_sight_and_left_out_of_totals(region: Region) -> None:
+    recorded = region.forge()
+    region.eu.clock.advance(3 * DAY_MS)
+    rows = region.publish(recorded)
+    assert (rows["lab.eu"].summary, rows["lab.eu"].health) == ("stale", "unknown")
+    assert rows["eu"].region is not None
+    assert (rows["eu"].region["clusters"], rows["eu"].region["uncounted"]) == (1, 2)
+
+
+def test_oversized_or_malformed_bundle_affects_only_its_own_link(region: Region) -> None:
+    """SUM-6."""
+    entry = wire.dump(region.forge())
+    for data in (
+        canonical.encode({"summaries": [entry], "padding": "x" * limits.bundle_bytes_max}),
+        canonical.encode({"summaries": [entry] * (limits.summaries_max + 1)}),
+        b"[" * 100_000,
+        b"\xff",
+    ):
+        rows = region.publish(data=data)
+        assert (rows["lab.eu"].summary, rows["plant.eu"].summary) == ("unverified", "current")
+
+
+@pytest.mark.parametrize("padding", [1, 10_000])
+def test_bundle_stays_within_limits_and_keeps_nearest_clusters(padding: int) -> None:
+    summary = {"text": "x" * padding}
+    far = [BundleEntry(cluster=f"c{i}.us", via=("us",), summary=summary) for i in range(400)]
+    data = encode_bundle([*far, BundleEntry(cluster="us", summary=summary)])
+    entries = canonical.decode(data)["summaries"]
+    assert len(data) <= limits.bundle_bytes_max
+    assert 100 < len(entries) <= limits.summaries_max
+    assert entries[0]["cluster"] == "us"
+
+
+def test_revoked_bridge_no_longer_speaks_for_its_cluster(region: Region) -> None:
+    add_bridge(region.eu, region.lab, "spare-")
+    region.sync()
+    region.observe()
+    revoke_key(region.lab, region.lab.peers["to-eu"].signer.key)
+    region.sync()
+    assert region.publish(region.forge(totals=INVENTED))["lab.eu"].signer == "spare-eu@lab.eu"
+
+
+def test_idle_bridges_in_a_cycle_neither_read_nor_write_summaries(region: Region) -> None:
+    """SUM-8."""
+    add_bridge(region.lab, region.plant)
+    region.sync()
+    region.sync()
+    for network, name in ((region.eu, "to-lab"), (region.lab, "to-plant"), (region.eu, "core")):
+        region.eu.clock.advance(2_000)
+        calls = network.record_calls(name, partial(network.tick_on_current_share, name))
+        assert calls
+        assert not [path for _, path in calls if "summaries" in path or "/links/" in path]
+    region.eu.clock.advance(3 * DAY_MS)
+    region.sync()
+    assert region.observe()["lab.eu"].summary == "current"
+
+
+def test_summary_adds_up_spending_and_counts_silent_members(
+    region: Region, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    usage = [Usage(region.eu.clock.wall_ms(), 1_000, 1_500_000, 1, 0)]
+    spenders = [network.peers["ada"].home.spending for network in (region.lab, region.plant)]
+    for store in spenders:
+        monkeypatch.setattr(store, "list_local_usage", lambda *_: usage)
+    region.sync()
+    del region.lab.peers["core"]
+    region.eu.clock.advance(3 * DAY_MS)
+    region.sync()
+    rows = {name: row.to_json() for name, row in region.observe().items()}
+    assert (rows["lab.eu"]["health"], rows["lab.eu"]["totals"]["alive"]) == ("degraded", 2)
+    assert (rows["lab.eu"]["totals"]["cost"], rows["eu"]["region"]["cost"]) == (1.5, 3.0)
+
+
+def test_summary_omits_content_that_must_stay_in_the_cluster(region: Region) -> None:
+    """SUM-9."""
+    region.lab.sign_charter(Rule(effect="carry", kind="alert", verdict="forbidden"))
+    region.plant.sign_charter(Rule(effect="carry", kind="summary", verdict="forbidden"))
+    region.lab.send("ada", "all", Insight(text="we are buying", topics=("merger", "local")))
+    region.lab.send("ada", "all", Insight(text="tin melts", topics=("tin",)))
+    region.lab.send("ada", "all", Alert(text="the vault is open", severity="critical"))
+    region.sync()
+    rows = region.observe()
+    assert (rows["lab.eu"].health, rows["lab.eu"].alerts) == ("critical", ())
+    assert rows["plant.eu"].summary == "missing"
+    assert list_advertised_topics(region.observer) == {"lab.eu": {"tin"}}
+
+
+def test_halt_does_not_claim_to_bind_clusters_with_another_root(region: Region) -> None:
+    sign_halt(region.eu.signing, "eu", "fire")
+    region.sync()
+    region.observe()
+    [order] = build_cluster_report(region.observer).orders
+    assert [entry.state for entry in order.clusters] == ["confirmed", "independent", "independent"]
+
+
+def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
+    """REGION-2, REGION-3."""
+    cast_votes(region.plant, MEMBERS, region.start_vote())
+    region.sync()
+    [vote] = RegionalVotes(region.observer).list_own()
+
+    def sign(signer: Signer, yes: bool = True, **changes: Any) -> tuple[str, str]:
+        slot = vote.slot._replace(**changes)
+        ballot = voting.cast_vote(slot, vote.proposal.choice, yes, region.lab.network, signer)
+        return ballot.voter, ballot.sig
+
+    ada = region.lab.peers["ada"].signer
+    own = sign(region.lab.peers["to-eu"].signer)
+    local_electors = get_electors(region.lab.peers["ada"], 1)
+    assert local_electors is not None
+    for extra in (
+        own,
+        sign(STRANGER),
+        sign(region.plant.peers["ada"].signer),
+        (ada.key, own[1]),
+        sign(ada, yes=False),
+        sign(ada, version=2),
+        sign(ada, members=local_electors.digest),
+    ):
+        ballots = ClusterBallots(proposal=vote.proposal.hash, yes=(own, extra))
+        region.publish(region.forge(ballots=(ballots, ballots)))
+        assert (region.get_proposal().state, region.count_yes()) == ("open", [1, 2])
+    region.publish(region.forge(ballots=(replace(ballots, yes=(sign(ada),)),)))
+    assert (region.get_proposal().state, region.count_yes()) == ("agreed", [2, 2])
+
+
+def test_cluster_with_two_bridges_has_one_vote(region: Region) -> None:
+    add_bridge(region.eu, region.lab, "spare-")
+    proposal_id = region.start_vote()
+    cast_votes(region.lab, region.lab.peers, proposal_id)
+    region.sync()
+    assert (region.get_proposal().state, region.count_yes()) == ("open", [4, 0])
+    cast_votes(region.plant, MEMBERS, proposal_id, yes=False)
+    region.sync()
+    assert region.get_proposal().state == "rejected"
+
+
+def test_members_of_the_region_cannot_decide_with_their_own_ballots(region: Region) -> None:
+    """REGION-1."""
+    region.start_vote()
+    [vote] = RegionalVotes(region.observer).list_own()
+    electors = get_electors(region.observer, 1)
+    assert electors is not None
+    for slot in (vote.slot, electors.make_slot("pace", 1)):
+        for name, peer in region.eu.peers.items():
+            body = voting.cast_vote(
+                slot, vote.proposal.choice, True, region.eu.network, peer.signer
+            )
+            region.eu.send(name, "all", body)
+    region.sync()
+    assert get_agreed_values(region.observer) == {}
+
+
+def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -> None:
+    """REGION-4."""
+    first_id = region.start_vote()
+    for network in (region.lab, region.plant):
+        cast_votes(network, MEMBERS, first_id)
+    region.sync()
+    key = region.lab.add_peer("new").signer.key
+    region.lab.sign_roster(region.lab.members() | {"new": {key: "active"}})
+    region.sync()
+    assert get_agreed_values(region.observer)["pace"].value == "slow"
+    assert [status.state for status in list_proposals(region.lab.peers["new"])] == ["unverified"]
+    assert [status.state for status in list_proposals(region.lab.peers["ada"])] == ["agreed"]
+
+    second_id = propose_value(region.eu, "core", "fast")
+    region.sync()
+    for network in (region.lab, region.plant):
+        cast_votes(network, network.peers, second_id)
+    region.sync()
+    assert get_agreed_values(region.observer)["pace"].value == "fast"
+    veto_proposal(region.eu, second_id, "eu")
+    region.sync()
+    assert get_agreed_values(region.observer)["pace"].value == "slow"
+    assert [status.value for status in list_proposals(region.lab.peers["ada"])] == ["slow"]
