@@ -128,7 +128,9 @@ def build_cluster_report(peer: Context) -> ClusterReport:
             fields |= _describe_summary(summaries[name], state)
         statuses.append(ClusterStatus(name, state, **fields))
     names = [status.name for status in statuses]
-    return ClusterReport(tuple(statuses), tuple(_iter_orders(peer, directory, names, summaries)))
+    # Without links, confirmations are not recorded; `peer network show` lists them by member.
+    orders = _iter_orders(peer, directory, names, summaries) if len(names) > 1 else ()
+    return ClusterReport(tuple(statuses), tuple(orders))
 
 
 def find_routes(peer: Context, directory: ClusterDirectory) -> dict[str, tuple[str, ...]]:

@@ -11,6 +11,7 @@ import pytest
 
 from peer import Peer
 from tests.support.peer_cli import PeerCli
+from tests.support.web_client import ParsedPage, WebClient
 
 PARENTS = {"lab.eu": "eu", "plant.eu": "eu", "eu": "world", "dock.us": "us", "us": "world"}
 CLUSTERS = ["eu", "lab.eu", "plant.eu", "us", "dock.us", "world"]
@@ -87,7 +88,7 @@ def world(template: Path, tmp_path: Path) -> Hierarchy:
 def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarchy) -> None:
     """SUM-7, SUM-10."""
     ada = world.homes["ada"]
-    text = "the freezer is warm " * 6 + "now"
+    text = "the freezer is warm " * 6 + "<script>now</script>"
     alert_id = ada("alert", text, "--severity", "critical").stdout.split()[0]
     ada("share", "valves stick below 4 °C", "--topic", "valves")
     world.sync()
@@ -100,6 +101,11 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     region = rows["eu"]["region"]
     assert (region["clusters"], region["alive"], region["critical"]) == (3, 6, 1)
     assert max(map(len, ada("clusters").stdout.splitlines())) <= 80
+    dashboard = WebClient(world.steward, "core").log_in()
+    page = ParsedPage(dashboard.get("/clusters"))
+    assert text in page.text
+    assert page.active_content == []
+    assert [row["name"] for row in dashboard.json("clusters")["clusters"]] == CLUSTERS
 
     ada("alert", "--over", alert_id)
     world.sync()

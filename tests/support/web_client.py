@@ -29,7 +29,8 @@ class WebClient:
     """A test client for one peer's dashboard. `get` and `post` return the page's HTML."""
 
     def __init__(self, cli: PeerCli, name: str = "kay") -> None:
-        self.located = Locator(home=str(cli.home), name=name, environment={}).identity()
+        home = cli.environment["PEER_HOME"]
+        self.located = Locator(home=home, name=name, environment={}).identity()
         self.site = server.Dashboard(*self.located, ADDRESS)
         self.client = TestClient(
             server.create_app(self.site), base_url=ORIGIN, follow_redirects=False
