@@ -16,7 +16,11 @@ from hashlib import sha256
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
-from peer.governance.remote_members import fetch_remote_roster, get_remote_roster
+from peer.governance.remote_members import (
+    fetch_remote_roster,
+    get_remote_roster,
+    list_cluster_roots,
+)
 from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, ROUTES_PREFIX
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
@@ -290,9 +294,11 @@ class ClusterDirectory:
     def get_linked_roster(self, parent: Roster, cluster: str) -> Roster | None:
         """Return a cluster's roster if it has the root that `parent` pins for it, or else None."""
         roster = self.get_roster(cluster)
-        if roster is None or root_fingerprint(roster.network) != parent.get_linked_root(cluster):
-            return None
-        return roster
+        pinned = parent.get_linked_root(cluster)
+        if roster is None or pinned == root_fingerprint(roster.network):
+            return roster
+        roots = list_cluster_roots(self._peer, cluster)
+        return roster if pinned in map(root_fingerprint, roots) else None
 
     def list_valid(self, cluster: str) -> list[StoredSummary]:
         """Return a cluster's summaries whose signers are still authorized, newest first."""

@@ -48,6 +48,16 @@ def get_remote_roster(peer: Context, cluster: str) -> Roster | None:
     return _verify_chain(peer, cluster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster))
 
 
+def list_cluster_roots(peer: Context, cluster: str) -> list[str]:
+    """Return the digests of the known roots of the local or a remote cluster, oldest first."""
+    from soma_protocol.governance.remote_roster import list_chain_roots
+
+    if cluster == peer.identity.cluster:
+        return list(load_effective_documents(peer.home, peer.identity.network).roots)
+    data = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+    return [] if data is None else list_chain_roots(data)
+
+
 class ForwardedAuthors:
     """Checks the authors of forwarded items against the rosters of their own clusters (LINK-20).
 
