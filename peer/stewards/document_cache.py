@@ -37,7 +37,7 @@ class CachedFile(NamedTuple):
         digest: The claimed document digest.
         is_halt: Whether it claims to be a halt or a pause.
         size: The file size in bytes.
-        is_roster: Whether it claims to be a roster.
+        type: The claimed document type.
     """
 
     key: bytes
@@ -46,7 +46,7 @@ class CachedFile(NamedTuple):
     digest: str
     is_halt: bool
     size: int
-    is_roster: bool
+    type: str
 
     @property
     def changes_trust(self) -> bool:
@@ -145,7 +145,7 @@ def _read_unverified_metadata(data: bytes, key: bytes) -> CachedFile | None:
         digest if isinstance(digest, str) else "",
         type_ == ORDER and signed.get("order") in STOP_ACTIONS,
         len(data),
-        type_ == ROSTER,
+        type_,
     )
 
 

@@ -6,8 +6,8 @@ in the shared folder and in the steward's archive. Peers never read packs; `peer
 
 Three invariants make this safe:
 
-- A roster is pruned only if a later one has the same signers. Whichever keys lose their authority,
-  the roster that peers fall back to (AUTH-17) is still there.
+- A roster is pruned only if a later one has the same signers, or if it can never apply again.
+  Whichever keys lose their authority, the roster that peers fall back to (AUTH-17) is still there.
 - A file is removed only after its replacement is durable in both places, so an interrupted run
   leaves duplicates, which the next run removes.
 - A steward extends only the packs in their own archive. Stewards therefore need no common lock,
@@ -32,14 +32,15 @@ from soma_protocol.errors import (
     RuleError,
     SpecialFileError,
 )
-from soma_protocol.governance.documents import CHARTER, ROSTER, Charter, Roster
+from soma_protocol.governance.documents import CHARTER, DELEGATION, ROSTER, Charter, Roster
 from soma_protocol.governance.effective import (
     StoredDocument,
     find_voting_dependencies,
     is_authorized,
+    is_void,
 )
 from soma_protocol.governance.history_pack import HistoryPack, decode_pack, encode_pack
-from soma_protocol.governance.verify import verify_document
+from soma_protocol.governance.verify import StewardDocument, verify_document
 from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.interface import Share
@@ -55,7 +56,7 @@ _UNUSABLE_PACK: Final = (RuleError, MissingError, OversizedError, SpecialFileErr
 
 def has_long_history(catalog: DocumentCatalog) -> bool:
     """Return whether there are enough roster files for compaction to be worth trying."""
-    sizes = [file.size for file in set(catalog.files) if file.is_roster]
+    sizes = [file.size for file in set(catalog.files) if file.type == ROSTER]
     return len(sizes) >= MAX_RECENT_ROSTERS or 2 * sum(sizes) > MAX_RECENT_BYTES
 
 
@@ -74,7 +75,7 @@ def compact_rosters(
         ShareError: A pack cannot be published. Its rosters are left in place.
         HomeError: The archive cannot be written.
     """
-    rosters = _collect_rosters(catalog, share)
+    rosters = _collect_versions(catalog, share, ROSTER)
     superseded = sorted(_select_superseded(catalog, rosters), key=lambda roster: roster.number)
     if superseded:
         # The roster that supersedes another may have been deleted from the shared folder.
@@ -108,18 +109,25 @@ def _get_path(roster: StoredDocument) -> str:
     return layout.document_path(ROSTER, roster.number, roster.digest)
 
 
-def _collect_rosters(catalog: DocumentCatalog, share: Share) -> VerifiedDocuments:
-    """Return the catalog's rosters, and the published ones that former stewards signed."""
-    rosters = catalog.documents.select_type(ROSTER)
-    others = [file for file in catalog.files if file.is_roster and file.digest not in rosters]
+def _collect_versions(catalog: DocumentCatalog, share: Share, type_: str) -> VerifiedDocuments:
+    """Return the catalog's documents of a type, and the published ones that were once valid."""
+    documents = catalog.documents.select_type(type_)
+    others = [file for file in catalog.files if file.type == type_ and file.digest not in documents]
     if others:
         trusts = catalog.list_former_trusts()
         paths = set(steward_documents.iter_document_paths(share))
         for file in others:
             # A part that awaits signatures could meet the lower threshold of an earlier root.
-            if layout.document_path(ROSTER, file.version, file.digest) in paths:
-                add_if_formerly_valid(rosters, file, trusts)
-    return rosters
+            if layout.document_path(type_, file.version, file.digest) in paths:
+                add_if_formerly_valid(documents, file, trusts)
+    return documents
+
+
+def iter_former_versions(catalog: DocumentCatalog, share: Share) -> Iterator[StewardDocument]:
+    """Yield the published versions that are no longer valid, without which an audit has gaps."""
+    for type_ in (DELEGATION, CHARTER, ROSTER):
+        documents = _collect_versions(catalog, share, type_)
+        yield from (documents[digest] for digest in documents if digest not in catalog.documents)
 
 
 def _select_superseded(
@@ -140,13 +148,22 @@ def _select_superseded(
         needed |= _find_move_versions(
             roster for roster in history if roster.number <= effective.number
         )
+        # Peers never fall back beyond a roster that the root keeps.
+        kept = (roster.number for roster in history if roster.digest in catalog.trust.kept)
+        kept_version = next(kept, 0)
         newest_by_signers: dict[tuple[frozenset[str], bool], int] = {}
         size = 0
         for count, roster in enumerate(history, 1):
             size += rosters.get_entry(roster.digest).file.size
-            signers = (roster.keys, is_authorized(roster, catalog.trust))
+            is_valid = is_authorized(roster, catalog.trust)
+            is_fallback = (
+                not is_void(roster, catalog.trust)
+                and (is_valid or roster.number >= kept_version)
+                and roster.number
+                == newest_by_signers.setdefault((roster.keys, is_valid), roster.number)
+            )
             if (
-                roster.number < newest_by_signers.setdefault(signers, roster.number)
+                not is_fallback
                 and roster.digest not in catalog.trust.kept
                 and (count > MAX_RECENT_ROSTERS or size > MAX_RECENT_BYTES)
                 and roster.number not in needed

@@ -80,3 +80,38 @@ def test_packed_history_survives_a_move_and_a_new_steward_key(tmp_path: Path) ->
     newest = peer("network", "show", "--json").json["roster"]
     versions = {row["number"] for row in rows if row["document"] == "roster"}
     assert versions == set(range(1, newest + 1))
+
+
+def test_key_rotations_leave_no_more_rosters_than_one_does(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.stewards.history.MAX_RECENT_BYTES", 0)
+    network = FolderNetwork(tmp_path, ("core", "scout"))
+    network.close()
+    peer = PeerCli(tmp_path)
+    for _ in range(3):
+        peer("steward", "rotate", "--new-key")
+        sign_rosters(network, 3)
+        assert len(list(peer.share.glob("charter/*.roster.*"))) == 3
+    run_as(peer, "reader", "audit", "--network", str(peer.share))
+
+
+def test_reset_returns_to_a_roster_that_the_thief_packed_and_the_history_stays_complete(
+    tmp_path: Path,
+) -> None:
+    peer = PeerCli(tmp_path)
+    peer("init", "share", "--cluster", "lab", "--as", "kay", "--no-passphrase", "--every", "never")
+    peer("invite", "core")
+    peer("goal", "add", "ship", "Ship it.")
+    members = peer("network", "show", "--json").json["members"]
+    shutil.copytree(peer.home, tmp_path / "thief")
+    for number in range(MAX_RECENT_ROSTERS + 2):
+        run_as(peer, "thief", "invite", f"mole{number}")
+    peer("halt", "--because", "a key was stolen")
+    assert not list(peer.home.rglob("*.3.roster.*"))
+    peer("steward", "reset", "kay")
+    for location in (peer.share, tmp_path / "moved"):
+        peer("network", "move", str(location))
+        options = ("--network", str(location), "--json")
+        assert run_as(peer, "reader", "network", "show", *options).json["members"] == members
+        assert run_as(peer, "reader", "audit", *options).json["problems"] == []
