@@ -9,6 +9,8 @@ from peer.api.base import PeerBase
 if TYPE_CHECKING:
     from peer.views.clusters import ClusterReport
 
+_CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
+
 
 class ClustersApi(PeerBase):
     """The `Peer` method behind `peer clusters`."""
@@ -24,8 +26,10 @@ class ClustersApi(PeerBase):
         """
         from peer.tick.summaries import refresh_summaries
         from peer.views.clusters import build_cluster_report
+        from soma_protocol.cache import enable_cache
 
         self.warning = None
-        if not offline and not refresh_summaries(self.context):
-            self.warning = "could not read the latest summaries; check with `peer status`"
-        return build_cluster_report(self.context)
+        with enable_cache(_CACHE_ENTRIES):
+            if not offline and not refresh_summaries(self.context):
+                self.warning = "could not read the latest summaries; check with `peer status`"
+            return build_cluster_report(self.context)

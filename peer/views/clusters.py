@@ -121,7 +121,7 @@ def build_cluster_report(peer: Context) -> ClusterReport:
             fields["age_s"] = max(peer.clock.wall_ms() - copies[0].signed_ms, 0) // 1000
         elif name in directory.copies or name in rejections:
             state = "unverified"
-            fields["problem"] = rejections.get(name, "its signer is no longer authorized")
+            fields["problem"] = rejections.get(name, "its signer can no longer be verified")
         else:
             state = "missing"
         if name in summaries:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Annotated, Any
 
 from soma_protocol import canonical, limits, wire
+from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     REVOCATION,
@@ -230,11 +231,19 @@ def _verify_documents(
             return first_root.digest, verified
 
 
+@memoized
+def _evaluate_proof(documents: bytes) -> tuple[dict[str, StewardDocument], EffectiveDocuments]:
+    """Verify an encoded array of documents, ignoring expiry. Many chains share their first hops."""
+    network, verified = _verify_documents(canonical.decode(documents))
+    return verified, _compute_effective(network, verified)
+
+
 def _find_effective_roster(proof: ClusterProof, now_ms: int = 0) -> tuple[StewardDocument, Trust]:
     """Return the newest roster if it is authorized; never fall back to an older one."""
-    network, verified = _verify_documents(proof.documents)
-    ignoring_expiry = _compute_effective(network, verified)
-    effective = _compute_effective(network, verified, now_ms)
+    verified, ignoring_expiry = _evaluate_proof(canonical.encode_unchecked(proof.documents))
+    effective = ignoring_expiry
+    if effective.recompute_at_ms is not None and now_ms >= effective.recompute_at_ms:
+        effective = _compute_effective(effective.trust.network, verified, now_ms)
     type_and_scope = (ROSTER, proof.cluster)
     newest = verified.get(ignoring_expiry.newest.get(type_and_scope, ""))
     if (
