@@ -13,6 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from functools import cached_property
 
+from peer.delivery.summaries import list_advertised_topics
 from peer.gossip.link import Link
 from peer.governance.muting import is_muted
 from peer.knowledge.questions.history import find_closed_ids
@@ -66,7 +67,8 @@ class Demand:
 
     @cached_property
     def _advertised_topics(self) -> set[str]:
-        return {topic for topic, _ in self._link.peer.home.knowledge.count_by_topic()}
+        by_cluster = list_advertised_topics(self._link.peer, exclude_link=self._link.source)
+        return {topic for topics in by_cluster.values() for topic in topics}
 
     def is_advertised_question(self, node: KnowledgeNode) -> bool:
         """Return whether an item asks about a topic that a cluster beyond the link advertises."""

@@ -260,6 +260,7 @@ def test_question_pulls_a_few_valid_insights_over_two_full_links(small_budget: i
     """LINK-25."""
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
     share_many(lab, small_budget + 2)
+    share_many(plant, small_budget + 2)
     run_all_rounds(networks, 4)
     on_topic = share_many(lab, 8, "valves")
     closest = share(lab, "grease helps against frost", topics=("valves",))
@@ -268,9 +269,10 @@ def test_question_pulls_a_few_valid_insights_over_two_full_links(small_budget: i
     before = list_insight_ids(plant)
     del lab.peers["ada"]  # The author need not be running.
     plant.send("core", ALL, Question(text="who sells kilns?", topics=("kilns",)))
-    plant.send("core", ALL, Question(text="what about frost?", topics=("valves",)))
+    [asked] = plant.send("core", ALL, Question(text="what about frost?", topics=("valves",))).ids
     run_all_rounds(networks, 5)
     pulled = list_insight_ids(plant) - before
     assert pulled - on_topic == {closest}
     assert len(pulled) == MAX_PULLED_PER_ORIGIN
+    assert [node.id for node in homes.list_nodes(lab.peers["core"], "question")] == [asked]
     assert_nothing_leaked(region)
