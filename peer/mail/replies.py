@@ -78,7 +78,11 @@ def send_reply(
             f"{short_id}`"
         )
     depth = message.depth + 1 if auto else 0
-    if is_from_other_cluster(peer, message) and message.audience == ALL:
+    if (
+        is_from_other_cluster(peer, message)
+        and message.audience == ALL
+        and message.kind != Alert.kind
+    ):
         return _publish_answer(peer, message, text, depth=depth, in_transaction=in_transaction)
     kind = message.kind
     encrypted = message.kind == Encrypted.kind
@@ -134,8 +138,8 @@ def _publish_answer(
     short_id = message.id[:8]
     if message.kind != Question.kind:
         raise UsageError(
-            f"{short_id} was published in another cluster, and only questions from there can be "
-            f"replied to; endorse it with `peer knowledge endorse {short_id}`, or publish your "
+            f"{short_id} was published in another cluster, and only its questions and alerts can "
+            f"be replied to; endorse it with `peer knowledge endorse {short_id}`, or publish your "
             "own insight"
         )
     body = Answer(text=text)

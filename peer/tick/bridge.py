@@ -83,7 +83,8 @@ def _sync_linked_identity(
         if linked_report is None:
             return
         if linked_report.state != "busy":
-            if remote.folder and len(get_authorization(remote).linked_clusters) == 1:
+            has_other_links = len(get_authorization(remote).linked_clusters) > 1
+            if remote.folder and remote.should_continue() and not has_other_links:
                 report.linked[remote.folder] = linked_report
                 health = linked_report.peers  # The identity's home is about to be closed.
                 linked_report.health = lambda: health

@@ -132,7 +132,7 @@ def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_
 ) -> None:
     """RUN-7."""
 
-    def refuse(peer: Context, report: TickReport) -> None:
+    def refuse(peer: Context, report: TickReport, *, is_alone: bool) -> None:
         raise ShareDeniedError("the shared folder is read-only")
 
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)

@@ -105,3 +105,14 @@ def test_missing_folder_of_the_linked_cluster_does_not_fail_the_tick(
 ) -> None:
     plant.share.rename(plant.share.with_name("unplugged"))
     assert lab("tick", "--as", "gate", "--json").json["problems"] == []
+
+
+def test_reply_to_an_alert_from_another_cluster_reaches_its_author(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    alert_id = plant("alert", "flood", "--severity", "critical").stdout.strip()
+    lab("tick", "--as", "gate")
+    lab("tick", "--as", "kay")
+    lab("reply", alert_id, "do you need help?", "--as", "kay")
+    lab("tick", "--as", "gate")
+    assert "do you need help?" in read_texts(plant, "pia")

@@ -84,7 +84,7 @@ def test_tick_logs_only_a_limited_number_of_its_problems_as_warnings(
 ) -> None:
     core = network.peers["core"]
 
-    def troubled(peer: Context, report: TickReport) -> None:
+    def troubled(peer: Context, report: TickReport, *, is_alone: bool) -> None:
         report.problems += [f"problem {index}" for index in range(MAX_LOGGED_PROBLEMS + 5)]
 
     monkeypatch.setattr(phases, "_run_phases", troubled)
@@ -118,7 +118,7 @@ def test_unexpected_tick_exception_is_logged_sent_to_monitoring_url_and_reraised
 ) -> None:
     core = configure_pings(network.peers["core"], ping_server.url)
 
-    def broken(peer: Context, report: TickReport) -> None:
+    def broken(peer: Context, report: TickReport, *, is_alone: bool) -> None:
         raise ValueError("a bug \udc80")
 
     monkeypatch.setattr(phases, "_run_phases", broken)
@@ -217,7 +217,7 @@ def test_full_disk_for_log_and_metrics_does_not_fail_the_tick(
     monkeypatch.setattr("peer.health.log.os.write", full)
     monkeypatch.setattr("peer.health.metrics.os.fsync", lambda descriptor: full(descriptor, b""))
     # Skip the phases, because the shared folder uses the same patched functions.
-    monkeypatch.setattr(phases, "_run_phases", lambda peer, report: None)
+    monkeypatch.setattr(phases, "_run_phases", lambda peer, report, is_alone: None)
     assert run_monitored_tick(core).state == "idle"
     assert not (tmp_path / "core.prom").exists()
 
@@ -238,7 +238,7 @@ def test_hung_shared_folder_is_logged_and_pinged_only_during_a_tick(
     core = configure_pings(network.peers["core"], ping_server.url)
     core.share = watched = start_watchdog(core.share, core.clock)
 
-    def frozen(peer: Context, report: TickReport) -> None:
+    def frozen(peer: Context, report: TickReport, *, is_alone: bool) -> None:
         watched.on_fatal_stall("the shared folder has not answered for 60 s (list peers)")
 
     monkeypatch.setattr(phases, "_run_phases", frozen)
