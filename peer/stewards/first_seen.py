@@ -19,6 +19,7 @@ from soma_protocol.governance.verify import StewardDocument
 from soma_registry import layout
 
 _LOG_FILE = "first-seen.log"
+_SOURCES = {"home": True, "folder": False, "archive": None}
 
 
 class Sighting(NamedTuple):
@@ -26,13 +27,14 @@ class Sighting(NamedTuple):
 
     Attributes:
         at_ms: The local wall-clock time.
-        signed_here: Whether the document came from this home instead of the shared folder.
+        signed_here: Whether the document came from this home instead of the shared folder, or
+            None if it was archived before this record began.
         number: The document's version, or 0 if it is unversioned.
         keys: The keys that signed it.
     """
 
     at_ms: int
-    signed_here: bool
+    signed_here: bool | None
     type: str
     scope: str
     number: int
@@ -59,14 +61,14 @@ class FirstSeenLog:
             with suppress(ValueError):
                 at_ms, source, type_, scope, number, *keys = line.split()
                 sightings[digest] = Sighting(
-                    int(at_ms), source == "home", type_, scope, int(number), frozenset(keys)
+                    int(at_ms), _SOURCES.get(source), type_, scope, int(number), frozenset(keys)
                 )
         return sightings
 
     def is_signed_here(self, digest: str) -> bool:
         """Return whether a document came from this home."""
         sighting = self.read_all().get(digest)
-        return sighting is not None and sighting.signed_here
+        return sighting is not None and bool(sighting.signed_here)
 
     def record(
         self,
@@ -91,7 +93,9 @@ class FirstSeenLog:
             is_initial = (
                 archived_ms is not None and document.number == 1 and document.type != DELEGATION
             )
-            source = "home" if signed_here or is_initial else "folder"
+            source = "folder" if archived_ms is None else "archive"
+            if signed_here or is_initial:
+                source = "home"
             fields = (
                 min(archived_ms or now_ms, now_ms),
                 source,

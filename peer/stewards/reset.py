@@ -113,13 +113,19 @@ class ResetPlan:
                 signed outside this home is trusted.
 
         Raises:
-            HumanNeededError: This home saw no roster or no charter before the cut.
+            HumanNeededError: This home saw no roster or no charter before the cut, or cannot
+                choose a cut.
         """
         self.evidence = evidence
         self.stolen = frozenset(stolen)
         self._signing = signing
         self._now_ms = signing.clock.wall_ms()
         if since_ms is None:
+            if signing.identity.key in stolen and not evidence.knows_own_documents():
+                raise HumanNeededError(
+                    "an earlier version did not record which documents this home signed",
+                    "give the earliest possible time of the theft with --since",
+                )
             since_ms = evidence.find_first_use_ms(stolen) or self._now_ms + 1
         self.cut_ms = since_ms
         evidence.recover_rosters(self.cut_ms)

@@ -105,6 +105,15 @@ class Evidence:
             default=None,
         )
 
+    def knows_own_documents(self) -> bool:
+        """Return whether the home can tell its own signatures from those by a copy of its key."""
+        return not any(
+            entry.signed_here is None
+            and self._signing.identity.key in entry.keys
+            and not self.is_reviewed(digest)
+            for digest, entry in self._sightings.items()
+        )
+
     def is_reviewed(self, digest: str) -> bool:
         """Return whether a document is the first root, or was settled by the previous reset."""
         return digest in self._reviewed

@@ -235,6 +235,7 @@ def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
     peer.tick_all()
     assert len(peer("goal", "list", "--as", "core", "--json").json) == 2
     (bad,) = peer.share.glob("charter/3.charter.*")
+    peer("steward", "reset", "kay", code=6)  # The first rosters predate the first-seen record.
     (change,) = peer("steward", "reset", "kay", "--since", since, "--json").json["changes"]
     assert (change["id"][:8], change["kept"]) == (bad.name.split(".")[2], False)
     peer.tick_all()
