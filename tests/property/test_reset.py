@@ -147,7 +147,7 @@ def test_reset_leaves_exactly_the_chosen_state_on_old_and_new_peers(
     for data in hidden:
         stewards.publish(data)
     refresh("scout")
-    for data in hidden + (files if thief_deletes_files else []):
+    for data in set(hidden + (files if thief_deletes_files else [])):
         network.memory.remove(get_path_and_digest(data)[0])
 
     kay = stewards.signing("kay")
