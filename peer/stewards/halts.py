@@ -7,8 +7,15 @@ from itertools import chain
 
 from peer.stewards.signing import SigningSession, load_current_roster
 from soma_protocol import canonical, limits
-from soma_protocol.errors import NotFoundError
-from soma_protocol.governance.documents import ORDER, ROSTER, Order, Roster, scope_contains
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.governance.documents import (
+    LINK_ROLE_PREFIX,
+    ORDER,
+    ROSTER,
+    Order,
+    Roster,
+    scope_contains,
+)
 from soma_protocol.governance.verify import StewardDocument
 
 
@@ -21,10 +28,11 @@ def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterabl
     Args:
         signing: The steward's session.
         target: The name.
-        clusters: Further clusters of this network. They are read only if nothing else matches.
+        clusters: Further clusters of this network. They are read only if necessary.
 
     Raises:
         NotFoundError: Nothing has this name.
+        UsageError: A cluster and its bridge both have it.
     """
     cluster = signing.identity.cluster
     if target in (None, "*"):
@@ -33,19 +41,32 @@ def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterabl
     roster = load_current_roster(signing).body
     assert isinstance(roster, Roster)
     name, separator, target_cluster = target.partition("@")
-    if roster.get_member(name) is not None and target_cluster in ("", cluster):
+    member = roster.get_member(name)
+    if member is not None and target_cluster in ("", cluster):
+        # By default, a bridge is named after the cluster that it comes from.
+        if LINK_ROLE_PREFIX + target in member.roles and _is_region(signing, target, clusters):
+            raise UsageError(
+                f"{name} names both a cluster and its bridge; write '*.{name}' for the cluster and "
+                f"its region, or {name}@{cluster} for the bridge"
+            )
         return f"{name}@{cluster}"
     region = target.removeprefix("*.")
-    if not separator and (cluster == region or cluster.endswith("." + region)):
-        return region
-    if not separator and signing.load_catalog().get_effective(ROSTER, region) is not None:
-        return region  # Another cluster of this network.
-    halted = (halt.scope for halt in signing.load_catalog().effective.halts.values())
-    if not separator and any(scope_contains(region, scope) for scope in chain(halted, clusters)):
+    if not separator and _is_region(signing, region, clusters):
         return region
     raise NotFoundError(
         f"there is no peer, cluster or region named {target}; list them with `peer peers` or "
         "`peer clusters`"
+    )
+
+
+def _is_region(signing: SigningSession, name: str, clusters: Iterable[str]) -> bool:
+    """Return whether a name covers a known cluster of this network, or an active halt."""
+    if scope_contains(name, signing.identity.cluster):
+        return True
+    catalog = signing.load_catalog()
+    halted = (halt.scope for halt in catalog.effective.halts.values())
+    return catalog.get_effective(ROSTER, name) is not None or any(
+        scope_contains(name, scope) for scope in chain(halted, clusters)
     )
 
 

@@ -13,16 +13,12 @@ from soma_protocol.errors import HomeError, ShareError
 
 def refresh_summaries(peer: Context) -> bool:
     """Read the latest heartbeats and summaries between ticks, and return whether that succeeded."""
-    try:
-        return fetch_presence(peer) and fetch_announced_summaries(peer, retry=True)
-    except HomeError:  # An agent's sandbox can read the home, but not write to it.
-        return False
-
-
-def fetch_announced_summaries(peer: Context, *, retry: bool = False) -> bool:
-    """Run `fetch_summaries` unless a tick is running, and return whether it succeeded."""
-    with lock.try_acquire_briefly(peer.folder) as acquired, suppress(ShareError):
-        if acquired:
-            fetch_summaries(peer, retry=retry)
-            return True
+    # An agent's sandbox can read the home, but not write to it.
+    with suppress(HomeError, ShareError):
+        if not fetch_presence(peer):
+            return False
+        with lock.try_acquire_briefly(peer.folder) as acquired:
+            if acquired:
+                fetch_summaries(peer, retry=True)
+                return True
     return False

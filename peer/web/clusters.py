@@ -7,31 +7,41 @@ from collections import Counter
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
 from peer.formatting.clusters import describe_summary, format_figures, list_sections
-from peer.tick.summaries import fetch_announced_summaries
 from peer.web.models import Page, PageRequest
 from soma_protocol.summary import SPENDING_DAYS
 
+# A refresh may write to the home, which reloads an open page. Without a pause, that never ends.
+_REFRESH_PAUSE_MS = 10_000
+_last_refresh: dict[str, tuple[int, str | None]] = {}  # The time and warning, by identity.
+
 
 def load_report(peer: Peer) -> Row:
-    """Return the report as of the last tick's heartbeats.
-
-    `Peer.clusters` may write to the home in every call, which would make an open page reload.
-    """
-    fetch_announced_summaries(peer.context)
-    return peer.clusters(offline=True).to_json()
+    """Return the report of `Peer.clusters`, reading the shared folder unless it was just read."""
+    clock = peer.context.clock
+    refreshed_ms, warning = _last_refresh.get(peer.folder, (-_REFRESH_PAUSE_MS, None))
+    is_recent = clock.monotonic_ms() - refreshed_ms < _REFRESH_PAUSE_MS
+    report = peer.clusters(offline=is_recent)
+    if is_recent:
+        peer.warning = warning
+    else:
+        _last_refresh[peer.folder] = (clock.monotonic_ms(), peer.warning)
+    return report.to_json()
 
 
 def build_clusters_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page with each cluster's health, critical alerts and spending."""
     report = load_report(peer)
     counts = Counter(cluster["health"] for cluster in report["clusters"])
-    states = ", ".join(f"{count} {health}" for health, count in sorted(counts.items()))
+    states = ", ".join(
+        f"{count}\N{NO-BREAK SPACE}{health}" for health, count in sorted(counts.items())
+    )
     values: Row = {
         "clusters": report["clusters"],
+        "is_outdated": peer.warning is not None,
         "sections": list_sections(report),
         "spending_days": SPENDING_DAYS,
         "format_figures": format_figures,
         "describe_summary": describe_summary,
     }
     title = f"{format_count(counts.total(), 'cluster')}: {states}." if counts else "No clusters."
-    return Page("clusters.html", "Clusters", title, values)
+    return Page("clusters.html", "Network", title, values)

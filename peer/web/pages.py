@@ -35,7 +35,6 @@ MENU = (
     ("/tasks", "Tasks"),
     ("/knowledge", "Knowledge"),
     ("/network", "Network"),
-    ("/clusters", "Clusters"),
     ("/spending", "Spending"),
 )
 VISIT_GAP_MS = 4 * HOUR_MS  # Page views closer together than this are one visit.

@@ -101,7 +101,8 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     region = rows["eu"]["region"]
     assert (region["clusters"], region["alive"], region["critical"]) == (3, 6, 1)
     assert max(map(len, ada("clusters").stdout.splitlines())) <= 80
-    dashboard = WebClient(world.steward, "core").log_in()
+    # The steward's mailbox has never ticked.
+    dashboard = WebClient(world.steward, "kay@world").log_in()
     page = ParsedPage(dashboard.get("/clusters"))
     assert text in page.text
     assert page.active_content == []
@@ -115,6 +116,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
 
 def test_regional_halt_and_resume_report_which_clusters_have_confirmed(world: Hierarchy) -> None:
     """REGION-6."""
+    world.steward("halt", "eu", code=2)  # Its bridge has the same name.
     world.steward("halt", "*.eu", "--because", "recall")
     assert set(world.read_confirmations("halt").values()) == {"unconfirmed"}
     world.sync(offline=("plant.eu", "ada"))
