@@ -298,7 +298,7 @@ class ClusterDirectory:
         if roster is None or pinned == root_fingerprint(roster.network):
             return roster
         roots = list_cluster_roots(self._peer, cluster)
-        return roster if pinned in map(root_fingerprint, roots) else None
+        return roster if pinned in set(map(root_fingerprint, roots)) else None
 
     def list_valid(self, cluster: str) -> list[StoredSummary]:
         """Return a cluster's summaries whose signers are still authorized, newest first."""

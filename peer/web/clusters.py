@@ -10,21 +10,22 @@ from peer.formatting.clusters import describe_summary, format_figures, list_sect
 from peer.web.models import Page, PageRequest
 from soma_protocol.summary import SPENDING_DAYS
 
-# A refresh may write to the home, which reloads an open page. Without a pause, that never ends.
+# A refresh writes to the home, which reloads an open page. Without a pause, that never ends.
 _REFRESH_PAUSE_MS = 10_000
-_last_refresh: dict[str, tuple[int, str | None]] = {}  # The time and warning, by identity.
+_REFRESHED_KEY = "clusters_refreshed"  # The time of the last refresh, followed by any warning.
 
 
 def load_report(peer: Peer) -> Row:
     """Return the report of `Peer.clusters`, reading the shared folder unless it was just read."""
     clock = peer.context.clock
-    refreshed_ms, warning = _last_refresh.get(peer.folder, (-_REFRESH_PAUSE_MS, None))
-    is_recent = clock.monotonic_ms() - refreshed_ms < _REFRESH_PAUSE_MS
+    refreshed_ms, _, warning = (peer.home.state.get_text(_REFRESHED_KEY) or "0").partition(" ")
+    is_recent = abs(clock.wall_ms() - int(refreshed_ms)) < _REFRESH_PAUSE_MS
     report = peer.clusters(offline=is_recent)
     if is_recent:
-        peer.warning = warning
+        peer.warning = warning or None
     else:
-        _last_refresh[peer.folder] = (clock.monotonic_ms(), peer.warning)
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(_REFRESHED_KEY, f"{clock.wall_ms()} {peer.warning or ''}")
     return report.to_json()
 
 

@@ -17,7 +17,6 @@ from peer.delivery.summaries import fetch_summaries, list_advertised_topics, loa
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.stewards.halts import sign_halt
 from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
-from peer.storage.spending import Usage
 from peer.views.clusters import ClusterStatus, build_cluster_report
 from peer.voting.electorate import get_electors
 from peer.voting.proposals import ProposalStatus, list_proposals
@@ -210,13 +209,13 @@ def test_idle_bridges_in_a_cycle_neither_read_nor_write_summaries(region: Region
     assert region.observe()["lab.eu"].summary == "current"
 
 
-def test_summary_adds_up_spending_and_counts_silent_members(
-    region: Region, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    usage = [Usage(region.eu.clock.wall_ms(), 1_000, 1_500_000, 1, 0)]
-    spenders = [network.peers["ada"].home.spending for network in (region.lab, region.plant)]
-    for store in spenders:
-        monkeypatch.setattr(store, "list_local_usage", lambda *_: usage)
+def test_summary_adds_up_spending_and_counts_silent_members(region: Region) -> None:
+    now_ms = region.eu.clock.wall_ms()
+    for network in (region.lab, region.plant):
+        ada = network.peers["ada"]
+        task = homes.add_task(ada, "a" * 26, "Write it.", now_ms)
+        session_id = homes.start_session(ada, task, "claude", now_ms)
+        homes.set_session_usage(ada, session_id, tokens=1_000, micro_usd=1_500_000)
     region.sync()
     del region.lab.peers["core"]
     region.eu.clock.advance(3 * DAY_MS)
@@ -329,3 +328,18 @@ def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -
     region.sync()
     assert get_agreed_values(region.observer)["pace"].value == "slow"
     assert [status.value for status in list_proposals(region.lab.peers["ada"])] == ["slow"]
+
+
+def test_bridge_cannot_lower_the_quorum_with_an_older_roster(region: Region) -> None:
+    share = region.eu.peers["to-lab"].share
+    path = layout.roster_chain_path("to-lab", "lab.eu")
+    old_chain = share.read(path, limits.steward_bytes_max)
+    key = region.lab.add_peer("new").signer.key
+    roster = region.lab.sign_roster(region.lab.members() | {"new": {key: "active"}})
+    proposal_id = region.start_vote()
+    for network in (region.lab, region.plant):
+        cast_votes(network, MEMBERS, proposal_id)
+    region.sync()
+    share.write(path, old_chain)
+    region.publish(region.forge(roster=roster.number - 1))
+    assert (region.get_proposal().state, region.count_yes()) == ("open", [2, 2])
