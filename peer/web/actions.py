@@ -102,7 +102,8 @@ def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
         )
     if action not in ("halt", "resume"):
         raise NotFoundError(f"unknown action {action!r}; use halt, resume or mute")
-    output = _run_signed(peer, form, action, name)
+    # A bridge may have the same name as a cluster.
+    output = _run_signed(peer, form, action, peer.context.full_address(name))
     return FormResult("/network", output.partition("\n")[0], f"peer {action} {name}")
 
 

@@ -65,7 +65,7 @@ BUGS = (
         (
             Edit(
                 "soma_protocol.voting:Electorate.quorum",
-                "max(-(-2 * len(self.names) // 3), 1)",
+                "compute_quorum(len(self.names))",
                 "max(len(self.names) // 2, 1)",
             ),
         ),
