@@ -104,7 +104,7 @@ COMMANDS = {
         "charter": "Show, compare and sign the rules for agents",
         "halt": "Stop a peer, a cluster or the whole network",
         "resume": "Lift a halt",
-        "revoke": "Revoke a key permanently",
+        "revoke": "Revoke the key of a member or delegate",
         "steward": "Show and change the stewards of the network",
         "squad": "Manage squads, whose members run each other's tasks",
         "audit": "List and verify every document that stewards signed",

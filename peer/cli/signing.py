@@ -291,11 +291,14 @@ def warn_about_old_peers(
     unknown = [address for address in support if support[address] is None]
     if too_old:
         output.print_note(
-            f"peer: too old to enforce the root's list of valid documents: {', '.join(too_old)}; "
-            "upgrade soma-network there"
+            "peer: these peers are too old to enforce the root's list of valid documents: "
+            f"{', '.join(too_old)}; upgrade soma-network on their machines"
         )
     if unknown and name_unknown:
-        output.print_note(f"peer: no heartbeat, so possibly too old: {', '.join(unknown)}")
+        output.print_note(
+            "peer: these peers have no heartbeat, so their version is unknown: "
+            f"{', '.join(unknown)}; upgrade any that run version 0.2"
+        )
     return {"too_old": too_old, "unknown_version": unknown}
 
 

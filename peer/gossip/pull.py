@@ -100,7 +100,7 @@ class Demand:
         matching = [item_id for item_id in ids if item_id in self._matches]
         return sorted(matching, key=lambda item_id: -max(self._matches[item_id])[0])
 
-    def claim_quota(self, item_id: str) -> bool:
+    def try_charge_quota(self, item_id: str) -> bool:
         """Count an insight against a matching question; return False if all have pulled enough."""
         for _, question_id, origin in sorted(self._matches[item_id], reverse=True):
             counts = self._counts[question_id]

@@ -10,8 +10,8 @@ by a question. The eligible items then share the link's budget in this order (LI
 5. The *backlog*: unendorsed insights that predate the link or have waited for a week. It leaves
    half of the budget unused, so that it never blocks new items.
 
-Items that somebody waits for, and disputes, may overdraw the budget by half. Nothing here writes to
-a home; `peer.gossip.forward` commits the result.
+Answers, pulled insights, disputes and questions on advertised topics may exceed the budget by half.
+Nothing here writes to a home; `peer.gossip.forward` commits the result.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ IN_BACKLOG = "older items use only half of the forwarding budget"
 _IN_REVIEW = "other peers get time to review the item before it is forwarded"
 _HELD = "the item is disputed, or its author has a poor reputation"
 _AFTER_TARGET = "the item that it refers to must be forwarded first"
-_UNPAGED = "the item's author has not published it yet"
+_UNPUBLISHED = "the item's author has not published it yet"
 
 
 class _Candidate(NamedTuple):
@@ -105,7 +105,7 @@ class Selection:
             if candidate.is_awaited or candidate.kind == Question.kind:
                 self._choose_claim(candidate, may_overdraw=candidate.is_awaited)
         for item_id in self._demand.sort_matches(by_id):
-            if self._used < self._overdraft_limit and self._demand.claim_quota(item_id):
+            if self._used < self._overdraft_limit and self._demand.try_charge_quota(item_id):
                 self._choose_claim(by_id[item_id], may_overdraw=True)
         for is_endorsed in (True, False):
             for candidate in ranked:
@@ -264,7 +264,7 @@ class Selection:
             # Budget is only released when a day leaves the window.
             self.deferred[item_id] = (self._age_ms // DAY_MS + 1) * DAY_MS, reason
         elif self._link.find_source(item_id) is None:
-            self._defer(item_id, _UNPAGED, 0)
+            self._defer(item_id, _UNPUBLISHED, 0)
         elif node := self._loaded.get(item_id) or self._remote.home.knowledge.get(item_id):
             self.chosen[item_id] = node
             self._used += 1

@@ -371,7 +371,7 @@ def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> Ingest
 
 
 def _check_for_reissues(peer: Context, present: set[str]) -> None:
-    """Check whether documents whose signers lost their authority have been re-signed.
+    """Check whether a steward with version 0.2 has re-signed unauthorized documents (AUTH-25).
 
     Outranked documents are checked a few per tick, in rotation, because a thief whose key was
     revoked may have left many that will never be re-signed.

@@ -26,12 +26,12 @@ def check_shared_indexes(identities: Iterable[tuple[str, Identity]]) -> Findings
             continue
         check = f"{identity.name}: shared index"
         if not os.path.isfile(get_marker_path(folder)):
-            yield finding_warn(check, "ticks do not update it", f"run `{INDEX_COMMAND}`")
+            yield finding_warn(check, "configured, but not set up yet", f"run `{INDEX_COMMAND}`")
             continue
         try:
             with closing(shared):
                 shared.check()
         except SharedIndexError as error:
-            yield finding_warn(check, str(error), "until then, searches use the local index")
+            yield finding_warn(check, str(error), "searches use the local index meanwhile")
         else:
             yield finding_ok(check, f"table {shared.table} is writable")

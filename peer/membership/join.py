@@ -251,7 +251,7 @@ def _store_roots(home: Home, roots: Sequence[StewardDocument], clock: Clock) -> 
     if any(stored.get(root.number, root.digest) != root.digest for root in roots):
         home.close()
         raise WrongShareError(
-            "this peer already trusts a rival of this folder's root",
+            "this folder's root conflicts with the one that this peer already trusts",
             "ask a steward which root is genuine; to change roots, join from a new --home",
         )
     with home.transaction():

@@ -271,7 +271,7 @@ def _get_member_limit(trust: Trust, scope: str, key: str) -> int:
 
 
 def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> StewardDocument:
-    """Permanently revoke the key of a member or a delegated steward. Idempotent.
+    """Revoke the key of a member or a delegated steward. Idempotent.
 
     Args:
         signing: The steward's session.
@@ -335,8 +335,8 @@ def resolve_keys(
 ) -> tuple[list[str], str]:
     """Resolve a member name, a steward name or a public key to the keys to revoke.
 
-    Ambiguous names are rejected, because revocation is permanent and a thief can create stewards
-    with any name.
+    Ambiguous names are rejected, because only a reset undoes a revocation and a thief can create
+    stewards with any name.
 
     Args:
         signing: The steward's session.

@@ -1,8 +1,8 @@
 """Build and describe a root's `keep` list: the documents that stay valid whoever signed them.
 
 An ordinary change of stewards lists the effective documents that it would otherwise invalidate. A
-reset (`reset`) lists every document that survives it. Either way, the list
-grows with the current state and not with its history.
+reset (`peer.stewards.reset`) lists every document that survives it. Either way, the list grows
+with the current state and not with its history.
 """
 
 from __future__ import annotations

@@ -445,7 +445,7 @@ class SigningSession:
         if not trust.may_sign("root", "*", self.root_key):
             raise HumanNeededError(
                 f"only a root key may {action}",
-                "ask a steward of the root, or pass your offline key with --root-key DIR",
+                "ask a steward who has one, or pass your offline key with --root-key DIR",
             )
 
     def sign_parts(

@@ -222,6 +222,6 @@ def _read_confirmation(name: str, summary: Summary | None, digest: str) -> Clust
         return ClusterConfirmation(name, "unconfirmed")
     members = summary.totals.members
     count = next((entry.members for entry in summary.orders if entry.order == digest), None)
-    if count is None or count == 0 < members:
+    if count is None or (count == 0 and members > 0):
         return ClusterConfirmation(name, "unconfirmed", 0, members)
     return ClusterConfirmation(name, "confirmed" if count >= members else "partial", count, members)

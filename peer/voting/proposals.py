@@ -151,7 +151,7 @@ def publish_proposal(
     version = tally.get_open_version(peer, votable)
     if votable.is_regional and len(canonical.encode([value, reason])) > _MAX_REGIONAL_TEXT_BYTES:
         raise UsageError(
-            f"a regional proposal may have {_MAX_REGIONAL_TEXT_BYTES} bytes; shorten the reason"
+            f"the regional proposal exceeds {_MAX_REGIONAL_TEXT_BYTES} bytes; shorten the reason"
         )
     for existing in list_proposals(peer):
         is_local = "@" not in existing.sender

@@ -1,4 +1,4 @@
-"""`peer revoke`: permanently revoke a key as a steward."""
+"""`peer revoke`: revoke a key as a steward."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def command(
     because: str,
     passphrase_file: str | None,
 ) -> None:
-    """Permanently revoke the keys of WHO within SCOPE.
+    """Revoke the keys of WHO within SCOPE. Only a reset can undo this.
 
     WHO is a member, a delegated steward or a key. A member's items that have not been received yet
     become invalid. A steward's documents become invalid too, except halts, denials, and a charter
