@@ -264,12 +264,21 @@ def list_advertised_topics(peer: Context, exclude_link: str = "") -> dict[str, f
     return topics
 
 
-def is_stale(peer: Context, stored: StoredSummary) -> bool:
-    """Return whether two renewals are overdue, allowing for a slower local bridge."""
+def is_stale(peer: Context, stored: StoredSummary, clusters_between: int = 0) -> bool:
+    """Return whether two renewals are overdue, allowing for a slower local bridge.
+
+    Args:
+        peer: The reader.
+        stored: The summary.
+        clusters_between: The number of clusters on the way, each of which can delay a renewal by
+            one tick. It must come from verified rosters, because an entry's `via` is not signed.
+    """
     bridge = peer.home.neighbours.all().get(stored.bridge)
     tick_ms = peer.next_beat_ms if bridge is None else bridge.next_ms
     renew_ms = min(max(stored.summary.renew_ms, RENEWAL_TICKS * tick_ms), MAX_RENEWAL_MS)
-    return peer.clock.wall_ms() - stored.signed_ms > 2 * renew_ms
+    transit_ms = clusters_between * renew_ms // RENEWAL_TICKS
+    max_age_ms = min(2 * renew_ms + transit_ms, 2 * MAX_RENEWAL_MS)
+    return peer.clock.wall_ms() - stored.signed_ms > max_age_ms
 
 
 class ClusterDirectory:

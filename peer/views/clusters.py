@@ -115,7 +115,7 @@ def build_cluster_report(peer: Context) -> ClusterReport:
             state = "local"
             summaries[name] = build_summary(peer, for_export=False)
         elif copies := directory.list_valid(name):
-            state = "stale" if is_stale(peer, copies[0]) else "current"
+            state = "stale" if is_stale(peer, copies[0], len(routes[name])) else "current"
             summaries[name] = copies[0].summary
             fields["signer"] = copies[0].summary.author
             fields["age_s"] = max(peer.clock.wall_ms() - copies[0].signed_ms, 0) // 1000
