@@ -1,4 +1,4 @@
-"""Move superseded rosters into packs, so that commands cost as much as the current roster.
+"""Move superseded rosters into packs, so that commands do not slow down as the history grows.
 
 Every roster lists all members, so a history of single admissions grows quadratically. After
 signing, a steward replaces old rosters with packs (`soma_protocol.governance.history_pack`), both
