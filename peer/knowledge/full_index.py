@@ -48,9 +48,9 @@ def build_full_index(home: Home, shared: SharedIndex | None, progress: Progress)
         for start in range(0, len(row_ids), _BATCH_SIZE):
             batch = row_ids[start : start + _BATCH_SIZE]
             if shared is None:
-                index.source.verify(home.vectors.filter_copies(batch))
+                index.source.verify_copies(home.vectors.filter_copies(batch))
             else:
-                uploaded += index.source.upload(batch)
+                uploaded += index.source.upload_missing(batch)
             progress(start + len(batch), len(row_ids), "items checked")
         index.embed_pending(sys.maxsize, progress)
     if index.source.error is not None:

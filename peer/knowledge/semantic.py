@@ -70,7 +70,7 @@ class SemanticIndex:
             if covered is None:
                 return 0
             computed_before = self.source.computed
-            self.source.provide([row_id for row_id, _ in rows])
+            self.source.ensure_vectors([row_id for row_id, _ in rows])
             vectors.put([], covered)
             copy_cost = math.ceil(len(rows) / _COPIES_PER_EMBEDDING)
             budget -= max(self.source.computed - computed_before, copy_cost)
@@ -97,7 +97,7 @@ class SemanticIndex:
         """
         row_ids = self._home.knowledge_index.prefilter(search_filter)
         if row_ids is not None:
-            self.source.copy(row_ids)
+            self.source.copy_vectors(row_ids)
             embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
         else:
             self.source.copy_nearest(vector, search_filter, max_hits)
@@ -112,7 +112,7 @@ class SemanticIndex:
 
     def compare(self, vector: Any, row_ids: Collection[int]) -> dict[int, float]:
         """Return the cosine similarity to a vector by row id, for the items that have a vector."""
-        self.source.copy(row_ids)
+        self.source.copy_vectors(row_ids)
         embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
         cosines = nearest.compute_cosines(vector, list(embeddings.values()))
         return dict(zip(embeddings, cosines, strict=True))
@@ -144,7 +144,7 @@ class SemanticIndex:
                 len(cosines) if verify_all else VERIFIED_HITS, cosines, key=cosines.__getitem__
             )
         ):
-            self.source.verify(copies)
+            self.source.verify_copies(copies)
             cosines |= self.compare(vector, copies)
         return {
             row_id: cosine

@@ -5,7 +5,7 @@ local index is therefore complete when the server goes down. After the first fai
 a `VectorSource` continues without it.
 
 Only ids and embeddings of published items reach the server (RECALL-9). A copied vector is marked
-as such until `verify` has recomputed it from the signed item.
+as such until `verify_copies` has recomputed it from the signed item.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ class VectorSource:
         if shared is not None:
             home.vectors.enable_sharing()
 
-    def provide(self, row_ids: Sequence[int]) -> None:
+    def ensure_vectors(self, row_ids: Sequence[int]) -> None:
         """Give each of these items a vector, unless it has one."""
-        self.copy(row_ids)
+        self.copy_vectors(row_ids)
         if self._shared and self._filter_published(self._load_missing(row_ids)):
             with self._catch_failure(), self._shared.lock():
                 # Another peer may have embedded them while this one waited for the lock.
@@ -60,7 +60,7 @@ class VectorSource:
                 self._shared.put(self._compute(nodes))
         self._compute(self._load_missing(row_ids))
 
-    def copy(self, row_ids: Collection[int]) -> None:
+    def copy_vectors(self, row_ids: Collection[int]) -> None:
         """Copy the missing vectors of these items, as far as the shared index has them."""
         if self._shared:
             with self._catch_failure():
@@ -85,7 +85,7 @@ class VectorSource:
             matches = [row_id for row_id in row_ids if row_id in allowed]
             self._download(self._shared, matches[:count])
 
-    def verify(self, row_ids: Sequence[int]) -> None:
+    def verify_copies(self, row_ids: Sequence[int]) -> None:
         """Recompute these items' vectors, and correct the shared index where it was wrong."""
         copies = self._home.vectors.load_embeddings(row_ids)
         nodes = list(self._home.knowledge.get_by_row_ids(list(copies)).values())
@@ -99,7 +99,7 @@ class VectorSource:
             with self._catch_failure():
                 self._shared.put(corrections)
 
-    def upload(self, row_ids: Sequence[int]) -> int:
+    def upload_missing(self, row_ids: Sequence[int]) -> int:
         """Upload those vectors of these items that the shared index lacks, and return how many."""
         if self._shared:
             with self._catch_failure():

@@ -143,7 +143,7 @@ def test_direct_message_is_not_uploaded(server: PostgresServer, url: str) -> Non
     with closing(SemanticIndex(scout.home, shared=SharedIndex(url, scout.identity))) as semantic:
         semantic.embed_pending(10, ignore_progress)
         assert semantic.source.computed == 2
-        assert semantic.source.upload(range(10)) == 0
+        assert semantic.source.upload_missing(range(10)) == 0
     assert server.list_item_ids(url) == set(published)
 
 
