@@ -10,6 +10,7 @@ import re
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from functools import lru_cache
 from typing import Any
 
 from soma_protocol.errors import UsageError
@@ -19,8 +20,6 @@ MAX_QUERY_CHARS = 1_000
 STEMMING_TOKENIZER = "porter unicode61 remove_diacritics 2"
 _SNIPPET_CHARS = 160
 _LEADING_CHARS = 40
-_MAX_CACHED_STEMS = 4_096
-_stem_cache: dict[str, str] = {}
 
 
 def tokenize_query(text: str) -> list[str]:
@@ -39,17 +38,11 @@ def tokenize_query(text: str) -> list[str]:
 
 def stem_words(words: Iterable[str]) -> dict[str, str]:
     """Return the stem under which the knowledge index stores each word."""
-    stems = {word: _stem_cache.get(word, "") for word in words}
-    if missing := [word for word, stem in stems.items() if not stem]:
-        computed = _compute_stems(missing)
-        stems.update(computed)
-        _stem_cache.update(computed)
-        if len(_stem_cache) > _MAX_CACHED_STEMS:
-            _stem_cache.clear()
-    return stems
+    return dict(_compute_stems(tuple(dict.fromkeys(words))))
 
 
-def _compute_stems(distinct: list[str]) -> dict[str, str]:
+@lru_cache(maxsize=32)  # An open question is looked up again whenever an insight arrives.
+def _compute_stems(distinct: tuple[str, ...]) -> dict[str, str]:
     """Stem words with a small index in memory, since SQLite exposes its stemmer in no other way."""
     stems = [""] * len(distinct)
     with closing(sqlite3.connect(":memory:")) as connection:
