@@ -88,6 +88,18 @@ class EscalationStore:
             )
         )
 
+    def has_all_clear(self, author: str, alert_id: str) -> bool:
+        """Return whether an author's resolution of an alert has been received."""
+        row = self._db.read_one(
+            "SELECT 1 FROM item WHERE thread = ? AND thread <> id AND +author = ?"
+            " AND +kind = 'alert' AND +state IN ('new', 'processed')"
+            " AND json_extract(CAST(data AS TEXT), '$.re') = thread"
+            " AND json_extract(CAST(data AS TEXT), '$.body.severity') = 'info' LIMIT 1",
+            alert_id,
+            author,
+        )
+        return row is not None
+
     def get_author(self, item_id: str) -> str | None:
         """Return the address of an item's author, or None if the item is not stored."""
         row = self._db.read_one("SELECT author FROM item WHERE id = ?", item_id)

@@ -314,6 +314,11 @@ def _apply_local_effect(
             )
             key = f"item:{author}:{original_id}"
             home.notices.open_or_update(key, level, text, remedy, now_ms, item=item.id)
+            # An all-clear from the author's next epoch can overtake the alert. One from another
+            # cluster may be unverified, so it does not count here.
+            is_local = author.partition("@")[2] == peer.identity.cluster
+            if is_local and home.escalations.has_all_clear(author, item.id):
+                home.notices.resolve(key, now_ms)
         case ResolveAlert(about=about):
             home.notices.resolve(f"item:{author}:{about}", now_ms)
         case RecordEscalation(topic=topic, resolved=resolved):

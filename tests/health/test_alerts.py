@@ -319,6 +319,24 @@ def test_resolution_clears_a_repeated_alert_even_if_the_original_alert_never_arr
     assert network.notice_keys("scout") == []
 
 
+@pytest.mark.parametrize(("resolver", "notice_count"), [("core", 0), ("smith", 1)])
+def test_resolution_that_overtakes_its_alert_clears_it_only_if_the_author_sent_it(
+    resolver: str, notice_count: int
+) -> None:
+    """CHECK-7."""
+    network = make_network("core", "scout", "smith")
+    network.run_rounds()
+    (first,) = network.send("core", "all", Alert(text="my disk")).ids
+    for path in network.list_files("peers/core/outbox/feed"):
+        network.memory.remove(path)
+    network.send(resolver, "scout", Alert(text="over", severity="info"), re=first, thread=first)
+    network.tick("scout")
+    assert network.processed("scout") == [f"{resolver}: over"]
+    network.run_rounds(3)
+    assert "core: my disk" in network.processed("scout")
+    assert len(network.notice_keys("scout")) == notice_count
+
+
 def test_peer_cannot_update_or_resolve_another_peers_alert() -> None:
     """Two alerts that reply to one message also remain separate notices (CHECK-7)."""
     network = make_network("core", "scout", "smith")
