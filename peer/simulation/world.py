@@ -261,6 +261,7 @@ class World:
             signer=ObservedSigner(original.signer.seed),
             entropy=self.make_rng("twin entropy", original.name, self.round),
             every_ms=self.every_ms,
+            has_custom_handlers=original.has_custom_handlers,  # The home holds their replies.
             processed=original.processed.copy(),
             cloned_epochs=original.cloned_epochs,
             blobs=original.blobs.copy(),
