@@ -1,4 +1,4 @@
-"""Tests that the analytic model of `peer simulate levels` matches simulated peers.
+"""Tests that the model of `peer simulate levels` matches simulated peers.
 
 Within one cluster, the latencies are compared with a Kolmogorov-Smirnov test at the 1 %
 significance level.
