@@ -192,3 +192,29 @@ def test_missing_requirement_raises_shared_index_error(
     identity = in_memory.make_network("core").peers["core"].identity
     with pytest.raises(SharedIndexError):
         SharedIndex(url, identity).check()
+
+
+@pytest.mark.parametrize(
+    "reply", ["NULL::bytea", "'x'::bytea", "'\\x000100003f800000'::bytea", "7"]
+)
+def test_malformed_reply_is_ignored(server: PostgresServer, url: str, reply: str) -> None:
+    """RECALL-10."""
+    network = in_memory.make_network("core")
+    core = network.peers["core"]
+    [item_id] = network.send("core", "all", Insight(text=DISK)).ids
+    shared = SharedIndex(url, core.identity)
+    with closing(SemanticIndex(core.home, shared=shared)) as semantic:
+        shared.put({item_id: semantic.embed_text(DISK)})
+        shared.close()
+        # The database's owner can shadow the functions that the client calls.
+        result_type = reply.partition("::")[2] or "int"
+        for statement in (
+            "CREATE SCHEMA fake",
+            f"CREATE FUNCTION fake.vector_send(vector) RETURNS {result_type} RETURN {reply}",
+            "CREATE FUNCTION fake.left(text, int) RETURNS int[] RETURN ARRAY[1]",
+            "ALTER ROLE CURRENT_USER SET search_path = fake, public, pg_catalog",
+        ):
+            server.query(url, statement)
+        semantic.search(QUERY, NodeFilter(), 10, ())
+        semantic.embed_pending(10, ignore_progress)
+        assert (semantic.source.copied, semantic.source.computed) == (0, 1)

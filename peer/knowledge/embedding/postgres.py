@@ -33,6 +33,7 @@ REQUEST_TIMEOUT_SECONDS = 10
 _MAX_HNSW_RESULTS = 1_000  # pgvector's limit for `hnsw.ef_search`.
 _MAX_LENGTH_ERROR = 0.01  # Embeddings have unit length, up to float16 rounding.
 _MAX_REASON_CHARS = 200
+_VECTOR_HEADER_BYTES = 4  # In the binary format, big-endian floats follow it.
 _SETUP_LOCK = "soma_setup"
 
 
@@ -65,11 +66,11 @@ class SharedIndex:
             len(requested),
         )
         vectors = {}
-        for item_id, data in rows:
-            vector = (
-                _import_extra("pgvector").Vector.from_binary(data).to_numpy().astype(np.float64)
-            )
-            if item_id in requested and abs(np.linalg.norm(vector) - 1) < _MAX_LENGTH_ERROR:
+        for item_id, data in _filter_rows(rows, str, bytes):
+            if item_id not in requested or len(data) != _VECTOR_HEADER_BYTES + 4 * DIMENSIONS:
+                continue
+            vector = np.frombuffer(data, ">f4", offset=_VECTOR_HEADER_BYTES).astype(np.float64)
+            if abs(np.linalg.norm(vector) - 1) < _MAX_LENGTH_ERROR:
                 vectors[item_id] = vector.astype(np.float32)
         return vectors
 
@@ -103,7 +104,7 @@ class SharedIndex:
             _format_vector(vector),
             limit,
         )
-        return [item_id for (item_id,) in rows]
+        return [item_id for (item_id,) in _filter_rows(rows[:limit], str)]
 
     def check(self) -> None:
         """Raise `SharedIndexError` unless the table exists or can be created, and is writable."""
@@ -140,7 +141,7 @@ class SharedIndex:
             with _limit_time(self._connection):
                 cursor = self._connection.execute(sql.encode(), values)
                 return cursor.fetchall() if cursor.description else []
-        except psycopg.Error as error:
+        except (psycopg.Error, ValueError, RecursionError) as error:  # Or an undecodable reply.
             self.close()
             raise _make_error(str(error)) from None
 
@@ -167,6 +168,11 @@ def open_shared_index(url: str, identity: Identity) -> SharedIndex | None:
     return SharedIndex(url, identity) if url else None
 
 
+def _filter_rows(rows: list[Any], *types: type) -> list[Any]:
+    """Return the rows whose columns have these types. The server can reply with any others."""
+    return [row for row in rows if tuple(map(type, row)) == types]
+
+
 def _import_extra(name: str) -> Any:
     try:
         return import_module(name)
@@ -187,7 +193,11 @@ def _connect(url: str) -> Connection[Any]:
 
     try:
         return psycopg.connect(
-            url, autocommit=True, connect_timeout=CONNECT_TIMEOUT_SECONDS, prepare_threshold=None
+            url,
+            autocommit=True,
+            connect_timeout=CONNECT_TIMEOUT_SECONDS,
+            prepare_threshold=None,
+            client_encoding="utf8",
         )
     except (psycopg.ProgrammingError, UnicodeError):  # The parser's messages quote the password.
         raise _make_error("the URL is invalid") from None
