@@ -7,9 +7,12 @@ that are over. `peer.gossip.link.store_forwarded_alert` shows the alert in the d
 from __future__ import annotations
 
 from collections import Counter
+from functools import cached_property
 
 from peer.gossip.link import Link
+from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
+from peer.governance.remote_members import ForwardedAuthors
 from peer.knowledge.visibility import is_blocked_by_charter
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Item, load_stored_item
@@ -17,7 +20,7 @@ from soma_protocol.relay import cluster_of
 
 MAX_ALERT_AGE_MS = 7 * DAY_MS
 MAX_DAILY_ALERTS_PER_AUTHOR = 10
-MAX_SCANNED_ALERTS = 1_000  # The authors take turns if there are more.
+MAX_SCANNED_ALERTS = 1_000  # The members take turns if there are more.
 
 
 def forward_alerts(link: Link) -> int:
@@ -37,18 +40,12 @@ def forward_alerts(link: Link) -> int:
         MAX_SCANNED_ALERTS,
     )
     chosen: list[Item] = []
-    allowance = 2 * link.budget - link.count_forwarded() if rows else 0
-    counts = Counter(home.relays.list_alert_authors(link.peer.address, home.state.age_days))
+    quota = _AlertQuota(link)
     for row_id, data in rows:
         alert = load_stored_item(data, understood=True)
         if not _should_forward(link, alert):
             continue
-        counts[alert.head.author] += 1
-        if (
-            len(chosen) < allowance
-            and counts[alert.head.author] <= MAX_DAILY_ALERTS_PER_AUTHOR
-            and link.find_source(alert.id) is not None
-        ):
+        if link.find_source(alert.id) is not None and quota.try_charge(alert):
             chosen.append(alert)
         else:
             cursor = min(cursor, row_id - 1)  # The next tick tries again.
@@ -57,6 +54,48 @@ def forward_alerts(link: Link) -> int:
         link.publish(bundles)
         home.state.put(cursor_key, f"{epoch} {cursor}")
     return len(bundles)
+
+
+class _AlertQuota:
+    """Limits the alerts on a link in total, by author, and by the link that they arrived over."""
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+        remote = link.remote
+        roster = get_authorization(remote).roster
+        self._authors = ForwardedAuthors(remote.home, roster, remote.clock.wall_ms())
+
+    @cached_property
+    def _counts(self) -> Counter[str]:
+        peer = self._link.peer
+        today = peer.home.state.age_days
+        counts = Counter[str]()
+        for alert_id, author, day in peer.home.relays.list_forwarded_alerts(
+            peer.address, today - 7
+        ):
+            counts.update(self._get_limits(alert_id, author, is_today=day == today).keys())
+        counts["total"] = self._link.count_forwarded()
+        return counts
+
+    def try_charge(self, alert: Item) -> bool:
+        """Count an alert, or return False if it would exceed a limit."""
+        limits = self._get_limits(alert.id, alert.head.author, is_today=True)
+        if any(self._counts[name] >= limit for name, limit in limits.items()):
+            return False
+        self._counts.update(limits.keys())
+        return True
+
+    def _get_limits(self, alert_id: str, author: str, *, is_today: bool) -> dict[str, int]:
+        """Return the limit of each counter to which an alert is charged."""
+        limits = {"total": 2 * self._link.budget}
+        if sources := self._link.remote.home.relays.get_source_clusters([alert_id]):
+            upstream = min(sources[alert_id])
+            limits[f"via {upstream}"] = self._link.budget // 2
+            if is_today and self._authors.is_unverified(alert_id, author):
+                author = f"unverified via {upstream}"
+        if is_today:
+            limits[author] = MAX_DAILY_ALERTS_PER_AUTHOR
+        return limits
 
 
 def _should_forward(link: Link, alert: Item) -> bool:

@@ -127,6 +127,7 @@ def _forward_queued_items(link: Link) -> int:
         home.relays.postpone(link.source, deferred)
         home.relays.remove_pending(link.source, sorted(selection.due.keys() - selection.deferred))
         demand.save_counts()
+        selection.priority.save_counts()
     return len(bundles)
 
 
@@ -147,7 +148,8 @@ def _queue_new_items(link: Link) -> None:
     knowledge = link.remote.home.knowledge
     cursor_key = f"link:{link.source}"
     newest = knowledge.get_newest_row_id()
-    epoch = link.remote.home.state.epoch
+    # The suffix invalidates the cursors of version 0.2.0, which skipped the older items.
+    epoch = f"{link.remote.home.state.epoch} backfilled"
     after = 0
     # A home restored from a backup reuses row ids, so the cursor is valid for one epoch only.
     if home.state.get_text(f"{cursor_key}:epoch") == epoch:

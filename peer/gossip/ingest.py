@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.gossip.link import get_forwarding_budget, store_forwarded_alert
+from peer.gossip.link import (
+    discard_forged_withdrawals,
+    get_forwarding_budget,
+    store_forwarded_alert,
+)
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
 from peer.storage import ingest
@@ -45,6 +49,7 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     if items and not peer.should_skip_poll(f"roster:{origin}:{sender}"):
         fetch_author_roster(peer, origin, sender)
     _reject_forged_withdrawals(peer, items, page.header.key)
+    discard_forged_withdrawals(peer, items, page.header.key)
     ids = [item.id for item in items]
     stored = peer.home.knowledge.get_many(ids)
     seen_ids = peer.home.relays.filter_seen(ids)

@@ -25,6 +25,10 @@ from soma_protocol.messages import Alert, Body, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
 
+# Further alerts appear only in the inbox.
+MAX_NOTICES_PER_BRIDGE = 100
+MAX_UNVERIFIED_NOTICES_PER_BRIDGE = 20
+
 
 class RelayBundle(NamedTuple):
     """A relay (a wrapper that carries a page to another cluster) that is ready to publish.
@@ -156,6 +160,7 @@ class Link:
             ids = [item.id for item in items]
             bridge = self.peer.address
             day = home.state.age_days
+            discard_forged_withdrawals(self.peer, items, key)
             home.relays.record_forwarded(ids, key, relay.id, bridge, self.source, day)
             for item in items:
                 if isinstance(item.body, Alert):
@@ -186,6 +191,31 @@ def _count_bridges(authorization: Authorization) -> Counter[str]:
     )
 
 
+def discard_forged_withdrawals(peer: Context, items: list[Item], key: str) -> None:
+    """Delete the unverified withdrawals that arrived before their verified targets (LINK-27).
+
+    Must be called inside a transaction, before the items are recorded as forwarded.
+
+    Args:
+        peer: The local peer.
+        items: The items of a forwarded page.
+        key: The key that signed the page.
+    """
+    knowledge = peer.home.knowledge
+    authors = ForwardedAuthors(peer.home, get_authorization(peer).roster, peer.clock.wall_ms())
+    edges = knowledge.get_incoming_links([item.id for item in items], ("retracts", "supersedes"))
+    for item in items:
+        author = item.head.author
+        for edge in edges.get(item.id, ()):
+            if (
+                edge.author == author
+                and authors.is_unverified(edge.id, author)
+                and authors.is_valid_signer(author, key)
+                and (knowledge.get(item.id) is None or authors.is_unverified(item.id, author))
+            ):
+                knowledge.discard(edge.id)
+
+
 def store_forwarded_alert(peer: Context, alert: Item, bridge: str) -> None:
     """Store an alert from another cluster, and open, update or resolve its notice.
 
@@ -205,15 +235,20 @@ def store_forwarded_alert(peer: Context, alert: Item, bridge: str) -> None:
         return
     home.received.add_direct(alert, ALL, now_ms)
     authors = ForwardedAuthors(home, get_authorization(peer).roster, now_ms)
+    verified_key = f"item:{author}:{alert.head.re or alert.id}"
     # An unverified alert is filed under its bridge, so that it cannot replace a genuine one.
-    owner = bridge if authors.is_unverified(alert.id, author) else author
-    problem_id = alert.head.re or alert.id
-    for address in (bridge, owner):
-        home.notices.resolve(f"item:{address}:{problem_id}", now_ms)
-    if alert.body.severity != "info" and not is_muted(home, author):
+    key = f"item:{bridge}:{verified_key}"
+    max_notices = MAX_UNVERIFIED_NOTICES_PER_BRIDGE
+    home.notices.resolve(key, now_ms)
+    if not authors.is_unverified(alert.id, author):
+        key = verified_key
+        max_notices = MAX_NOTICES_PER_BRIDGE
+        home.notices.resolve(key, now_ms)
+    open_count = sum(sender == bridge for _, sender, _ in home.relays.list_alert_notices())
+    if alert.body.severity != "info" and open_count < max_notices and not is_muted(home, author):
         line = " ".join(alert.body.text.split())[:300]
         home.notices.open(
-            f"item:{owner}:{problem_id}",
+            key,
             "warn",
             f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}",
             f"contact its author with `peer reply {alert.id[:8]} TEXT`",

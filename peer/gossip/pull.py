@@ -10,7 +10,7 @@ Pulling only changes the order. It never makes an item eligible.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from functools import cached_property
 
 from peer.delivery.summaries import list_advertised_topics
@@ -46,6 +46,7 @@ class Demand:
         ]
         counts = canonical.decode(self._stored)
         self._new_ids = {node.id for node in self._questions} - counts.keys()
+        self._refused_ids: set[str] = set()
         # The number of insights that each question has pulled from each cluster.
         self._counts = {node.id: Counter[str](counts.get(node.id)) for node in self._questions}
         # The (shared words, question id, origin) of each matching insight.
@@ -100,11 +101,25 @@ class Demand:
         matching = [item_id for item_id in ids if item_id in self._matches]
         return sorted(matching, key=lambda item_id: -max(self._matches[item_id])[0])
 
-    def try_charge_quota(self, item_id: str) -> bool:
-        """Count an insight against a matching question; return False if all have pulled enough."""
+    def try_charge_quota(self, item_id: str, charge_asker: Callable[[KnowledgeNode], bool]) -> bool:
+        """Count an insight against a matching question; return False if all have pulled enough.
+
+        Args:
+            item_id: The insight's id.
+            charge_asker: Receives a question, and returns False if its asker may pull no more.
+        """
         for _, question_id, origin in sorted(self._matches[item_id], reverse=True):
             counts = self._counts[question_id]
-            if counts[origin] < MAX_PULLED_PER_ORIGIN and counts.total() < MAX_PULLED_PER_QUESTION:
+            if (
+                counts[origin] < MAX_PULLED_PER_ORIGIN
+                and counts.total() < MAX_PULLED_PER_QUESTION
+                and question_id not in self._refused_ids
+            ):
+                if not charge_asker(
+                    next(node for node in self._questions if node.id == question_id)
+                ):
+                    self._refused_ids.add(question_id)
+                    continue
                 counts[origin] += 1
                 return True
         return False

@@ -11,7 +11,8 @@ by a question. The eligible items then share the link's budget in this order (LI
    half of the budget unused, so that it never blocks new items.
 
 Answers, pulled insights, disputes and questions on advertised topics may exceed the budget by half.
-Nothing here writes to a home; `peer.gossip.forward` commits the result.
+`peer.gossip.priority` limits each member's use of that, and of step 2. Nothing here writes to a
+home; `peer.gossip.forward` commits the result.
 """
 
 from __future__ import annotations
@@ -20,8 +21,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from peer.core.context import Context
 from peer.gossip.appraisal import Appraiser
 from peer.gossip.link import Link, get_target_id, has_body
+from peer.gossip.priority import PriorityQuota
 from peer.gossip.pull import Demand
 from peer.governance.muting import is_muted
 from peer.knowledge.questions.history import find_closed_ids
@@ -29,8 +32,8 @@ from peer.knowledge.visibility import filter_visible
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.relays import PendingForward
 from soma_protocol import DAY_MS
-from soma_protocol.knowledge import OPINION_EDGES, IncomingEdge
-from soma_protocol.messages import Answer, Dispute, Insight, Question, Retraction
+from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
+from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Question, Retraction
 from soma_protocol.relay import NO_SUPPORT, OPINION_KINDS, Support, cluster_of, count_review_ticks
 
 BATCH_ITEMS = 1_000
@@ -43,6 +46,11 @@ _IN_REVIEW = "other peers get time to review the item before it is forwarded"
 _HELD = "the item is disputed, or its author has a poor reputation"
 _AFTER_TARGET = "the item that it refers to must be forwarded first"
 _UNPUBLISHED = "the item's author has not published it yet"
+_EDGE_BY_KIND: dict[str, EdgeKind] = {
+    Endorsement.kind: "supports",
+    Dispute.kind: "refutes",
+    Retraction.kind: "retracts",
+}
 
 
 class _Candidate(NamedTuple):
@@ -69,6 +77,7 @@ class Selection:
     """The choice of the items that cross one link in one tick.
 
     Attributes:
+        priority: The members' quotas for items that go ahead of others.
         due: The queue entries that were considered, by item id.
         chosen: The items to forward by id, best first.
         deferred: The home's age at which to decide again, and the reason, by item id. The other due
@@ -89,6 +98,7 @@ class Selection:
         self._opinions: dict[str, KnowledgeNode] = {}
         self._chosen_sides: set[tuple[str, str]] = set()  # The (claim id, kind) of chosen opinions.
         self._loaded: dict[str, KnowledgeNode] = {}
+        self.priority = PriorityQuota(link)
         self.due: dict[str, PendingForward] = {}
         self.chosen: dict[str, KnowledgeNode] = {}
         self.deferred: dict[str, tuple[int, str]] = {}
@@ -102,10 +112,16 @@ class Selection:
         ranked = _rank_candidates(list(self._review_entries(due)))
         by_id = {candidate.id: candidate for candidate in ranked}
         for candidate in ranked:
-            if candidate.is_awaited or candidate.kind == Question.kind:
+            is_urgent = candidate.is_awaited or (
+                candidate.kind == Question.kind and self._used < self._link.budget
+            )
+            if is_urgent and self._try_prioritize(self._remote, candidate.id, candidate.author):
                 self._choose_claim(candidate, may_overdraw=candidate.is_awaited)
         for item_id in self._demand.sort_matches(by_id):
-            if self._used < self._overdraft_limit and self._demand.try_charge_quota(item_id):
+            if self._used < self._overdraft_limit and self._demand.try_charge_quota(
+                item_id,
+                lambda question: self._try_prioritize(self._peer, question.id, question.author),
+            ):
                 self._choose_claim(by_id[item_id], may_overdraw=True)
         for is_endorsed in (True, False):
             for candidate in ranked:
@@ -205,6 +221,12 @@ class Selection:
         stored_ms = self._remote.clock.wall_ms() - arrival_ms if arrival_ms else 0
         return review_ms - max(queued_ms, stored_ms)
 
+    def _try_prioritize(self, holder: Context, item_id: str, author: str) -> bool:
+        """Return whether an item gets priority, which is free while half of the budget is left."""
+        return self._used < self._backlog_limit or (
+            self._used < self._overdraft_limit and self.priority.try_charge(holder, item_id, author)
+        )
+
     def _choose_claim(self, candidate: _Candidate, *, may_overdraw: bool) -> None:
         if may_overdraw:
             self._choose(candidate.id, self._overdraft_limit, OVER_BUDGET)
@@ -214,10 +236,15 @@ class Selection:
             self._choose(candidate.id, self._link.budget, OVER_BUDGET)
 
     def _choose_retraction(self, node: KnowledgeNode) -> None:
-        """Let a retraction follow its author's item, regardless of the budget and the policy."""
+        """Let one retraction follow its author's item, regardless of the budget and the policy."""
         target = self._peer.home.knowledge.get(get_target_id(node))
-        if target is not None and target.author == node.author:
+        if target is None or target.author != node.author or target.kind == Retraction.kind:
+            return
+        side = target.id, node.kind
+        if side not in self._chosen_sides and not self._is_outranked(node, target.id):
             self._choose(node.id, self._used + 1, OVER_BUDGET)
+            if node.id in self.chosen:
+                self._chosen_sides.add(side)
 
     def _choose_opinions(self, claims: list[_Candidate]) -> None:
         """Choose the most trusted opinion on each side of the claims that cross or have crossed."""
@@ -239,15 +266,19 @@ class Selection:
             side = target_id, node.kind
             if side not in self._chosen_sides and not self._is_outranked(node, target_id):
                 self._chosen_sides.add(side)
-                limit = self._overdraft_limit if node.kind == Dispute.kind else self._link.budget
+                limit = self._link.budget
+                if (
+                    node.kind == Dispute.kind
+                    and self._used >= limit
+                    and self._try_prioritize(self._remote, node.id, node.author)
+                ):
+                    limit = self._overdraft_limit
                 self._choose(node.id, limit, OVER_BUDGET)
 
     def _is_outranked(self, opinion: KnowledgeNode, target_id: str) -> bool:
         """Return whether this bridge has forwarded an equally trusted opinion on the same side."""
         knowledge = self._peer.home.knowledge
-        edges = knowledge.get_incoming_links(
-            [target_id], ("refutes",) if opinion.kind == Dispute.kind else ("supports",)
-        )[target_id]
+        edges = knowledge.get_incoming_links([target_id], (_EDGE_BY_KIND[opinion.kind],))[target_id]
         bridges = knowledge.get_bridges([edge.id for edge in edges])
         trust = self._appraiser.get_trust(opinion.author)
         return any(

@@ -22,7 +22,13 @@ from peer.storage.key_value import MEMBERS_SOURCE_PREFIX, ROUTES_PREFIX
 from peer.storage.remote_peers import MEMBERS_PREFIX, MEMBERS_TIME_PREFIX, PUBLISHED_MEMBERS_PREFIX
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
-from soma_protocol.governance.documents import DELEGATION, REVOCATION, ROSTER, scope_contains
+from soma_protocol.governance.documents import (
+    DELEGATION,
+    LINK_ROLE_PREFIX,
+    REVOCATION,
+    ROSTER,
+    scope_contains,
+)
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
@@ -83,8 +89,8 @@ class ForwardedAuthors:
 
     def is_unverified(self, item_id: str, author: str) -> bool:
         """Return whether an item was forwarded, and its author rests on the bridge's word alone."""
-        key = self._home.knowledge.get_forwarded_keys([item_id]).get(item_id)
-        return key is not None and not self.is_valid_signer(author, key)
+        keys = self._home.knowledge.get_forwarded_keys([item_id]).get(item_id)
+        return keys is not None and not any(self.is_valid_signer(author, key) for key in keys)
 
     def label_author(self, item_id: str, author: str) -> str:
         """Return the name of an item's author for display, with a mark if it is unverified."""
@@ -122,6 +128,20 @@ def refresh_remote_rosters(peer: Context) -> None:
             with peer.home.transaction(durable=False):
                 state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{bridge} {state.age_days}")
             fetch_remote_roster(peer, cluster, bridge)
+
+
+def resolve_unlinked_alerts(peer: Context) -> None:
+    """Close the warnings about alerts whose link has ended, because no resolution can follow."""
+    roster = get_authorization(peer).roster
+    notices = peer.home.relays.list_alert_notices()
+    if roster is None or not notices:
+        return
+    roles = {role for member in roster.members if member.active for role in member.roles}
+    linked = {key for key, _, source in notices if LINK_ROLE_PREFIX + source in roles}
+    if unlinked := {key for key, _, _ in notices} - linked:
+        with peer.home.transaction(durable=False):
+            for key in sorted(unlinked):
+                peer.home.notices.resolve(key, peer.clock.wall_ms())
 
 
 def fetch_author_roster(peer: Context, cluster: str, bridge: str) -> None:

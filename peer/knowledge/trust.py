@@ -63,7 +63,7 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
             return False
         if claim.id in forwarded_keys:
-            is_verified = remote_authors.is_valid_signer(claim.author, forwarded_keys[claim.id])
+            is_verified = not remote_authors.is_unverified(claim.id, claim.author)
         else:
             is_verified = circle.is_valid_signer(claim.author, keys.get(claim.id))
         return is_verified and claim.author not in rejected_authors

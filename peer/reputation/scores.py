@@ -312,11 +312,16 @@ class _Ledger:
         trusted = [opinion for opinion in opinions if self.circle.trusts(opinion.witness)]
         ids = [opinion.opinion for opinion in trusted]
         keys = self.home.knowledge.get_forwarded_keys(ids)
-        keys |= self.home.knowledge.get_signing_keys(ids)
+        keys |= {
+            item_id: {key} for item_id, key in self.home.knowledge.get_signing_keys(ids).items()
+        }
         return [
             opinion
             for opinion in trusted
-            if self.circle.is_valid_signer(opinion.witness, keys.get(opinion.opinion))
+            if any(
+                self.circle.is_valid_signer(opinion.witness, key)
+                for key in keys.get(opinion.opinion, (None,))
+            )
         ]
 
     def _include_bridges(

@@ -456,15 +456,14 @@ class KnowledgeStore:
         sql = "SELECT 1 FROM about WHERE topic = ? LIMIT 1"
         return [word for word in sorted(words) if self._db.read(sql, word)]
 
-    def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, str]:
-        """Return the key that signed each item that a bridge forwarded, by id."""
-        return {
-            row[0]: row[1]
-            for batch in _split_batches(sorted(ids))
-            for row in self._db.read(
-                f"SELECT id, key FROM carried WHERE id IN ({_make_placeholders(batch)})", *batch
-            )
-        }
+    def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, set[str]]:
+        """Return the keys that signed the copies of each item that bridges forwarded, by id."""
+        keys: dict[str, set[str]] = {}
+        for batch in _split_batches(sorted(ids)):
+            sql = f"SELECT id, key FROM carried WHERE id IN ({_make_placeholders(batch)})"
+            for item_id, key in self._db.read(sql, *batch):
+                keys.setdefault(item_id, set()).add(key)
+        return keys
 
     def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
         """Return the endorsements and disputes of each claim made before `witness` rated it.
@@ -672,6 +671,10 @@ class KnowledgeStore:
         else:
             self._delete_nodes([node.row_id])
         return True
+
+    def discard(self, item_id: str) -> None:
+        """Delete an item and its effect on other items."""
+        self._delete_nodes([node.row_id for node in self._select_nodes("id = ?", item_id)])
 
     def prune(self, before_day: int, max_nodes: int = MAX_NODES) -> None:
         """Delete the nodes from before a day that are not lasting, and have no newer reference.

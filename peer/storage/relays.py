@@ -301,13 +301,15 @@ class RelayStore:
         Args:
             after: The exclusive lower bound on the row id.
             since_ms: The earliest wall-clock time of arrival.
-            max_alerts: The limit. The authors take turns, each with its newest alerts first.
+            max_alerts: The limit. The local authors and bridges take turns, newest alerts first.
         """
         rows = self._db.read(
             "SELECT n, data FROM item WHERE n IN (SELECT max(n) FROM item"
             " LEFT JOIN carried USING (id) WHERE n > ? AND kind = 'alert' AND audience = 'all'"
             f" AND stored_at >= ? GROUP BY author, thread, carried.key) AND {_READABLE_SQL}"
-            " ORDER BY row_number() OVER (PARTITION BY author ORDER BY n DESC), n LIMIT ?",
+            " ORDER BY row_number() OVER (PARTITION BY"
+            " coalesce((SELECT min(by) FROM carried WHERE carried.id = item.id), author)"
+            " ORDER BY n DESC), n LIMIT ?",
             after,
             since_ms,
             max_alerts,
@@ -333,15 +335,24 @@ class RelayStore:
         )
         return row is not None
 
-    def list_alert_authors(self, bridge: str, day: int) -> list[str]:
-        """Return the author of each alert that a bridge forwarded on a day of the home's age."""
+    def list_forwarded_alerts(self, bridge: str, since_day: int) -> list[tuple[str, str, int]]:
+        """Return (id, author, day) for each alert that a bridge has forwarded since a day."""
         rows = self._db.read(
-            "SELECT author FROM carried CROSS JOIN item USING (id)"
-            " WHERE by = ? AND carried.day = ? AND kind = 'alert'",
+            "SELECT id, author, min(carried.day) FROM carried CROSS JOIN item USING (id)"
+            " WHERE by = ? AND carried.day >= ? AND kind = 'alert' GROUP BY id",
             bridge,
-            day,
+            since_day,
         )
-        return [row[0] for row in rows]
+        return [(row[0], row[1], row[2]) for row in rows]
+
+    def list_alert_notices(self) -> list[tuple[str, str, str]]:
+        """Return (notice key, bridge, source cluster) for the open notices of forwarded alerts."""
+        rows = self._db.read(
+            "SELECT DISTINCT concern.key, by, source FROM concern"
+            " CROSS JOIN carried ON carried.id = concern.item CROSS JOIN item USING (id)"
+            " WHERE resolved IS NULL AND kind = 'alert'"
+        )
+        return [(row[0], row[1], row[2]) for row in rows]
 
     # Pending forwards.
 

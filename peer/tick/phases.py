@@ -490,9 +490,13 @@ def _write_results(
     if authorization.may_act:
         send_escalations(peer)
         if peer.home.state.list_suffixes(MEMBERS_SOURCE_PREFIX):
-            from peer.governance.remote_members import refresh_remote_rosters
+            from peer.governance.remote_members import (
+                refresh_remote_rosters,
+                resolve_unlinked_alerts,
+            )
 
             refresh_remote_rosters(peer)
+            resolve_unlinked_alerts(peer)
     else:
         report.state = "paused"
         if not authorization.halts:

@@ -28,7 +28,14 @@ from soma_protocol.governance.documents import Charter, Rule, VotableKey
 from soma_protocol.messages import Alert, Insight
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, sign_envelope
-from soma_protocol.summary import SUMMARY, BundleEntry, ClusterBallots, Totals, encode_bundle
+from soma_protocol.summary import (
+    SUMMARY,
+    BundleEntry,
+    ClusterBallots,
+    RegionalProposal,
+    Totals,
+    encode_bundle,
+)
 from soma_registry import layout
 from tests.support import homes
 from tests.support.links import add_bridge, revoke_key
@@ -343,3 +350,48 @@ def test_bridge_cannot_lower_the_quorum_with_an_older_roster(region: Region) -> 
     share.write(path, old_chain)
     region.publish(region.forge(roster=roster.number - 1))
     assert (region.get_proposal().state, region.count_yes()) == ("open", [2, 2])
+
+
+@pytest.mark.parametrize(
+    "text", ["\u200b", " ", "\U0001f525" * 900], ids=["hidden", "blank", "long"]
+)
+def test_members_alert_cannot_invalidate_the_summary(region: Region, text: str) -> None:
+    region.lab.send("ada", "all", Alert(text=text, severity="critical"))
+    region.sync()
+    assert region.observe()["lab.eu"].health == "critical"
+
+
+def test_members_exaggerated_spending_cannot_invalidate_the_summary(region: Region) -> None:
+    now_ms = region.eu.clock.wall_ms()
+    for name in MEMBERS:
+        member = region.lab.peers[name]
+        task = homes.add_task(member, "a" * 26, "Write it.", now_ms)
+        session_id = homes.start_session(member, task, "claude", now_ms)
+        homes.set_session_usage(member, session_id, tokens=limits.int_abs_max, micro_usd=1)
+    region.sync()
+    totals = region.observe()["lab.eu"].totals
+    assert totals is not None
+    assert totals["runs"] == 2
+
+
+def test_malformed_proposals_in_a_summary_do_not_fail_a_tick(region: Region) -> None:
+    region.start_vote()
+    summary = load_own_summary(region.eu.peers["to-lab"])
+    assert summary is not None
+    item = summary.proposals[0].item
+    values = ("0.5", "NaN", "1e999", "9" * 30, '"\\ud800"', "[" * 99 + "]" * 99)
+    for text in (
+        "[]",
+        *(item.replace('"slow"', value) for value in values),
+        *(f'{item[:-1]},"z":{value}}}' for value in values),
+    ):
+        summary = replace(summary, at=summary.at + 1, proposals=(RegionalProposal(item=text),))
+        data = sign_envelope(SUMMARY, wire.dump(summary), [region.eu.peers["to-lab"].signer])
+        bundle = encode_bundle([BundleEntry(cluster="eu", summary=canonical.decode(data))])
+        bridge = region.lab.peers["to-eu"]
+        bridge.share.write(layout.summaries_path("to-eu"), bundle)
+        homes.set_value(bridge, ANNOUNCED_BUNDLE_PREFIX + "to-eu", sha256(bundle).hexdigest())
+        region.eu.clock.advance(2_000)
+        publish_heartbeat(bridge, "idle")
+        region.lab.tick("core")
+        assert not list_proposals(region.lab.peers["core"]), text

@@ -12,7 +12,7 @@ from peer.mail.message import Message
 from peer.mail.send import send_items
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Revocation
-from soma_protocol.messages import Body, ItemHead, Relay, build_item
+from soma_protocol.messages import Body, Item, ItemHead, Relay, build_item
 from soma_protocol.page import ALL, PageHeader, build_page
 from soma_protocol.peer_documents import Card, Receipt, StreamReceipt, sign_peer_document
 from soma_protocol.signing import Signer, root_fingerprint
@@ -137,16 +137,27 @@ def queue_forged_item(peer: Context, to: str, body: Body, **head: Any) -> None:
 
 def publish_forgery(bridge: Context, author: str, body: Body, **head: Any) -> str:
     """Let a bridge forward an item that it signed with an invented key; return the item's id."""
-    signer = Signer(bytes(32))
     now_ms = bridge.clock.wall_ms()
     salt = canonical.encode_base32(bridge.entropy.random_bytes(16))
     item = build_item(ItemHead(author=author, kind=body.kind, salt=salt, at=now_ms, **head), body)
+    publish_under_invented_key(bridge, item)
+    return item.id
+
+
+def publish_under_invented_key(bridge: Context, item: Item) -> None:
+    """Let a bridge forward an item in a page that the item's author did not sign."""
+    signer = Signer(bytes(32))
     header = PageHeader(
-        network="0" * 64, author=author, key=signer.key, epoch=salt, audience=ALL, seq=1, at=now_ms
+        network="0" * 64,
+        author=item.head.author,
+        key=signer.key,
+        epoch=item.head.salt,
+        audience=ALL,
+        seq=1,
+        at=item.head.at,
     )
     page = canonical.decode(build_page(header, [item.data], signer).data)
     send_items(bridge, [ALL], [Relay(page=page)])
-    return item.id
 
 
 def revoke_key(network: Network, key: str) -> None:

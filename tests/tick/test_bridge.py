@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import Queue
@@ -116,3 +117,32 @@ def test_reply_to_an_alert_from_another_cluster_reaches_its_author(
     lab("reply", alert_id, "do you need help?", "--as", "kay")
     lab("tick", "--as", "gate")
     assert "do you need help?" in read_texts(plant, "pia")
+
+
+@pytest.mark.parametrize("pattern", ["*.db", "*key*", "*.json"])
+def test_damaged_linked_identity_does_not_fail_the_tick(lab: ClusterCli, pattern: str) -> None:
+    with Peer.open(home=str(lab.home), name="lab") as other:
+        paths = [path for path in Path(other.folder).rglob(pattern) if path.is_file()]
+        assert paths
+    for path in paths:
+        path.write_bytes(b"\xff" * 5_000)
+    lab("send", "gate", "hello", "--as", "kay")
+    assert "hello" in read_texts(lab, "gate")
+
+
+@pytest.mark.parametrize("damage", ["garbage", "directory", "file"])
+def test_vandalized_linked_folder_does_not_fail_the_tick(
+    lab: ClusterCli, plant: ClusterCli, damage: str
+) -> None:
+    for path in sorted(plant.share.glob("*/**/*"), reverse=True):
+        if path.is_file() and damage == "garbage":
+            path.write_bytes(b"[" * 5_000)
+        elif path.is_file() and damage == "directory":
+            path.unlink()
+            path.mkdir()
+        elif path.is_dir() and damage == "file":
+            shutil.rmtree(path)
+            path.touch()
+    lab("alert", "fire", "--severity", "critical", "--as", "kay")
+    lab("send", "gate", "hello", "--as", "kay")
+    assert "hello" in read_texts(lab, "gate")

@@ -1,0 +1,164 @@
+"""Tests of gossip with members and bridges that flood a link or tamper with others' items."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
+from peer.knowledge.beliefs import Beliefs
+from peer.mail.send import send_items
+from soma_protocol.messages import (
+    Alert,
+    Answer,
+    Body,
+    Dispute,
+    Endorsement,
+    Insight,
+    Question,
+    Retraction,
+)
+from soma_protocol.page import ALL
+from tests.support import homes
+from tests.support.links import (
+    add_bridge,
+    make_linked_clusters,
+    publish_forgery,
+    publish_under_invented_key,
+    read_inbox,
+    run_all_rounds,
+)
+from tests.support.network import Network
+
+FIRE = Alert(text="the kiln is on fire", severity="critical")
+VALVE = Insight(text="the valve sticks", topics=("valves",))
+
+
+@pytest.fixture
+def budget(monkeypatch: pytest.MonkeyPatch) -> int:
+    """Lower the weekly budget of a cluster's only link."""
+    monkeypatch.setattr("soma_protocol.limits.link_daily_max", 4)
+    return 28
+
+
+def list_alert_notices(network: Network) -> list[str]:
+    """Return the keys of an ordinary member's notices about alerts."""
+    return [key for key in network.notice_keys("core") if key.startswith("item:")]
+
+
+def test_copy_under_an_invented_key_leaves_an_insight_verified() -> None:
+    """LINK-20, LINK-27."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    [claim] = lab.send("ada", ALL, VALVE).ids
+    run_all_rounds(networks, 4)
+    reader = region.peers["core"]
+    [node] = homes.list_nodes(reader, "insight")
+    for _ in range(20):
+        publish_under_invented_key(region.peers["to-lab"], node.item)
+    publish_forgery(region.peers["to-lab"], "ada@lab", Retraction(), re=claim)
+    run_all_rounds(networks, 1)
+    authors = Beliefs(reader.home, reader.address, reader.clock.wall_ms()).forwarded_authors
+    assert not authors.is_unverified(claim, "ada@lab")
+    assert not homes.list_incoming_links(reader, claim)
+
+
+def test_forged_retraction_that_arrives_first_does_not_withdraw_an_insight() -> None:
+    """LINK-27."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    [claim] = lab.send("ada", ALL, VALVE).ids
+    publish_forgery(region.peers["to-lab"], "ada@lab", Retraction(), re=claim)
+    run_all_rounds(networks, 8)
+    assert homes.get_node(region.peers["core"], claim)
+    assert not homes.list_incoming_links(region.peers["core"], claim)
+
+
+@pytest.mark.parametrize("roots", [True, False])
+def test_remote_member_cannot_resolve_the_alerts_of_others(roots: bool) -> None:
+    lab, region = networks = make_linked_clusters("lab", "eu", roots=roots)
+    alert_ids = [*region.send("to-lab", ALL, FIRE).ids, *lab.send("core", ALL, FIRE).ids]
+    run_all_rounds(networks, 2)
+    before = list_alert_notices(region)
+    assert len(before) == 2
+    for body in (FIRE, Alert(text="resolved", severity="info")):
+        for alert_id in alert_ids:
+            lab.send("ada", ALL, body, re=alert_id, thread=alert_id)
+        run_all_rounds(networks, 2)
+    assert list_alert_notices(region) == before
+
+
+def test_warning_about_a_remote_alert_ends_with_the_last_bridge_of_its_link() -> None:
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    lab.send("ada", ALL, FIRE)
+    region.send("ada", ALL, FIRE)
+    run_all_rounds(networks, 2)
+    add_bridge(lab, region, "spare-")
+    for bridge, remaining in (("to-lab", 2), ("spare-lab", 1)):
+        region.roles.pop(bridge)
+        region.sign_roster(region.members())
+        run_all_rounds(networks, 1)
+        assert len(list_alert_notices(region)) == remaining
+
+
+@pytest.mark.usefixtures("budget")
+def test_alerts_of_invented_authors_do_not_block_the_next_link() -> None:
+    """LINK-26."""
+    _, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    for number in range(60):
+        publish_forgery(region.peers["to-lab"], f"ghost{number}@lab", FIRE)
+    region.tick("to-plant")
+    plant.tick("core")
+    assert len(list_alert_notices(plant)) <= MAX_DAILY_ALERTS_PER_AUTHOR
+    for _ in range(6):
+        region.run_rounds(hours=24)
+    [genuine] = region.send("ada", ALL, FIRE).ids
+    [claim] = region.send("ada", ALL, VALVE).ids
+    run_all_rounds(networks, 3)
+    assert genuine in [message.id for message in read_inbox(plant.peers["core"])]
+    assert homes.get_node(plant.peers["core"], claim)
+    assert len(list_alert_notices(region)) <= 21
+
+
+def test_only_one_retraction_of_an_item_crosses() -> None:
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    [claim] = lab.send("ada", ALL, VALVE).ids
+    run_all_rounds(networks, 3)
+    for _ in range(2):
+        crossed = homes.list_nodes(region.peers["core"], "retraction")
+        for target_id in (claim, claim, *(node.id for node in crossed)):
+            lab.send("ada", ALL, Retraction(), re=target_id)
+        run_all_rounds(networks, 1)
+    assert len(homes.list_nodes(region.peers["core"], "retraction")) == 1
+
+
+@pytest.mark.parametrize("body", [Question(text="why?", topics=("valves",)), Answer(text="so")])
+def test_flood_of_urgent_items_displaces_neither_endorsed_insights_nor_disputes(
+    budget: int, body: Body
+) -> None:
+    """LINK-28."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    [disputed] = region.send("ada", ALL, VALVE).ids
+    [asked] = region.send("ada", ALL, Question(text="who sells kilns?")).ids
+    run_all_rounds(networks, 4)
+    for _ in range(2 * budget):
+        lab.send("ada", ALL, body, re=asked if isinstance(body, Answer) else None)
+    [claim] = lab.send("core", ALL, Insight(text="the pump leaks")).ids
+    lab.send("to-eu", ALL, Endorsement(), re=claim)
+    run_all_rounds(networks, 6)
+    [dispute] = lab.send("core", ALL, Dispute(because="it does not"), re=disputed).ids
+    run_all_rounds(networks, 1)
+    assert homes.get_node(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], dispute)
+
+
+def test_one_asker_cannot_pull_the_whole_overdraft(budget: int) -> None:
+    """LINK-28."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    send_items(lab.peers["ada"], [ALL], [VALVE] * 2 * budget)
+    [wanted] = lab.send("ada", ALL, Insight(text="the pump leaks", topics=("pumps",))).ids
+    del lab.peers["ada"], lab.peers["core"]
+    run_all_rounds(networks, 3)
+    for _ in range(4):
+        region.send("ada", ALL, Question(text="why?", topics=("valves",)))
+        region.tick_alone("to-lab")
+    region.send("core", ALL, Question(text="why?", topics=("pumps",)))
+    run_all_rounds(networks, 2)
+    assert homes.get_node(region.peers["core"], wanted)
