@@ -99,10 +99,36 @@ def _add_options(command: str, given: dict[str, str | None], current_command: st
         same_role = is_steward_command == matches_command(current_command, _STEWARD_COMMANDS)
         runs_locally = same_role or not is_steward_command or _has_identity(home, "stewards")
         option_names = ["--home", "--network"] * runs_locally + ["--as"] * same_role
+        address = given["--as"] or ""
+        if named_peer and address.startswith(f"{named_peer}@"):
+            # The name alone is ambiguous if the home has it in several clusters.
+            command = command.replace(f"--as {named_peer}", f"--as {quote_argument(address)}", 1)
+        if runs_locally and is_steward_command and not same_role and not given["--network"]:
+            given = {**given, "--network": _find_other_cluster_folder(home, address)}
     additions = [(name, given[name]) for name in option_names if name not in argv]
     return " ".join(
         [command, *(f"{name} {quote_argument(value)}" for name, value in additions if value)]
     )
+
+
+def _find_other_cluster_folder(home: str | None, address: str) -> str | None:
+    """Return the folder of the peer NAME@CLUSTER, if a local steward defaults to another one."""
+    from peer.storage import paths  # Deferred: `peer --help` loads this module.
+    from soma_protocol.errors import HomeError
+
+    home = home or os.environ.get("PEER_HOME") or paths.get_default_home()
+    try:
+        peers = paths.list_identities(home, "peers") if "@" in address else []
+        folders = [
+            peer.share
+            for _, peer in peers
+            if peer.address == address
+            for _, steward in paths.list_identities(home, "stewards")
+            if steward.network == peer.network and steward.cluster != peer.cluster
+        ]
+    except HomeError:
+        return None
+    return folders[0] if folders else None
 
 
 def _has_identity(home: str | None, role: IdentityRole, name: str = "") -> bool:

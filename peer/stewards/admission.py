@@ -58,9 +58,12 @@ def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
         return verify_card(data, signing.identity.network, name, signing.identity.cluster)
     except MissingError as error:
         share_path = quote_argument(signing.identity.share)
+        cluster = signing.identity.cluster
+        remedy = f"it must first run `peer join {share_path} --name {name}`"
+        if set(signing.list_locations().values()) - {cluster}:
+            remedy = f"if it joined another cluster, add --network DIR; otherwise {remedy}"
         raise NotFoundError(
-            f"{name} has no card (request to join) in the shared folder; it must first run `peer "
-            f"join {share_path} --name {name}`"
+            f"{name} has no card (request to join) in the shared folder of {cluster}; {remedy}"
         ) from error
     except RuleError as error:
         raise NotFoundError(

@@ -292,8 +292,8 @@ def _find_open_vote(peer: Context, prefix: str) -> tuple[StoredProposal, Elector
 
 def _make_regional_voter_error(peer: Context) -> HumanNeededError:
     return HumanNeededError(
-        f"{peer.address} has no ballot in this regional vote; vote as a peer of one of the "
-        "clusters whose members `peer vote list` counts"
+        f"{peer.address} has no ballot in this regional vote; stewards' mailboxes and members "
+        "of the region's own cluster do not vote, so select another peer with --as"
     )
 
 
@@ -341,9 +341,11 @@ def _get_votable_key(peer: Context, key: str) -> VotableKey:
     votable = get_votable_keys(peer)
     if key not in votable:
         choices = ", ".join(votable) or "none"
+        region = peer.identity.cluster.partition(".")[2]
+        hint = f"; propose a regional vote with --as NAME@{region}" if region else ""
         raise UsageError(
             f"{peer.identity.cluster} cannot vote on {key[:80]!r}; the charter allows votes on:"
-            f" {choices}"
+            f" {choices}{hint}"
         )
     return votable[key]
 

@@ -255,6 +255,21 @@ def test_offline_root_key_recovers_from_repeated_theft_of_the_home(team: Team) -
     team.run("kay", "network move", str(team.base / "moved"), "--root-key", stick)
 
 
+def test_suggested_commands_replace_the_mailbox_key_of_a_second_cluster(team: Team) -> None:
+    stick = str(team.base / "stick")
+    team.run("kay", "network create dock --cluster dock --under", team.net)
+    team.run("kay", "steward offline", stick)
+    reset = team.run("kay", "steward reset kay --json --root-key", stick).json
+    assert reset["exposed_peers"] == ["core@lab", "kay@dock", "kay@lab"]
+    before = team.run("kay", "status --json --as kay@dock").json["fingerprint"]
+
+    for line in team.run("kay", "rekey --compromised --as kay@dock").stdout.splitlines():
+        if command := line.partition(": peer ")[2]:
+            team.run("kay", command)
+
+    assert team.run("kay", "status --json --as kay@dock").json["fingerprint"] != before
+
+
 def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) -> None:
     """AUTH-31."""
     team.run("kay", "steward offline", str(team.base / "stick"))

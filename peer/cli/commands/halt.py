@@ -73,6 +73,7 @@ def command(
     if not signing.is_offline and covers_linked_clusters(signing, resolved_scope):
         lines[:2] = [
             f"{subject} {state} as soon as the bridges deliver the order",
+            "clusters with another root keep running; only their stewards can halt them",
             "to see which clusters have confirmed it: peer clusters",
         ]
     if signing.is_offline:

@@ -33,6 +33,7 @@ from peer.stewards.reset import ResetPlan, resolve_steward_key, select_changes, 
 from peer.stewards.reset_changes import Change
 from peer.stewards.reset_evidence import collect_evidence
 from peer.stewards.signing import SigningSession
+from peer.storage.paths import list_identities
 from soma_protocol.errors import UsageError
 
 
@@ -111,7 +112,10 @@ def reset_stewards(
         )
         value = _report_plan(signing, plan, kept, show_details=not is_interactive)
         if dry_run:
-            output.print_result(invocation, value, lambda: ["nothing was signed"])
+            lines = ["nothing was signed"]
+            if plan.changes:
+                lines.insert(0, "adjust this with --keep ID and --drop ID; a signed reset is final")
+            output.print_result(invocation, value, lambda: lines)
             return
         if is_interactive:
             click.confirm("Sign this reset?", abort=True, err=True)
@@ -126,6 +130,7 @@ def reset_stewards(
         "root": fingerprint,
         "root_version": root.version,
         "unreachable": sorted(signing.unreachable_locations),
+        "exposed_peers": _list_local_addresses(invocation.home) if new_signer else [],
     }
     lines = [
         "the reset is signed; peers apply it at their next tick",
@@ -133,7 +138,15 @@ def reset_stewards(
     ]
     if catalog.effective.halts:
         lines.append("a halt or pause was kept; lift it with `peer resume`")
+    if exposed := value["exposed_peers"]:
+        lines.append("a thief who copied this home can still act as its peers; replace their keys:")
+        lines += [f"  peer rekey --compromised --as {address}" for address in exposed]
     output.print_committed(invocation, value, lambda: lines)
+
+
+def _list_local_addresses(home: str) -> list[str]:
+    """Return the addresses of all peers whose keys are in a home, whatever their network."""
+    return sorted({identity.address for _, identity in list_identities(home, "peers", errors=[])})
 
 
 def _parse_past_time_ms(text: str) -> int:

@@ -126,13 +126,14 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
         yield "    the list of voters has not been received yet; run `peer tick`"
         return
     yield (
-        f"    {len(proposal.yes)} of {proposal.voters} voted yes, {proposal.needed} are "
-        f"needed{_format_names(proposal.yes)}"
+        f"    {len(proposal.yes)} of {proposal.voters} voted yes, "
+        f"{format_count(proposal.needed, 'is', 'are')} needed{_format_names(proposal.yes)}"
     )
     if proposal.no:
         yield f"    {len(proposal.no)} voted no{_format_names(proposal.no)}"
     if proposal.missing and proposal.state == "open":
-        yield f"    {len(proposal.missing)} have not voted yet{_format_names(proposal.missing)}"
+        count = format_count(len(proposal.missing), "has", "have")
+        yield f"    {count} not voted yet{_format_names(proposal.missing)}"
     if proposal.void:
         names = _format_names([voter["name"] for voter in proposal.void])
         yield output.style_error(
