@@ -165,3 +165,8 @@ create_shop_repository() {
         git -C shop add . &&
         git -C shop -c user.name=Kay -c user.email=kay@example.org commit -qm "Add the price"
 }
+
+# Copy the current home, with its keys, to the directory $1.
+copy_home() {
+    cp -a "${PEER_HOME:-$HOME/.local/share/soma-network}" "$1"
+}
