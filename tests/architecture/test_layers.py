@@ -246,6 +246,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
     "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},
     "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
+    "peer/storage/tokenizer.py": {"_compute_stems"},
     "peer/core/git/mirror.py": {"open_mirror"},
     "peer/tasks/git.py": {"_read_version"},
     "peer/tasks/launcher.py": {"_started_workers"},
