@@ -21,15 +21,20 @@ from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.gossip.alerts import forward_alerts
 from peer.gossip.audit import audit_other_bridges
 from peer.gossip.erasure import forward_erasures
-from peer.gossip.link import Link, get_target_id, has_body, open_linked_identity
+from peer.gossip.link import (
+    Link,
+    get_target_id,
+    has_body,
+    open_linked_identity,
+    refresh_linked_documents,
+)
 from peer.gossip.pull import Demand
 from peer.gossip.routing import route_messages
 from peer.gossip.selection import BATCH_ITEMS, Selection
 from peer.governance.authorization import get_authorization
-from peer.governance.refresh import refresh_documents
 from peer.governance.remote_members import publish_remote_rosters
 from peer.storage.knowledge import KnowledgeNode
-from soma_protocol.errors import HomeError, ShareError
+from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.messages import (
     KNOWLEDGE_KINDS,
     Dispute,
@@ -58,7 +63,7 @@ def forward_knowledge(peer: Context, report: TickReport) -> None:
     for cluster in linked:
         try:
             report.published += _forward_from_cluster(peer, cluster, linked)
-        except HomeError as error:  # A broken home of the linked identity must not stop the tick.
+        except (HomeError, UsageError) as error:  # The linked home or its settings are broken.
             report.problems.append(f"cannot forward items from {cluster}: {error}")
 
 
@@ -85,7 +90,7 @@ def _forward_from_cluster(peer: Context, cluster: str, all_linked: tuple[str, ..
 def _may_act(remote: Context) -> bool:
     """Return whether the linked identity may act, including halts since its last tick."""
     with suppress(ShareError):  # A removable drive is unavailable most of the time.
-        refresh_documents(remote, fail_fast=True)
+        refresh_linked_documents(remote)
     return get_authorization(remote).may_act
 
 

@@ -25,6 +25,7 @@ from soma_protocol.messages import Alert, Body, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
 
+MAX_REFRESH_MS = 30_000
 # Further alerts appear only in the inbox.
 MAX_NOTICES_PER_BRIDGE = 100
 MAX_UNVERIFIED_NOTICES_PER_BRIDGE = 20
@@ -275,13 +276,24 @@ def open_linked_identity(peer: Context, cluster: str) -> Iterator[Context | None
             try:
                 if identity.for_link and not _is_linked(remote, peer):
                     with suppress(ShareError):  # It may not have ticked since it was admitted.
-                        refresh_documents(remote, fail_fast=True)
+                        refresh_linked_documents(remote)
                 if _is_linked(remote, peer):
                     yield remote
                     return
             finally:
                 remote.home.close()
     yield None
+
+
+def refresh_linked_documents(remote: Context) -> None:
+    """Load a linked identity's new steward documents, with a deadline because it has no watchdog.
+
+    Raises:
+        ShareError: Its shared folder is unavailable or hangs.
+    """
+    if remote.folder is not None:
+        remote = remote.with_deadline(remote.clock.monotonic_ms() + MAX_REFRESH_MS)
+    refresh_documents(remote, fail_fast=True)
 
 
 def _is_linked(remote: Context, peer: Context) -> bool:

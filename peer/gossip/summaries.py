@@ -28,7 +28,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import publish_remote_rosters
 from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
 from soma_protocol import canonical, wire
-from soma_protocol.errors import HomeError, ShareError
+from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.signing import sign_envelope
 from soma_protocol.summary import MAX_CLOCK_LEAD_MS, SUMMARY, BundleEntry, encode_bundle
@@ -50,7 +50,7 @@ def exchange_summaries(peer: Context, *, publish: bool = True) -> list[str]:
     try:
         if publish:
             _publish_bundle(peer)
-    except (HomeError, ShareError) as error:
+    except (HomeError, ShareError, UsageError) as error:
         problems.append(f"cannot publish the summaries of other clusters: {error}")
     fetch_summaries(peer)
     _sign_own_summary(peer)

@@ -20,10 +20,9 @@ from peer.delivery import key_state
 from peer.delivery.send import deliver_pending
 from peer.delivery.write_heartbeat import load_bundle_head, publish_current_heartbeat
 from peer.gossip.forward import forward_knowledge
-from peer.gossip.link import open_linked_identity
+from peer.gossip.link import open_linked_identity, refresh_linked_documents
 from peer.gossip.summaries import exchange_summaries
 from peer.governance.authorization import get_authorization
-from peer.governance.refresh import refresh_documents
 from peer.storage.sent import UnsentMonitor
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
@@ -66,7 +65,7 @@ def _limit_duration(remote: Context, peer: Context) -> Context:
     """Return a linked identity that gives up if its folder hangs or `peer` is asked to stop."""
     if remote.folder is None:
         return remote
-    refresh_documents(remote, fail_fast=True)
+    refresh_linked_documents(remote)
     limited = remote.with_deadline(remote.clock.monotonic_ms() + MAX_LINKED_TICK_MS)
     return replace(
         limited, should_continue=lambda: peer.should_continue() and limited.should_continue()

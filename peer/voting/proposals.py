@@ -248,7 +248,9 @@ def _iter_regional_statuses(peer: Context, include_closed: bool) -> Iterator[Pro
         if vote.is_reported_agreed:
             state = "agreed" if region.vote == "yes" or votes.has_passed(vote) else "unverified"
         electors = votes.get_local_electorate(vote)
-        yield replace(_build_status(peer, vote.proposal, state, electors), region=region)
+        status = _build_status(peer, vote.proposal, state, electors)
+        # Only the region's bridge has signed the proposal, and it could name any author.
+        yield replace(status, region=region, sender=f"{status.sender} (unverified)")
 
 
 def _build_status(

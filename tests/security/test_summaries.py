@@ -395,3 +395,10 @@ def test_malformed_proposals_in_a_summary_do_not_fail_a_tick(region: Region) -> 
         publish_heartbeat(bridge, "idle")
         region.lab.tick("core")
         assert not list_proposals(region.lab.peers["core"]), text
+
+
+def test_proposer_is_unverified_outside_the_regions_own_cluster(region: Region) -> None:
+    """A summary carries the proposal without its author's signature."""
+    region.start_vote()
+    [received] = list_proposals(region.lab.peers["core"])
+    assert (region.get_proposal().sender, received.sender) == ("core", "core@eu (unverified)")

@@ -7,12 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import Queue
 from threading import Event
+from typing import Any
 
 import pytest
 
 from peer import Peer
-from peer.core import lock
+from peer.core import context, lock
 from peer.core.tick_report import TickReport
+from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol.effect import Effect
 from soma_protocol.handler import HandlerView, Received
 from tests.support.links import ClusterCli, find_admit_commands
@@ -146,3 +148,34 @@ def test_vandalized_linked_folder_does_not_fail_the_tick(
     lab("alert", "fire", "--severity", "critical", "--as", "kay")
     lab("send", "gate", "hello", "--as", "kay")
     assert "hello" in read_texts(lab, "gate")
+
+
+def test_invalid_settings_of_the_linked_identity_do_not_fail_the_tick(lab: ClusterCli) -> None:
+    lab("config", "set", "work.reserve", "0", "--as", "lab")
+    [path] = lab.home.glob("peers/lab.*/*.toml")
+    path.write_bytes(b"[")
+    assert lab("tick", "--as", "gate", "--json").json["problems"]
+
+
+def test_linked_folder_that_hangs_after_its_marker_does_not_block_the_tick(
+    lab: ClusterCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    thawed = Event()
+    waited_out = Event()
+
+    def freeze(seconds: float) -> None:
+        if not waited_out.is_set() and not thawed.wait(seconds):
+            waited_out.set()
+
+    def open_hanging(*args: Any, **options: Any) -> context.Context:
+        remote = context.open_peer(*args, **options)
+        fault = Fault(name="slow", op="names", seconds=60)
+        remote.share = FaultyShare(remote.share, [fault], sleep=freeze)
+        return remote
+
+    monkeypatch.setattr("peer.gossip.link.open_peer", open_hanging)
+    monkeypatch.setattr("peer.gossip.link.MAX_REFRESH_MS", 200)
+    with Peer.open(home=str(lab.home), name="gate") as gate:
+        gate.tick()
+    thawed.set()
+    assert not waited_out.is_set()
