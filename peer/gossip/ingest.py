@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.gossip.link import (
+    deliver_answer_to_asker,
     discard_forged_withdrawals,
     get_forwarding_budget,
     store_forwarded_alert,
@@ -60,9 +61,8 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
             ingest.ingest_knowledge(peer, item, ALL)
     new_items = [item for item in items if item.id not in stored and item.id not in seen_ids]
     for item in new_items:
-        if isinstance(item.body, Answer) and item.head.re and peer.home.sent.is_local(item.head.re):
-            peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms())
-        elif isinstance(item.body, Alert):
+        deliver_answer_to_asker(peer, item)
+        if isinstance(item.body, Alert):
             store_forwarded_alert(peer, item, sender)
     return [item for item in new_items if not isinstance(item.body, Alert)]
 

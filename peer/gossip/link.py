@@ -21,7 +21,7 @@ from peer.storage.paths import get_home_root, list_identities
 from peer.storage.relays import ItemSource
 from soma_protocol import canonical, limits
 from soma_protocol.errors import ShareError
-from soma_protocol.messages import Alert, Body, Item, ItemHead, build_item
+from soma_protocol.messages import Alert, Answer, Body, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
 
@@ -166,7 +166,14 @@ class Link:
             for item in items:
                 if isinstance(item.body, Alert):
                     store_forwarded_alert(self.peer, item, bridge)
+                deliver_answer_to_asker(self.peer, item)
                 ingest.ingest_knowledge(self.peer, item, ALL)
+
+
+def deliver_answer_to_asker(peer: Context, item: Item) -> None:
+    """Put a forwarded item in the inbox if it answers one of this peer's questions."""
+    if isinstance(item.body, Answer) and item.head.re and peer.home.sent.is_local(item.head.re):
+        peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms())
 
 
 def get_forwarding_budget(authorization: Authorization, source_cluster: str, days: int = 7) -> int:

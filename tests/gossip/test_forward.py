@@ -100,6 +100,14 @@ def test_broadcast_question_is_answered_from_another_cluster() -> None:
     assert message.more["via"] == ["to-eu"], "the answer names its bridge"
 
 
+def test_answer_reaches_the_inbox_of_an_asker_that_is_the_bridge() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
+    publish_insight(region, "core", "pump seven leaks when the gasket is dry")
+    lab.send("to-eu", "all", Question(text="why does pump seven leak?"))
+    run_all_rounds([lab, region], 10)
+    assert [answer.author for answer in lab.messages("to-eu")] == ["core@eu"]
+
+
 def test_erasure_is_forwarded_to_every_cluster_that_has_the_item() -> None:
     """LINK-9."""
     lab, region, plant = make_linked_clusters("lab", "eu", "plant")
