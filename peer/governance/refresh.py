@@ -421,7 +421,7 @@ def _restore_missing_documents(peer: Context, present: set[str]) -> None:
             if path in present and _reconcile_shared_copy(peer, path, stored):
                 continue
             if stored.digest not in orphaned:
-                _overwrite_file(peer, path, stored.data)
+                steward_documents.overwrite_file(peer.share, path, stored.data)
         except (ShareDeniedError, MissingError, SpecialFileError, OversizedError):
             continue  # Another peer may be able to write it; otherwise a human has to.
     for stored in list_supporting_documents(peer):
@@ -429,15 +429,6 @@ def _restore_missing_documents(peer: Context, present: set[str]) -> None:
         if path not in present and stored.digest not in orphaned:
             with suppress(ShareDeniedError, MissingError, SpecialFileError):
                 peer.share.write(path, stored.data)
-
-
-def _overwrite_file(peer: Context, path: str, data: bytes) -> None:
-    """Write a file, replacing a directory or special file at that path."""
-    try:
-        peer.share.write(path, data)
-    except SpecialFileError:
-        peer.share.remove(path)  # Only a regular file can be a document, so nothing is lost.
-        peer.share.write(path, data)
 
 
 def _reconcile_shared_copy(peer: Context, path: str, stored: StoredDocument) -> bool:

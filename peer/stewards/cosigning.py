@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.describe import format_title
-from peer.stewards.keep_list import describe_for_signing, may_sign
+from peer.stewards.keep_list import check_pending_reset, describe_for_signing, may_sign
 from peer.stewards.signing import SigningSession
 from soma_protocol.errors import UsageError, WaitingError
 from soma_protocol.governance.documents import ROOT, Decision, Order, Root
@@ -137,6 +137,10 @@ def cosign_pending(
         if not confirm(document):
             done[document.digest] = None
             continue
+        body = document.body
+        if isinstance(body, Root) and body.generation != catalog.trust.root.generation:
+            for kept in check_pending_reset(body, catalog):
+                signing.archive.store(kept)
         try:
             signers = [signing.get_signer(document.body)]
             signing.publish(signing.sign_parts(document.body, catalog.trust, signers), catalog)

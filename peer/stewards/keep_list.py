@@ -15,7 +15,7 @@ from peer.governance.quotas import StewardQuota
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.describe import WARNING, describe_document, describe_new_version
 from soma_protocol import limits
-from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import (
     DECISION,
     DELEGATION,
@@ -266,6 +266,39 @@ def _rank_for_keeping(document: StoredDocument) -> tuple[bool, float, int, str]:
     body = document.load_body()
     duration_ms = body.ms if isinstance(body, Order) and body.ms is not None else inf
     return not is_restrictive(body), -duration_ms, -body.at, document.digest
+
+
+def check_pending_reset(root: Root, catalog: DocumentCatalog) -> list[StewardDocument]:
+    """Check that a drafted reset is still safe to sign, and return the documents that it keeps.
+
+    Raises:
+        HumanNeededError: A kept document is missing, or the reset would void a halt, denial or
+            revocation that its own stewards have signed since it was drafted.
+    """
+    remedy = "draft it again with `peer steward reset`"
+    trust = build_root_trust(catalog.trust.network, root, "")
+    kept = []
+    for digest in sorted(trust.kept):
+        document = find_document(catalog, digest, [trust])
+        if document is None:
+            raise HumanNeededError(f"the reset keeps the missing document {digest[:8]}", remedy)
+        kept.append(document)
+    # The thief and the thief's delegates may not sign after the reset, so they cannot delay it.
+    after = _predict_trust(catalog, [root], root.at)
+    for entry in list_live_documents(catalog.list_confirmed(), catalog.effective, root.at):
+        body = entry.load_body()
+        revokes = isinstance(body, Revocation) and body.key not in (root.revoked or ())
+        if (
+            (revokes or is_restrictive(body))
+            and body.at > root.at
+            and entry.digest not in trust.kept
+            and entry.keys.isdisjoint(root.revoked or ())
+            and all(may_sign(body, after, key) for key in entry.keys)
+        ):
+            raise HumanNeededError(
+                f"the reset would void a later document ({describe_document(body)[0]})", remedy
+            )
+    return kept
 
 
 def describe_for_signing(body: StewardBody, catalog: DocumentCatalog) -> list[str]:

@@ -44,6 +44,7 @@ from soma_registry import steward_documents
 
 # A subfolder of its own keeps a later backup of the daily key from overwriting the root key.
 _OFFLINE_FOLDER = "root-keys"
+_RECOVERY_MARKER_FILE = "recovery"  # Holds the last public key that a reset generated.
 
 
 @record
@@ -184,14 +185,29 @@ class KeyRing:
     def ensure_next_key(self, entropy: Entropy) -> Signer:
         """Return the key that will replace the current one, generating it if there is none yet."""
         if not keys.has_next_key(self._folder):
-            self.unlock()  # This verifies the passphrase, which also encrypts the new key.
-            store_steward_key(
-                self._folder,
-                entropy.random_bytes(limits.seed_bytes),
-                self._get_passphrase(),
-                entropy,
-                keys.NEXT_KEY_FILE,
-            )
+            return self._generate_next_key(entropy)
+        return self._load(keys.NEXT_KEY_FILE)
+
+    def ensure_recovery_key(self, entropy: Entropy) -> Signer:
+        """Return the key that will replace a stolen one.
+
+        The next key of an unfinished rotation was stolen with the home, so it is discarded. That of
+        an earlier draft of the reset is reused, because other stewards may still sign that draft.
+        """
+        marker = os.path.join(self._folder, _RECOVERY_MARKER_FILE)
+        if keys.has_next_key(self._folder) and os.path.exists(marker):
+            signer = self._load(keys.NEXT_KEY_FILE)
+            if read_private(marker) == signer.key.encode():
+                return signer
+        signer = self._generate_next_key(entropy)
+        write_private(marker, signer.key.encode())
+        return signer
+
+    def _generate_next_key(self, entropy: Entropy) -> Signer:
+        self.unlock()  # This verifies the passphrase, which also encrypts the new key.
+        seed = entropy.random_bytes(limits.seed_bytes)
+        store_steward_key(self._folder, seed, self._get_passphrase(), entropy, keys.NEXT_KEY_FILE)
+        self._loaded.pop(keys.NEXT_KEY_FILE, None)
         return self._load(keys.NEXT_KEY_FILE)
 
     def promote_next_key(self, root_keys: Collection[str]) -> Identity:
@@ -200,13 +216,14 @@ class KeyRing:
             return self._identity
         next_signer = self._load(keys.NEXT_KEY_FILE)
         if next_signer.key in root_keys:
-            if self._identity.key in root_keys:  # It has moved offline, so no copy may remain.
-                keys.discard_old_key_files(self._folder)
-            else:
-                keys.promote_next_key_file(self._folder)
             self._identity = replace(self._identity, key=next_signer.key)
             stored = read_identity(self._folder)  # The session may be acting for another cluster.
             save_identity(self._home, "stewards", replace(stored, key=next_signer.key))
+            # The key file moves last, so that the next command repeats an interrupted switch.
+            if self.unlock().key in root_keys:  # It has moved offline, so no copy may remain.
+                keys.discard_old_key_files(self._folder)
+            else:
+                keys.promote_next_key_file(self._folder)
             self._loaded = {keys.KEY_FILE: next_signer}
         return self._identity
 

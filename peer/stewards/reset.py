@@ -28,7 +28,7 @@ from peer.stewards.keep_list import (
     is_restrictive,
     list_live_documents,
 )
-from peer.stewards.reset_changes import Change, RosterChanges
+from peer.stewards.reset_changes import Change, RosterChanges, replay_key_handovers
 from peer.stewards.reset_evidence import Evidence
 from peer.stewards.signing import SigningSession
 from soma_protocol import limits
@@ -59,31 +59,43 @@ from soma_protocol.signing import Signer, parse_envelope
 ALL_CHANGES = "all"
 _ID_CHARS = 16  # A thief could make two documents share a shorter prefix of their digests.
 _MIN_PREFIX_CHARS = 8
+_MAX_KEYS_PER_STEWARD = 16
 _MAX_KEPT_VERSION = MAX_VERSION // 2  # Leaves room for later versions.
 
 
-def resolve_steward_key(catalog: DocumentCatalog, name_or_key: str) -> str:
-    """Return the key of a current steward, or else of a former one.
+def resolve_steward_keys(catalog: DocumentCatalog, name_or_key: str) -> set[str]:
+    """Return a given key, or all keys of a steward, who may have replaced the stolen one since.
 
     Raises:
         NotFoundError: No steward has this name or key.
-        UsageError: Several stewards have this name, which a thief can arrange.
+        UsageError: The name is ambiguous, which a thief can arrange.
     """
+    root = catalog.trust.root
+    names: dict[str, set[str]] = {}
     for trust in (catalog.trust, *catalog.list_former_trusts()):
         stewards = [(steward.key, steward.name) for steward in trust.root.stewards]
-        keys = dict.fromkeys(
-            key for key, name in (*stewards, *trust.delegate_names) if name_or_key in (key, name)
+        for key, name in (*stewards, *trust.delegate_names):
+            # The current root's name wins, because a key is renamed when it moves offline.
+            names.setdefault(key, set()).add(root.get_steward_name(key) or name)
+    if name_or_key in names:
+        return {name_or_key}
+    keys = [key for key in names if name_or_key in names[key]]
+    if not keys:
+        raise NotFoundError(
+            f"there is no steward named {name_or_key}", "list the stewards with `peer steward root`"
         )
-        if len(keys) > 1:
-            raise UsageError(
-                f"several stewards are named {name_or_key}",
-                f"name the key instead; the one closest to the root is {next(iter(keys))}",
-            )
-        if keys:
-            return next(iter(keys))
-    raise NotFoundError(
-        f"there is no steward named {name_or_key}", "list the stewards with `peer steward root`"
-    )
+    keys = [key for key in keys if key not in (root.revoked or ())] or keys[:1]
+    current = {key for grant in catalog.trust.grants for key in grant.keys}.intersection(keys)
+    if len(keys) > 1 and (
+        len(current) > 1
+        or len(keys) > _MAX_KEYS_PER_STEWARD
+        or any(len(names[key]) > 1 for key in keys)
+    ):
+        raise UsageError(
+            f"several stewards are or were named {name_or_key}",
+            f"name the stolen keys instead: {', '.join(keys[:_MAX_KEYS_PER_STEWARD])}",
+        )
+    return set(keys)
 
 
 class ResetPlan:
@@ -127,6 +139,11 @@ class ResetPlan:
                     "give the earliest possible time of the theft with --since",
                 )
             since_ms = evidence.find_first_use_ms(stolen) or self._now_ms + 1
+            if evidence.has_gap_before(since_ms):
+                raise HumanNeededError(
+                    "a steward built on a version that this home had not seen, maybe the thief's",
+                    "give the earliest possible time of the theft with --since",
+                )
         self.cut_ms = since_ms
         evidence.recover_rosters(self.cut_ms)
         self._earlier: list[StoredDocument] = []
@@ -274,14 +291,19 @@ class ResetPlan:
         later = [entry for entry in self._later if (entry.type, entry.scope) == slot]
         if all(entry.digest != self._current.newest[slot] for entry in later):
             latest = before  # Revoking a key may have brought back an even older roster.
-        between = (
-            self._load_roster(entry.digest)
+        honest = [
+            entry.digest
             for entry in later
             if entry.number > before.version
-            and not entry.keys <= self.stolen
+            and (not entry.keys <= self.stolen or self.evidence.is_signed_here(entry.digest))
             and is_authorized(entry, self._before.trust)
-        )
-        return RosterChanges(before, latest, between)
+        ]
+        settled = before
+        for roster in map(self._load_roster, honest):
+            previous = self.evidence.documents.get(roster.prev or "")
+            if previous is not None and previous.type == ROSTER and latest is not before:
+                settled = replay_key_handovers(settled, self._load_roster(previous.digest), roster)
+        return RosterChanges(settled, latest, map(self._load_roster, honest))
 
     def _list_candidates(self) -> list[StoredDocument]:
         """Return the documents other than roots and rosters that need a decision, oldest first."""
@@ -335,9 +357,10 @@ class ResetPlan:
         )
         if isinstance(body, Revocation):
             # Whether it applies now is not enough, because the thief may have revoked its signer.
-            is_honest = document.keys.isdisjoint(self.stolen) and is_authorized(
-                document, self._before.trust
-            )
+            is_honest = (
+                document.keys.isdisjoint(self.stolen)
+                or self.evidence.is_signed_here(document.digest)
+            ) and is_authorized(document, self._before.trust)
             restricts = is_honest or (body.key, body.scope) in trust.revoked
         signers = sorted(
             trust.get_steward_name(key) + (" (stolen key)" if key in self.stolen else "")
@@ -366,7 +389,7 @@ class ResetPlan:
         if not any(
             entry.type == ROOT
             and entry.keys & self.stolen
-            and not self._signing.first_seen.is_signed_here(entry.digest)
+            and not self.evidence.is_signed_here(entry.digest)
             for entry in self._later
         ):
             return {}
@@ -504,8 +527,11 @@ def sign_reset(
     ]
     root = replace(root, keep=build_keep_list(dict(map(_read_signers, files))))
     trust = build_root_trust(root.network, root, "")
-    signing.files += files
-    signing.publish_if_reachable([verify_document(data, trust) for data in files])
+    documents = [verify_document(data, trust) for data in files]
+    # The thief can delete the shared copies, and the root would then keep a roster that is gone.
+    for document in documents:
+        signing.archive.store(document)
+    signing.publish_if_reachable(documents)
     signing.sign_all([root], new_signer)
     return root
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from peer.stewards.describe import describe_document, format_key_fingerprint
+from peer.stewards.describe import WARNING, describe_document, format_key_fingerprint
 from soma_protocol.governance.documents import Member, Roster
 from soma_protocol.records import record, replace
 from soma_protocol.signing import format_fingerprint
@@ -46,7 +46,14 @@ class RosterChanges:
         valid_keys = _list_valid_keys(before)
         self._removed_keys = valid_keys - _list_valid_keys(latest)
         for roster in between:
-            self._removed_keys |= valid_keys - _list_valid_keys(roster)
+            # A roster from before a replayed handover does not remove the member's own key.
+            later_keys = {
+                entry.key
+                for member in before.members
+                if _uses_invitation_key(roster.get_member(member.name))
+                for entry in member.keys
+            }
+            self._removed_keys |= valid_keys - _list_valid_keys(roster) - later_keys
 
     def __iter__(self) -> Iterator[Change]:
         """Yield the changed members, the members that lost keys, and the changed links."""
@@ -59,6 +66,11 @@ class RosterChanges:
                     replace(self.before, members=(member,)),
                     replace(self.before, members=() if old is None else (old,)),
                 )
+                if _uses_invitation_key(old) and not _uses_invitation_key(member):
+                    details.append(
+                        f"{WARNING}if {member.name} confirms this key, keep this change and "
+                        f"removal:{member.name}, or the member is locked out"
+                    )
                 summary = f"{'changes' if old else 'admits'} the member {member.name}"
                 yield Change(self._get_id("", member.name), (summary, *details))
         for member in self.before.members:
@@ -119,6 +131,35 @@ class RosterChanges:
             if entry.key in self._removed_keys
         }
         return replace(member, keys=tuple(removed.get(entry.key, entry) for entry in member.keys))
+
+
+def replay_key_handovers(before: Roster, previous: Roster, honest: Roster) -> Roster:
+    """Return the roster at the cut, with the keys that have replaced its invitation codes.
+
+    Undoing such a handover would lock the member out, and make its code valid for good.
+
+    Args:
+        before: The roster at the cut.
+        previous: The predecessor of `honest`, which may be the thief's.
+        honest: A later roster that the thief did not sign.
+    """
+
+    def replay(member: Member) -> Member:
+        if not _uses_invitation_key(member):
+            return member
+        old = previous.get_member(member.name)
+        new = honest.get_member(member.name)
+        if old and new and old.keys == member.keys and new.active and not new.reused:
+            return replace(member, keys=new.keys)
+        return member
+
+    return replace(before, members=tuple(map(replay, before.members)))
+
+
+def _uses_invitation_key(member: Member | None) -> bool:
+    return member is not None and any(
+        entry.state == "active" and member.is_invitation_key(entry.key) for entry in member.keys
+    )
 
 
 def _list_valid_keys(roster: Roster) -> set[str]:

@@ -37,7 +37,7 @@ class Evidence:
     def __init__(self, signing: SigningSession) -> None:
         self.catalog = signing.load_catalog()
         self.documents: dict[str, StoredDocument] = {}
-        self.clusters = {signing.identity.cluster}
+        self.clusters = {signing.identity.cluster} if signing.has_read_share else set()
         self._signing = signing
         self._sightings = signing.first_seen.read_all()
         self._readers: dict[str, Callable[[], bytes]] = {}
@@ -90,20 +90,66 @@ class Evidence:
 
     def find_first_use_ms(self, keys: Collection[str]) -> int | None:
         """Return when this home first saw a document that one of these keys signed elsewhere."""
-        signed_here = {digest for digest, entry in self._sightings.items() if entry.signed_here}
         start_ms = self.get_generation_start_ms()
         return min(
             (
                 self.first_seen_ms[digest]
                 for digest, entry in (self._sightings | self.documents).items()
                 if not entry.keys.isdisjoint(keys)
-                and digest not in signed_here
+                and not self.is_signed_here(digest)
                 and (entry.type != ROOT or entry.keys.issubset(keys))
                 and not self.is_reviewed(digest)
                 and (digest in self.documents or self.first_seen_ms[digest] >= start_ms)
             ),
             default=None,
         )
+
+    def is_signed_here(self, digest: str) -> bool:
+        """Return whether a document came from this home."""
+        return digest in self._sightings and bool(self._sightings[digest].signed_here)
+
+    def has_gap_before(self, cut_ms: int) -> bool:
+        """Return whether this home saw a version before a time, but not the one that it extends.
+
+        An honest version repeats its predecessor, which the thief may have signed and then hidden.
+        """
+        earlier = {
+            digest: entry
+            for digest, entry in (self._sightings | self.documents).items()
+            if self.first_seen_ms[digest] < cut_ms or self.is_reviewed(digest)
+        }
+        versions = {(entry.type, entry.scope, entry.number) for entry in earlier.values()}
+        start_ms = self.get_generation_start_ms()
+
+        def lacks_predecessor(digest: str) -> bool:
+            entry = earlier[digest]
+            if isinstance(entry, StoredDocument):
+                return getattr(entry.load_body(), "prev", None) not in earlier
+            previous = (entry.type, entry.scope, entry.number - 1)
+            return entry.at_ms >= start_ms and previous not in versions
+
+        return any(
+            lacks_predecessor(digest)
+            for digest, entry in earlier.items()
+            if entry.number > 1 and not (self.is_reviewed(digest) or self.is_signed_here(digest))
+        )
+
+    def find_limiting_reset(self, keys: Collection[str], since_ms: int | None) -> int | None:
+        """Return the root version of the previous reset, if it may have kept the thief's work.
+
+        Args:
+            keys: The stolen keys.
+            since_ms: The earliest possible time of the theft, if known.
+        """
+        if self.catalog.trust.root.generation is None:
+            return None
+        *_, digest = filter(self.is_reviewed, self.catalog.effective.roots)
+        reset = self.documents[digest]
+        if since_ms is None:
+            is_suspect = not (reset.keys.isdisjoint(keys) or self.is_signed_here(digest))
+        else:
+            is_suspect = since_ms <= self.first_seen_ms[digest]
+        return reset.number if is_suspect else None
 
     def knows_own_documents(self) -> bool:
         """Return whether the home can tell its own signatures from those by a copy of its key."""
@@ -192,6 +238,6 @@ def collect_evidence(signing: SigningSession) -> Iterator[Evidence]:
     with open_network_homes(signing.home, signing.identity.network) as homes:
         for home, identity in homes:
             evidence.add_home(home)
-            if identity.cluster not in evidence.clusters:
+            if identity.cluster not in (signing.identity.cluster, *evidence.clusters):
                 evidence.add_folder(identity.share, identity.cluster)
         yield evidence

@@ -32,9 +32,12 @@ from soma_protocol.errors import (
     HomeError,
     HumanNeededError,
     NotFoundError,
+    OversizedError,
     RuleError,
+    ShareDeniedError,
     ShareError,
     ShareUnavailableError,
+    SpecialFileError,
     UsageError,
     WaitingError,
     WrongShareError,
@@ -81,6 +84,7 @@ class SigningSession:
         root_signer: The steward's offline root key, if the user supplied it.
         signed_root: The last root that this session put into effect, if any.
         is_offline: Whether the last document may not have reached the cluster's shared folder.
+        has_read_share: Whether the last catalog includes the shared folder.
         history_error: The reason why the roster history could not be compacted, if any.
         unreachable_locations: Other shared folders to which an order or root could not be copied.
     """
@@ -99,9 +103,11 @@ class SigningSession:
     root_signer: Signer | None = None
     signed_root: StewardDocument | None = field(default=None, init=False)
     is_offline: bool = field(default=False, init=False)
+    has_read_share: bool = field(default=False, init=False)
     unreachable_locations: set[str] = field(default_factory=set, init=False)
     history_error: ShareError | HomeError | None = field(default=None, init=False)
     _cache: DocumentCache | None = field(default=None, init=False, repr=False)
+    _signed_digests: set[str] = field(default_factory=set, init=False, repr=False)
     # Current or new locations whose marker could not be verified.
     _unverified_locations: set[str] = field(default_factory=set, init=False, repr=False)
     # The last document published, and one signed concurrently with the same version.
@@ -236,6 +242,7 @@ class SigningSession:
             archived, share, first_root, self.clock.wall_ms(), self.files, previous=self._cache
         )
         self._cache = catalog.cache
+        self.has_read_share = share is not None
         return catalog
 
     def _read_marker(self) -> bytes:
@@ -465,7 +472,7 @@ class SigningSession:
         if not isinstance(body, Root):
             body = replace(body, generation=trust.root.generation)
         try:
-            return [
+            parts = [
                 verify_partial_document(verify.sign_document(body, network, signer), trust)
                 for signer in signers
             ]
@@ -474,6 +481,8 @@ class SigningSession:
                 f"{self.identity.name} is not authorized to sign this document ({error.reason}); "
                 "list the authorized stewards with `peer network show`"
             ) from error
+        self._signed_digests.update(part.digest for part in parts)
+        return parts
 
     def publish(
         self, own_parts: Sequence[StewardDocument], catalog: DocumentCatalog
@@ -534,15 +543,26 @@ class SigningSession:
             if self.identity.share not in self._unverified_locations:
                 with get_batching(self.share).batch():
                     for document in documents:
-                        steward_documents.publish_document(self.share, document)
+                        self._publish_or_skip(document)
         except ShareError:
+            if not self.allow_offline:
+                raise
+            self.is_offline = True
+
+    def _publish_or_skip(self, document: StewardDocument) -> None:
+        """Write a document, so that in an emergency one blocked path does not hold up the rest."""
+        try:
+            steward_documents.publish_document(self.share, document)
+        except (OversizedError, ShareDeniedError, SpecialFileError):
             if not self.allow_offline:
                 raise
             self.is_offline = True
 
     def _archive_signed(self, document: StewardDocument, catalog: DocumentCatalog) -> None:
         """Archive a newly signed document and remove its parts from the shared folder."""
-        self.first_seen.record([document], self.clock.wall_ms(), signed_here=True)
+        # Assembling a document from parts in the shared folder does not vouch for it.
+        signed_here = document.digest in self._signed_digests
+        self.first_seen.record([document], self.clock.wall_ms(), signed_here=signed_here)
         if self.is_offline:
             self.archive.store(document)  # Peers on this machine read it from the archive.
             return
@@ -608,11 +628,17 @@ class SigningSession:
                 newer.scope,
                 newer.number,
             )
+            # A root may also carry the signature of the key that it introduces.
+            signers = {
+                key
+                for key in part.keys
+                if part.type != ROOT or catalog.trust.may_sign("root", "*", key)
+            }
             if (
                 is_same_version
                 and part.number
                 and part.digest != newer.digest
-                and part.keys == newer.keys
+                and signers == newer.keys
             ):
                 steward_documents.remove_partial_documents(self.share, part)
 

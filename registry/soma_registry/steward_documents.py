@@ -7,7 +7,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from soma_protocol import limits
-from soma_protocol.errors import MissingError, ShareError, ShareUnavailableError, WrongShareError
+from soma_protocol.errors import (
+    MissingError,
+    ShareError,
+    ShareUnavailableError,
+    SpecialFileError,
+    WrongShareError,
+)
 from soma_registry import layout
 from soma_registry.batch import get_batching
 from soma_registry.interface import Rank, Share
@@ -142,6 +148,21 @@ def fetch_pack(share: Share, path: str) -> bytes:
     return share.read(path, limits.pack_bytes_max)
 
 
+def overwrite_file(share: Share, path: str, data: bytes) -> None:
+    """Write a file, replacing a directory or special file that would block its path.
+
+    Args:
+        share: The shared folder.
+        path: The path of a document, part or pack.
+        data: Its content.
+    """
+    try:
+        share.write(path, data)
+    except SpecialFileError:
+        share.remove(path)  # Only a regular file can be a document, so nothing is lost.
+        share.write(path, data)
+
+
 def publish_pack(share: Share, path: str, data: bytes) -> None:
     """Write a pack of superseded rosters, unless the shared folder has an intact copy.
 
@@ -153,7 +174,7 @@ def publish_pack(share: Share, path: str, data: bytes) -> None:
     with suppress(ShareError):
         if fetch_pack(share, path) == data:
             return
-    share.write(path, data)
+    overwrite_file(share, path, data)
 
 
 def is_published(share: Share, document: StewardDocument) -> bool:
@@ -167,7 +188,7 @@ def is_published(share: Share, document: StewardDocument) -> bool:
 def publish_document(share: Share, document: StewardDocument) -> None:
     """Write a steward document to its standard path in the shared folder."""
     path = layout.document_path(document.type, document.number, document.digest)
-    share.write(path, document.data)
+    overwrite_file(share, path, document.data)
 
 
 def publish_missing_documents(share: Share, documents: Iterable[StewardDocument]) -> None:
@@ -181,7 +202,9 @@ def publish_missing_documents(share: Share, documents: Iterable[StewardDocument]
 def publish_partial_document(share: Share, part: StewardDocument) -> None:
     """Write a document with one steward's signature where the other stewards can co-sign it."""
     (key,) = part.keys
-    share.write(layout.partial_document_path(part.type, part.number, part.digest, key), part.data)
+    overwrite_file(
+        share, layout.partial_document_path(part.type, part.number, part.digest, key), part.data
+    )
 
 
 def remove_partial_documents(share: Share, document: StewardDocument) -> None:

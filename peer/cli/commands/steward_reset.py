@@ -29,7 +29,7 @@ from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.stewards.delegation import RootChange
 from peer.stewards.keyring import adopt_next_key, move_root_key_offline
-from peer.stewards.reset import ResetPlan, resolve_steward_key, select_changes, sign_reset
+from peer.stewards.reset import ResetPlan, resolve_steward_keys, select_changes, sign_reset
 from peer.stewards.reset_changes import Change
 from peer.stewards.reset_evidence import collect_evidence
 from peer.stewards.signing import SigningSession
@@ -101,7 +101,7 @@ def reset_stewards(
     with collect_evidence(signing) as evidence:
         if not dry_run:
             signing.require_root_role(evidence.catalog.trust, "sign a reset")
-        stolen = {resolve_steward_key(evidence.catalog, name) for name in names}
+        stolen = {key for name in names for key in resolve_steward_keys(evidence.catalog, name)}
         plan = ResetPlan(signing, evidence, stolen, since_ms)
         output.print_note(
             f"{format_count(len(plan.changes), 'change')} first seen since "
@@ -111,6 +111,12 @@ def reset_stewards(
             plan.changes, keep, drop, _ask_about_change if is_interactive else None
         )
         value = _report_plan(signing, plan, kept, show_details=not is_interactive)
+        value["limited_by_root"] = evidence.find_limiting_reset(stolen, since_ms)
+        if value["limited_by_root"]:
+            output.print_note(
+                f"peer: everything that the reset in root {value['limited_by_root']} kept stays, "
+                "and may be the thief's; check it with `peer network show`"
+            )
         if dry_run:
             lines = ["nothing was signed"]
             if plan.changes:
@@ -120,7 +126,7 @@ def reset_stewards(
         if is_interactive:
             click.confirm("Sign this reset?", abort=True, err=True)
         new_signer = (
-            ring.ensure_next_key(signing.entropy) if signing.identity.key in stolen else None
+            ring.ensure_recovery_key(signing.entropy) if signing.identity.key in stolen else None
         )
         root = sign_reset(signing, plan, kept, change, new_signer)
     adopt_next_key(signing, ring, root)
@@ -132,8 +138,9 @@ def reset_stewards(
         "unreachable": sorted(signing.unreachable_locations),
         "exposed_peers": _list_local_addresses(invocation.home) if new_signer else [],
     }
+    when = "once the shared folder works again" if signing.is_offline else "at their next tick"
     lines = [
-        "the reset is signed; peers apply it at their next tick",
+        f"the reset is signed; peers apply it {when}",
         f"the root fingerprint is now {fingerprint}",
     ]
     if catalog.effective.halts:
@@ -178,7 +185,7 @@ def _report_plan(
     for cluster in plan.list_unread_clusters():
         output.print_note(
             f"peer: this home cannot read the shared folder of {cluster}, so documents that exist "
-            "only there become void; to review them, join that folder before the reset"
+            "only there become void; to review them, join or repair that folder before the reset"
         )
     return {
         "since": format_timestamp(plan.cut_ms),

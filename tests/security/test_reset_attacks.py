@@ -1,0 +1,210 @@
+"""Attacks on a reset by a thief who has a steward's key and can write to the shared folder."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import UTC, datetime
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from peer.core.clock import SystemEntropy
+from peer.stewards.keyring import KeyRing
+from peer.storage.paths import list_identities
+from soma_registry import layout
+from tests.support.steward_team import Team
+
+
+@pytest.fixture
+def team(tmp_path: Path) -> Team:
+    return Team(tmp_path)
+
+
+def require_two_of_three(team: Team) -> None:
+    """Make roots need two signatures from kay, bob and eve."""
+    added = [f"--add={team.create_steward(name)}" for name in ("bob", "eve")]
+    team.run("kay", "steward rotate --threshold root=2", *added, code=6)
+    team.run("bob", "charter sign")
+
+
+def find_file(team: Team, pattern: str) -> Path:
+    """Return the only file in charter/ that matches."""
+    (path,) = Path(team.net, "charter").glob(pattern)
+    return path
+
+
+def test_reset_does_not_adopt_unused_key_that_was_stolen_with_the_home(team: Team) -> None:
+    stick = str(team.base / "stick")
+    team.run("kay", "steward offline", stick)
+    team.run("kay", "steward rotate --new-key", code=6)
+    shutil.copytree(team.base / "kay", team.base / "thief")
+    team.run("kay", "steward reset kay --root-key", stick)
+    team.run("thief", "invite mallory", code=6)
+    team.run("kay", "invite bob")
+
+
+@pytest.mark.parametrize("replaced_by", ["thief", "owner"])
+def test_reset_covers_stolen_key_that_has_been_replaced(team: Team, replaced_by: str) -> None:
+    if replaced_by == "thief":
+        team.run("kay", "steward rotate --add", team.create_steward("ann"))
+    else:
+        team.delegate_to_ann()
+    team.admit("ann", "mallory")
+    team.run("kay", "invite bob")
+    if replaced_by == "thief":
+        team.run("ann", "steward rotate --new-key")
+    else:
+        key = team.create_steward("laptop").replace("laptop:", "ann:")
+        team.run("kay", "steward delegate lab --to", key)
+    team.run("kay", "steward reset ann")
+    assert team.list_members() == {"core"}
+    assert team.list_stewards() == {"kay"}
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_reset_does_not_trust_roster_built_on_a_hidden_one(team: Team, is_restored: bool) -> None:
+    team.delegate_to_ann()
+    team.run("kay", "steward rotate --add", team.create_steward("bob"))
+    since = datetime.now(UTC).isoformat()
+    team.admit("ann", "mallory")
+    team.admit("bob", "honest")
+    roster = find_file(team, "3.roster.*")
+    hidden = roster.rename(team.base / "hidden")
+    team.run("kay", "charter waiting")
+    if is_restored:
+        hidden.rename(roster)
+    team.run("kay", "steward reset ann", code=6)
+    team.run("kay", "steward reset ann --keep honest --since", since)
+    assert team.list_members() == {"core", "honest"}
+
+
+def test_directory_in_place_of_kept_document_does_not_block_reset(team: Team) -> None:
+    team.join_newcomer()
+    team.delegate_to_ann()
+    team.admit("ann", "mallory")
+    team.run("new", "tick")
+    charter = find_file(team, "1.charter.*")
+    charter.unlink()
+    (charter / "junk").mkdir(parents=True)
+    team.run("kay", "steward reset ann")
+    team.run("new", "tick", code=None)
+    assert team.list_members("new") == {"core", "new"}
+
+
+def test_reset_is_not_cosigned_while_its_roster_is_missing(team: Team) -> None:
+    require_two_of_three(team)
+    team.admit("eve", "mallory")
+    team.run("kay", "steward reset eve", code=6)
+    find_file(team, "4.roster.*").unlink()
+    team.run("bob", "charter sign", code=6)
+    team.run("kay", "steward reset eve", code=6)
+    team.run("bob", "charter sign")
+    assert team.list_members("bob") == {"core"}
+
+
+def test_roster_of_reset_survives_when_thief_cosigns_and_deletes_it(team: Team) -> None:
+    require_two_of_three(team)
+    team.admit("eve", "mallory")
+    team.run("kay", "steward reset eve --threshold root=1", code=6)
+    team.run("eve", "charter sign")
+    find_file(team, "4.roster.*").unlink()
+    team.run("kay", "tick --all", code=None)  # The peers learn of the root.
+    team.run("kay", "tick --all")
+    assert team.list_members("bob") == {"core"}
+
+
+@pytest.mark.parametrize("command", ["halt", "revoke core core@lab"])
+def test_only_honest_restriction_makes_pending_reset_outdated(team: Team, command: str) -> None:
+    require_two_of_three(team)
+    team.run("kay", "steward reset eve", code=6)
+    team.run("kay", command)
+    team.run("bob", "charter sign", code=6)
+    team.run("kay", "steward reset eve", code=6)
+    team.run("eve", "halt")
+    team.run("bob", "charter sign")
+    assert team.list_stewards() == {"kay", "bob"}
+    expected = (1, {"core"}) if command == "halt" else (0, set())
+    assert (len(team.show()["halts"]), team.list_members()) == expected
+
+
+def test_directory_in_place_of_pending_root_does_not_block_reset(team: Team) -> None:
+    require_two_of_three(team)
+    team.run("kay", "steward reset eve", code=6)
+    (reset,) = team.run("bob", "charter waiting --json").json
+    Path(team.net, "charter", f"3.root.{reset['hash'][:8]}.json").mkdir()
+    team.run("bob", "charter sign")
+    assert team.list_stewards() == {"kay", "bob"}
+
+
+def test_thiefs_document_assembled_here_does_not_count_as_signed_here(team: Team) -> None:
+    team.delegate_to_ann()
+    team.admit("ann", "mallory")
+    roster = find_file(team, "3.roster.*")
+    ((_, ann),) = list_identities(str(team.base / "ann"), "stewards")
+    part = layout.partial_document_path("soma/roster/1", 3, roster.name.split(".")[2], ann.key)
+    roster.rename(Path(team.net, part))
+    team.run("kay", "charter sign")
+    assert "mallory" in team.list_members()
+    team.run("kay", "steward reset ann")
+    assert team.list_members() == {"core"}
+
+
+@pytest.mark.parametrize("option", ["", "--drop all"])
+def test_member_invited_before_theft_keeps_its_own_key(team: Team, option: str) -> None:
+    team.delegate_to_ann()
+    team.join_newcomer()
+    team.admit("ann", "mallory")
+    team.admit("kay", "bob")  # This also admits the newcomer's own key.
+    for _ in range(2):
+        team.run("new", "tick")
+    team.run("kay", f"steward reset ann {option}")
+    team.run("new", "tick")
+    team.run("new", "send core hello")
+    assert team.list_members("new") == {"core", "new"}
+
+
+def test_repeated_reset_of_own_key_replaces_its_draft(team: Team) -> None:
+    require_two_of_three(team)
+    for _ in range(2):
+        team.run("kay", "steward reset kay", code=6)
+    assert len(team.run("bob", "charter sign --json").json) == 1
+    team.run("kay", "invite guest")
+
+
+def test_reset_reports_folder_that_it_could_not_read(team: Team) -> None:
+    team.delegate_to_ann()
+    Path(team.net, "NETWORK.json").write_text("{}")
+    assert team.run("kay", "steward reset ann --dry-run --json").json["unread_clusters"] == ["lab"]
+
+
+def test_reset_reports_that_it_cannot_go_back_beyond_thiefs_reset(team: Team) -> None:
+    team.delegate_to_ann()
+    team.run("kay", "steward rotate --add", team.create_steward("eve"))
+    assert team.run("kay", "steward reset eve --dry-run --json").json["limited_by_root"] is None
+    team.admit("eve", "mallory")
+    team.run("eve", "steward reset ann")
+    assert team.run("kay", "steward reset eve --json").json["limited_by_root"] == 3
+
+
+@pytest.mark.parametrize("step", ["save_identity", "keys.discard_old_key_files"])
+def test_interrupted_switch_to_daily_key_is_finished_later(
+    team: Team, step: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    require_two_of_three(team)
+    stick = team.base / "stick"
+    team.run("kay", "steward offline", str(stick), code=6)
+    team.run("bob", "charter sign")
+    (copy,) = stick.glob("root-keys/*/key")
+    root_key = copy.read_bytes()
+    home = str(team.base / "kay")
+    ((folder, identity),) = list_identities(home, "stewards")
+    ring = KeyRing(home, folder, identity, bytes)
+    with monkeypatch.context() as patch:
+        patch.setattr(f"peer.stewards.keyring.{step}", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            ring.promote_next_key([identity.key, ring.ensure_next_key(SystemEntropy()).key])
+    team.run("kay", "steward offline", str(stick), code=None)
+    assert copy.read_bytes() == root_key
+    assert all(path.read_bytes() != root_key for path in Path(folder).glob("key*"))
+    team.run("kay", "invite guest")
