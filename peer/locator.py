@@ -274,7 +274,8 @@ class Locator:
 
             raise WrongShareError(
                 f"no peer in {self.home} uses the shared folder {path}; check --network, or run "
-                f"`peer join {quote_argument(path)} --name NAME`"
+                f"`peer join {quote_argument(path)} --name NAME`. Non-members can use "
+                "`peer network show` and `peer audit`"
             )
         # The shared folder has moved. Use the new path for this invocation only.
         return [

@@ -315,6 +315,11 @@ def _describe_keep_list(root: Root, catalog: DocumentCatalog) -> Iterator[str]:
     live = list_live_documents(catalog.list_confirmed(), catalog.effective, 0)
     newly_kept = after.kept - catalog.trust.kept
     live_digests = {document.digest for document in live}
+    additions = {
+        digest: find_document(catalog, digest, [after])
+        for digest in sorted(newly_kept - live_digests)
+    }
+    replaced = {(added.type, added.scope) for added in additions.values() if added and added.number}
     for document in live:
         body = document.load_body()
         title = f"{describe_document(body, body)[0]} ({document.digest[:8]})"
@@ -325,9 +330,9 @@ def _describe_keep_list(root: Root, catalog: DocumentCatalog) -> Iterator[str]:
             lifts = body.lifts if isinstance(body, Order) else ()
             # A resume does not matter if the halts that it lifted become void with it.
             if not (is_reset and lifts and after.kept.isdisjoint(lifts)):
-                yield f"does not keep: {title}"
-    for digest in sorted(newly_kept - live_digests):
-        added = find_document(catalog, digest, [after])
+                is_replaced = (document.type, document.scope) in replaced
+                yield f"{'replaces' if is_replaced else 'does not keep'}: {title}"
+    for digest, added in additions.items():
         if added is None:
             yield f"{WARNING}keeps the document {digest[:8]}, which is not in the shared folder"
             continue
