@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from soma_registry.folder import MAX_REMOVED_ENTRIES
 from tests.support.peer_cli import PeerCli, make_network
 
 
@@ -67,7 +68,10 @@ def test_lifted_halt_is_not_copied_to_old_folder_if_resume_cannot_be_written_the
     halts = set(orders.iterdir())
     kay("resume")
     (resume,) = set(orders.iterdir()) - halts
-    (aside / "orders" / resume.name / "in the way").mkdir(parents=True)
+    obstacle = aside / "orders" / resume.name
+    obstacle.mkdir()
+    for number in range(MAX_REMOVED_ENTRIES + 1):  # The steward would replace a smaller directory.
+        (obstacle / str(number)).touch()
     aside.rename(team.share)
     assert str(team.share) in kay.run(["resume"]).stderr
     assert not is_halted(team)
