@@ -137,10 +137,7 @@ def cosign_pending(
         if not confirm(document):
             done[document.digest] = None
             continue
-        body = document.body
-        if isinstance(body, Root) and body.generation != catalog.trust.root.generation:
-            for kept in check_pending_reset(body, catalog):
-                signing.archive.store(kept)
+        _prepare_if_reset(signing, document, catalog)
         try:
             signers = [signing.get_signer(document.body)]
             signing.publish(signing.sign_parts(document.body, catalog.trust, signers), catalog)
@@ -153,6 +150,16 @@ def cosign_pending(
         for digest, result in done.items()
         if result is not None
     ]
+
+
+def _prepare_if_reset(
+    signing: SigningSession, document: StewardDocument, catalog: DocumentCatalog
+) -> None:
+    """Archive the documents that a pending reset keeps, or raise if the reset is outdated."""
+    body = document.body
+    if isinstance(body, Root) and (body.generation or 0) > (catalog.trust.root.generation or 0):
+        for kept in check_pending_reset(body, catalog):
+            signing.archive.store(kept)
 
 
 def cosign_file(signing: SigningSession, data: bytes) -> tuple[StewardDocument, MissingSignatures]:
@@ -235,10 +242,12 @@ def publish_signed_file(signing: SigningSession, data: bytes) -> tuple[StewardDo
 
     Raises:
         RuleError: Peers would reject the document.
+        HumanNeededError: The document is a reset that has to be drafted again.
     """
     catalog = signing.load_catalog()
     trust = catalog.trust
     part = verify_partial_document(data, trust)
+    _prepare_if_reset(signing, part, catalog)
     for single_part in split_by_signer(part, trust):
         steward_documents.publish_partial_document(signing.share, single_part)
     return part, part.digest in assemble_ready_documents(

@@ -128,6 +128,21 @@ def test_only_honest_restriction_makes_pending_reset_outdated(team: Team, comman
     assert (len(team.show()["halts"]), team.list_members()) == expected
 
 
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_reset_signed_as_file_is_placed_unless_it_voids_a_later_halt(
+    team: Team, is_outdated: bool
+) -> None:
+    require_two_of_three(team)
+    team.run("kay", "steward reset eve", code=6)
+    (part,) = Path(team.net).rglob("3.root.*")
+    signed = team.base / "reset.sig"
+    team.run("bob", f"charter sign {part} --to {signed}")
+    if is_outdated:
+        team.run("kay", "halt")
+    team.run("bob", f"charter place {signed}", code=6 if is_outdated else 0)
+    assert ("eve" in team.list_stewards()) == bool(team.show()["halts"]) == is_outdated
+
+
 def test_directory_in_place_of_pending_root_does_not_block_reset(team: Team) -> None:
     require_two_of_three(team)
     team.run("kay", "steward reset eve", code=6)
