@@ -334,6 +334,11 @@ def move_root_key_offline(
     trust = signing.load_catalog().trust
     identity = signing.identity
     if not trust.may_sign("root", "*", identity.key):
+        if any(steward.name == get_offline_name(identity.name) for steward in trust.root.stewards):
+            raise UsageError(
+                f"the root key of {identity.name} is already offline",
+                "keep the folder that received it, even if that command was interrupted",
+            )
         raise UsageError(
             f"the key of {identity.name} in this home is not a root key",
             "list the root keys with `peer steward root`",

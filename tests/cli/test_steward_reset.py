@@ -12,6 +12,7 @@ import pytest
 
 from peer import Peer
 from peer.delivery import write_heartbeat
+from tests.support.steward_cli import run_in_terminal
 from tests.support.steward_team import Team
 
 
@@ -72,6 +73,25 @@ def test_terminal_needs_an_answer_for_every_change(team: Team) -> None:
         argv = team.cli.build_argv("steward", "reset", "ann", "--home", str(team.base / "kay"))
         subprocess.run(argv, stdin=terminal, env=team.cli.environment, check=True, timeout=100)
     assert team.list_members() == {"core", "bob"}
+
+
+@pytest.mark.posix
+def test_declined_reset_signs_nothing(team: Team) -> None:
+    team.delegate_to_ann()
+    args = ("steward", "reset", "ann", "--home", str(team.base / "kay"))
+    code, _ = run_in_terminal(team.cli, args, [("Sign this reset?", "n")])
+    assert code == 6
+    assert team.show()["root_version"] == 1
+
+
+def test_repeated_commands_report_that_the_first_run_took_effect(team: Team) -> None:
+    """A user whose command was killed must not discard the only copy of the root key."""
+    stick = str(team.base / "stick")
+    team.run("kay", "steward offline", stick)
+    assert "already offline" in team.run("kay", "steward offline", stick, code=2).stderr
+    assert "earlier reset" not in team.run("kay", "steward reset kay --root-key", stick).stderr
+    repeated = team.run("kay", "steward reset kay --keep bob --root-key", stick, code=2)
+    assert "earlier reset" in repeated.stderr
 
 
 def test_reset_names_peers_that_cannot_enforce_it(

@@ -34,7 +34,7 @@ from peer.stewards.reset_changes import Change
 from peer.stewards.reset_evidence import collect_evidence
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import list_identities
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import HumanNeededError, UsageError
 
 
 @click.command(
@@ -103,10 +103,7 @@ def reset_stewards(
             signing.require_root_role(evidence.catalog.trust, "sign a reset")
         stolen = {key for name in names for key in resolve_steward_keys(evidence.catalog, name)}
         plan = ResetPlan(signing, evidence, stolen, since_ms)
-        output.print_note(
-            f"{format_count(len(plan.changes), 'change')} first seen since "
-            f"{format_timestamp(plan.cut_ms)}"
-        )
+        _print_review_period(plan)
         kept = select_changes(
             plan.changes, keep, drop, _ask_about_change if is_interactive else None
         )
@@ -123,8 +120,8 @@ def reset_stewards(
                 lines.insert(0, "adjust this with --keep ID and --drop ID; a signed reset is final")
             output.print_result(invocation, value, lambda: lines)
             return
-        if is_interactive:
-            click.confirm("Sign this reset?", abort=True, err=True)
+        if is_interactive and not click.confirm("Sign this reset?", default=None, err=True):
+            raise HumanNeededError("nothing was signed", "run the command again to choose differently")
         new_signer = (
             ring.ensure_recovery_key(signing.entropy) if signing.identity.key in stolen else None
         )
@@ -167,6 +164,18 @@ def _parse_past_time_ms(text: str) -> int:
             f"--since {text} is in the future", "give an age such as 2d, or a time in UTC"
         )
     return time_ms
+
+
+def _print_review_period(plan: ResetPlan) -> None:
+    """Print the number of changes, and any earlier reset, whose command may have been killed."""
+    if reset_ms := plan.evidence.get_generation_start_ms():
+        output.print_note(
+            f"an earlier reset is in effect, first seen at {format_timestamp(reset_ms)}"
+        )
+    output.print_note(
+        f"{format_count(len(plan.changes), 'change')} first seen since "
+        f"{format_timestamp(plan.cut_ms)}"
+    )
 
 
 def _ask_about_change(change: Change) -> bool:
