@@ -252,7 +252,7 @@ def store_forwarded_alert(peer: Context, alert: Item, bridge: str) -> None:
         key = verified_key
         max_notices = MAX_NOTICES_PER_BRIDGE
         home.notices.resolve(key, now_ms)
-    open_count = sum(sender == bridge for _, sender, _ in home.relays.list_alert_notices())
+    open_count = sum(notice.bridge == bridge for notice in home.relays.list_alert_notices())
     if alert.body.severity != "info" and open_count < max_notices and not is_muted(home, author):
         line = " ".join(alert.body.text.split())[:300]
         home.notices.open(

@@ -19,6 +19,7 @@ from peer.governance.authorization import (
     load_effective_documents,
 )
 from peer.storage.key_value import MEMBERS_SOURCE_PREFIX, ROUTES_PREFIX
+from peer.storage.relays import AlertNotice
 from peer.storage.remote_peers import MEMBERS_PREFIX, MEMBERS_TIME_PREFIX, PUBLISHED_MEMBERS_PREFIX
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
@@ -130,17 +131,31 @@ def refresh_remote_rosters(peer: Context) -> None:
             fetch_remote_roster(peer, cluster, bridge)
 
 
-def resolve_unlinked_alerts(peer: Context) -> None:
-    """Close the warnings about alerts whose link has ended, because no resolution can follow."""
+def resolve_orphaned_alerts(peer: Context) -> None:
+    """Close the warnings about alerts whose link or author is gone, as no all-clear can follow."""
     roster = get_authorization(peer).roster
     notices = peer.home.relays.list_alert_notices()
     if roster is None or not notices:
         return
     roles = {role for member in roster.members if member.active for role in member.roles}
-    linked = {key for key, _, source in notices if LINK_ROLE_PREFIX + source in roles}
-    if unlinked := {key for key, _, _ in notices} - linked:
+    authors = ForwardedAuthors(peer.home, roster, peer.clock.wall_ms())
+
+    def is_author_removed(notice: AlertNotice) -> bool:
+        # An alert that arrived unverified is filed under its bridge, and may precede its roster.
+        return (
+            notice.key.startswith(f"item:{notice.author}:")
+            and authors.is_unverified(notice.item_id, notice.author)
+            and get_remote_roster(peer, notice.author.partition("@")[2]) is not None
+        )
+
+    resolvable = {
+        notice.key
+        for notice in notices
+        if LINK_ROLE_PREFIX + notice.source in roles and not is_author_removed(notice)
+    }
+    if orphaned := {notice.key for notice in notices} - resolvable:
         with peer.home.transaction(durable=False):
-            for key in sorted(unlinked):
+            for key in sorted(orphaned):
                 peer.home.notices.resolve(key, peer.clock.wall_ms())
 
 

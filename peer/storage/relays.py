@@ -21,6 +21,16 @@ ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
 _READABLE_SQL = "understood = 1 AND state NOT IN ('erased', 'cancelled', 'expired')"
 
 
+class AlertNotice(NamedTuple):
+    """The open notice of an alert that `bridge` forwarded from the linked cluster `source`."""
+
+    key: str
+    bridge: str
+    source: str
+    item_id: str
+    author: str
+
+
 class PendingForward(NamedTuple):
     """An item from a bridge's other cluster that may still be forwarded into this one.
 
@@ -345,14 +355,14 @@ class RelayStore:
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
-    def list_alert_notices(self) -> list[tuple[str, str, str]]:
-        """Return (notice key, bridge, source cluster) for the open notices of forwarded alerts."""
+    def list_alert_notices(self) -> list[AlertNotice]:
+        """Return the open notices of forwarded alerts."""
         rows = self._db.read(
-            "SELECT DISTINCT concern.key, by, source FROM concern"
+            "SELECT DISTINCT concern.key, by, source, item.id, item.author FROM concern"
             " CROSS JOIN carried ON carried.id = concern.item CROSS JOIN item USING (id)"
             " WHERE resolved IS NULL AND kind = 'alert'"
         )
-        return [(row[0], row[1], row[2]) for row in rows]
+        return [AlertNotice(*row) for row in rows]
 
     # Pending forwards.
 

@@ -492,11 +492,11 @@ def _write_results(
         if peer.home.state.list_suffixes(MEMBERS_SOURCE_PREFIX):
             from peer.governance.remote_members import (
                 refresh_remote_rosters,
-                resolve_unlinked_alerts,
+                resolve_orphaned_alerts,
             )
 
             refresh_remote_rosters(peer)
-            resolve_unlinked_alerts(peer)
+            resolve_orphaned_alerts(peer)
     else:
         report.state = "paused"
         if not authorization.halts:

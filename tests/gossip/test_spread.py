@@ -113,6 +113,17 @@ def test_critical_alert_and_its_resolution_cross_two_hops_in_three_rounds() -> N
     assert count_worst_rounds(networks, lambda: not list_alert_notices(plant)) == 3
 
 
+def test_warning_ends_in_other_clusters_when_its_author_is_removed() -> None:
+    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    lab.send("ada", ALL, FIRE)
+    [kept_id] = lab.send("core", ALL, FIRE).ids
+    run_all_rounds(networks, 3)
+    assert len(list_alert_notices(plant)) == 2
+    lab.reuse_name("ada")
+    run_all_rounds(networks, 8)
+    assert list_alert_notices(plant) == [f"item:core@lab:{kept_id}"]
+
+
 def test_erased_alert_disappears_from_other_clusters() -> None:
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
     flood = Alert(text="the cellar is flooded", severity="critical")

@@ -121,7 +121,9 @@ def reset_stewards(
             output.print_result(invocation, value, lambda: lines)
             return
         if is_interactive and not click.confirm("Sign this reset?", default=None, err=True):
-            raise HumanNeededError("nothing was signed", "run the command again to choose differently")
+            raise HumanNeededError(
+                "nothing was signed", "run the command again to choose differently"
+            )
         new_signer = (
             ring.ensure_recovery_key(signing.entropy) if signing.identity.key in stolen else None
         )
