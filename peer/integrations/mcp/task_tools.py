@@ -214,7 +214,7 @@ class AttemptTools:
             peer.context.clock.wall_ms(),
             visible,
             trustworthy=trustworthy,
-            shared=open_shared_index(peer.context.settings.memory.postgres, peer.identity),
+            shared=open_shared_index(peer.context.settings.memory.postgres, peer.context.identity),
         )
         is_brain = self.task.method == THINK and not list_readers(peer.context, self.task)
         semantic = None if peer.context.settings.memory.semantic == "auto" else False
