@@ -88,7 +88,7 @@ _SECTION_COMMENTS = {
     ),
     "votable": (
         "Settings that a cluster's peers may vote on. roster: the roster version that votes.",
-        "With regional = true, its linked clusters vote instead, and each has one vote.",
+        "If regional is true, its linked clusters vote instead, and each has one vote.",
     ),
 }
 # An empty section is written as a commented-out example of its syntax.
