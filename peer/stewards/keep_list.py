@@ -1,4 +1,4 @@
-"""Build and describe a root's `keep` list: the documents that stay valid whoever signed them.
+"""Build and describe a root's `keep` list: the documents that stay valid regardless of signer.
 
 An ordinary change of stewards lists the effective documents that it would otherwise invalidate. A
 reset (`peer.stewards.reset`) lists every document that survives it. Either way, the list grows

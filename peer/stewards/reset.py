@@ -4,7 +4,7 @@
 2. `ResetPlan` computes the state before the cut, and lists every later change.
 3. The user keeps or drops each change (`select_changes`).
 4. `sign_reset` publishes the surviving documents and then signs the root, which revokes the stolen
-   keys and voids every document that it does not list, including those that nobody has seen yet.
+   keys and voids every document that it does not list, including those that are published later.
 
 A changed roster is replaced with a new version. It has no effect until the root lists it, so a
 reset takes effect all at once, however many stewards must sign it.

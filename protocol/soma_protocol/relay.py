@@ -266,7 +266,7 @@ def count_review_ticks(decision: ForwardingDecision, *, at_origin: bool) -> int:
 
 
 class Support(NamedTuple):
-    """How well a claim is endorsed. The greater value is forwarded first (LINK-24).
+    """The strength of a claim's endorsements. The greater value is forwarded first (LINK-24).
 
     Attributes:
         weight: The earned trust of its endorsers, minus that of its disputers.

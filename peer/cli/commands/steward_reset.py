@@ -85,7 +85,7 @@ def reset_stewards(
     """Revoke the stolen key of the steward WHO, and return to the state before the theft.
 
     You sign one root that lists the documents which stay valid. All others become void. Each change
-    that this home first saw after the theft needs a decision, whoever signed it. A terminal asks
+    that this home first saw after the theft needs a decision, whatever its signer. A terminal asks
     about each. Otherwise halts, denials and revocations stay unless you --drop them, and everything
     else is dropped unless you --keep it.
 

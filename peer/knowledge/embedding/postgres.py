@@ -121,6 +121,7 @@ class SharedIndex:
             self._query("SELECT pg_advisory_xact_lock(hashtext(%s))", name or self.table)
             yield
         except BaseException:
+            # Closing rolls back and releases the lock, also after Ctrl-C.
             self.close()
             raise
         self._query("COMMIT")
