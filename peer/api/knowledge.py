@@ -128,7 +128,7 @@ class KnowledgeApi(PeerBase):
         """
         from peer.core.validation import validate_topics
 
-        valid_topics = validate_topics([topics] if isinstance(topics, str) else topics)
+        valid_topics = validate_topics(topics)
         return self._provenance.list_claims(valid_topics, limit)
 
     def why(self, id: str) -> ClaimExplanation:
@@ -288,7 +288,7 @@ class KnowledgeApi(PeerBase):
         from peer.core.validation import validate_topics
         from peer.knowledge.graph import build_graph
 
-        valid_topics = validate_topics([topics] if isinstance(topics, str) else topics)
+        valid_topics = validate_topics(topics)
         return build_graph(self._provenance, valid_topics, limit)
 
     @property

@@ -4,14 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.core.text import format_usd
 from peer.formatting import output
-from peer.tasks.budgets import format_dollars, to_micro_usd
 from peer.views.autonomy import AutonomyStatus
-
-
-def format_cost(dollars: float) -> str:
-    """Format an amount of US dollars."""
-    return format_dollars(to_micro_usd(dollars))
 
 
 def format_autonomy_status(status: AutonomyStatus) -> Iterator[str]:
@@ -20,9 +15,9 @@ def format_autonomy_status(status: AutonomyStatus) -> Iterator[str]:
         yield f"Autonomy is off for {status.peer}; turn it on with `peer autonomy on`"
         return
     yield f"Autonomy is on for {output.bold(status.peer)}"
-    reserved = f", {format_cost(status.reserved)} reserved" if status.reserved else ""
+    reserved = f", {format_usd(status.reserved)} reserved" if status.reserved else ""
     yield (
-        f"  budget  {format_cost(status.budget)} a day; {format_cost(status.spent)} spent in the "
+        f"  budget  {format_usd(status.budget)} a day; {format_usd(status.spent)} spent in the "
         f"last 24 hours{reserved}"
     )
     yield f"  goals   {', '.join(status.goals) or 'none'}"

@@ -64,7 +64,7 @@ def print_git_notes(share: str) -> None:
         "use a private repository that holds nothing else"
     )
     if problem := describe_unattended_problem(share):
-        output.print_note(f"peer: {output.sanitize_line(problem)}")
+        output.print_warning(problem)
 
 
 def network_to_json(created: CreatedNetwork, share: str, *, encrypted: bool) -> dict[str, Any]:

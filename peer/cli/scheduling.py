@@ -61,7 +61,7 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
     printed = click.get_current_context().meta.setdefault(__name__, set())
     for text in warnings:
         if text not in printed:
-            output.print_note(f"peer: {output.sanitize_line(text)}")
+            output.print_warning(text)
     printed.update(warnings)
     return cron
 
@@ -88,8 +88,7 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
             warning = peer.tick().human
     except SomaError as error:
         warning = str(error)
-    if warning:
-        output.print_note(f"peer: {output.sanitize_line(warning)}")
+    output.print_warning(warning)
     return cron
 
 

@@ -359,7 +359,7 @@ def settle_invitations(
     for text in finalize_invitations(
         signing, folder, () if cancel_name is None else (cancel_name,)
     ):
-        output.print_note(f"peer: {output.sanitize_line(text)}")
+        output.print_warning(text)
 
 
 def print_signing_preview(lines: list[str], heading: str = "to be signed:") -> None:

@@ -24,7 +24,8 @@ from peer.formatting.live_tasks import LiveTask, format_live_table
 from peer.formatting.tasks import describe_task_state
 from peer.platform.screen import open_screen
 from peer.platform.terminal import is_output_closed, is_terminal
-from peer.tasks.paths import LOG, get_task_dir
+from peer.tasks.attempt_logs import read_log_tail
+from peer.tasks.paths import get_task_dir
 from peer.views.models import Task
 from peer.views.tasks import summarize_task
 from soma_protocol.errors import NotFoundError, SomaError
@@ -111,23 +112,15 @@ class TaskWatch:
             # Another peer sends its log only when the attempt ends.
             is_local = task.worker == self.peer.name
             if is_local and task.lifecycle not in ("stuck", "dead"):
-                return _read_last_line(os.path.join(get_task_dir(self.peer.context, task.id), LOG))
+                tail = read_log_tail(
+                    get_task_dir(self.peer.context, task.id), _LOG_TAIL_BYTES
+                ).strip()
+                return tail.splitlines()[-1] if tail else ""
         if task.question is not None:
             return f"asks: {task.question}"
         if task.state == "done" and not task.is_unmerged:
             return task.result or ""
         return describe_task_state(task)
-
-
-def _read_last_line(path: str) -> str:
-    """Return the last line of a log that is not blank, or "" if there is none."""
-    try:
-        with open(path, "rb") as file:
-            file.seek(max(os.fstat(file.fileno()).st_size - _LOG_TAIL_BYTES, 0))
-            lines = file.read(_LOG_TAIL_BYTES).decode(errors="replace").strip().splitlines()
-    except OSError:
-        return ""
-    return lines[-1] if lines else ""
 
 
 def watch_tasks(invocation: Invocation, watch: TaskWatch) -> None:
@@ -163,7 +156,7 @@ def _print_changes(watch: TaskWatch, *, as_json: bool) -> None:
     while not is_output_closed():
         tasks = watch.poll()
         if watch.peer.warning not in (None, warning):
-            output.print_note(f"peer: {output.sanitize_line(watch.peer.warning or '')}")
+            output.print_warning(watch.peer.warning)
         warning = watch.peer.warning
         lines = {
             live.task.id: output.encode_json(live.to_json()) if as_json else live.format_line()

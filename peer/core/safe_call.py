@@ -1,6 +1,6 @@
 """Call a handler, a health check or a program adapter without letting it end the caller's loop.
 
-This is the only place that catches every exception. `HomeError` still propagates, because a full
+Any exception is returned to the caller. Only `HomeError` still propagates, because a full
 disk would otherwise look like a bug in the application's code.
 """
 

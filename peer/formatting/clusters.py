@@ -33,12 +33,12 @@ def format_cluster_report(report: Row) -> Iterator[str]:
         yield "No other clusters; `peer link add DIR` links yours with the one in DIR"
     for title, lines in list_sections(report):
         yield ""
-        yield from map(output.bold, _wrap(title, ""))
+        yield from map(output.bold, _wrap_text(title, ""))
         for line in lines:
-            yield from _wrap(line, "  ")
+            yield from _wrap_text(line, "  ")
 
 
-def _wrap(text: str, indent: str) -> list[str]:
+def _wrap_text(text: str, indent: str) -> list[str]:
     return wrap(
         output.sanitize_line(text),
         output.get_terminal_width() or _WIDTH,

@@ -7,11 +7,10 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.core.text import Row
+from peer.core.text import Row, format_usd
 from peer.formatting.output import ID_CHARS, dim, sanitize_line
 from peer.formatting.tasks import format_state_name
 from peer.formatting.terminal import display_width, pad_to_width
-from peer.tasks.budgets import format_dollars
 
 if TYPE_CHECKING:
     from peer.views.models import Task
@@ -46,7 +45,7 @@ class LiveTask(NamedTuple):
     @property
     def cost(self) -> str:
         """The task's cost, or a dash if none was reported."""
-        return format_dollars(round(self.task.cost * 1_000_000)) if self.task.cost else "-"
+        return format_usd(self.task.cost) if self.task.cost else "-"
 
     def to_json(self) -> Row:
         """Return the task's JSON fields, with `peer` and `activity`."""

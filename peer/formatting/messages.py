@@ -29,6 +29,12 @@ if TYPE_CHECKING:
     from peer.knowledge.recall import RecallHit
     from peer.mail.message import Message
 
+OPINION_LABELS = {
+    "claims": "claims it",
+    "supports": "endorses it",
+    "refutes": "disputes it",
+    "supersedes": "replaced it",
+}
 _DEFAULT_PRIORITY = 2
 
 

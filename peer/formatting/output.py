@@ -153,6 +153,12 @@ def print_note(text: str) -> None:
     print_line(complete_hints(text), err=True)
 
 
+def print_warning(text: str | None) -> None:
+    """Print a warning, if there is one, as one sanitized line on stderr."""
+    if text:
+        print_note(f"peer: {sanitize_line(text)}")
+
+
 def ensure_output_written() -> None:
     """Flush stdout, and end the command with exit code 1 if any output was lost."""
     if get_failed_stdout() is not None:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.core.text import Row, format_count, format_duration, one_line
+from peer.core.text import Row, format_count, format_duration, format_usd, one_line
 from peer.formatting.output import format_age, format_table
-from peer.tasks.budgets import format_dollars
 from peer.tasks.cluster_budget import ClusterBudget
 
 _MAX_NAME_CHARS = 32
@@ -20,7 +19,7 @@ _MEMBER_STATES = {
 
 def format_cost(row: Row) -> str:
     """Format a group's cost, with a `+` if some of its runs have reported none."""
-    cost = format_dollars(round(row["cost"] * 1_000_000))
+    cost = format_usd(row["cost"])
     if not row["unpriced_runs"]:
         return cost
     return f"{cost}+" if row["cost"] or row["unpriced_runs"] < row["runs"] else "not reported"

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.text import format_count, format_duration, format_minute, truncate
+from peer.core.text import format_count, format_duration, format_minute, format_usd, truncate
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.spending import describe_budget
 from peer.formatting.terminal import truncate_line, wrap_advice
-from peer.tasks.budgets import format_dollars
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
@@ -162,7 +161,7 @@ def _format_task_counts(status: Status) -> str:
     """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
     recent = status.recent_tasks
     current = status.tasks
-    cost = f", for {format_dollars(round(recent['cost'] * 1_000_000))}" if recent["cost"] else ""
+    cost = f", for {format_usd(recent['cost'])}" if recent["cost"] else ""
     failed = f", {recent['failed']} failed" if recent["failed"] else ""
     # A question or a review of another peer's task is not this user's to deal with.
     waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))

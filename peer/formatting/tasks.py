@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import SystemClock
-from peer.core.text import format_count, format_minute, one_line
+from peer.core.text import format_count, format_minute, format_usd, one_line
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.output import (
     ID_CHARS,
@@ -18,7 +18,6 @@ from peer.formatting.output import (
     sanitize_line,
 )
 from peer.formatting.terminal import truncate_line
-from peer.tasks.budgets import format_dollars
 from soma_protocol.records import replace
 from soma_protocol.tasks import SETTLED_STATES
 
@@ -358,7 +357,7 @@ def _format_attempt(attempt: Row) -> str:
         parts.append(f"{format_minute(attempt['started'])} UTC")
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
-        parts.append(format_dollars(round(attempt["cost"] * 1_000_000)))
+        parts.append(format_usd(attempt["cost"]))
     if attempt["outcome"] == "declined" and attempt["started"]:  # A crash or a usage limit.
         parts.append("interrupted")
     elif attempt["outcome"] not in (None, "done"):

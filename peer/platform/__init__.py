@@ -6,11 +6,12 @@
     locks       exclusive file locks
     encoding    UTF-8 and byte order marks
     dates       times outside the range of the C library
-    terminal    terminal detection and width
+    terminal    terminal detection and width; see also `screen` and `pseudo_terminal`
+    sleep       keeping the machine awake
     files       open flags, permission bits and durable writes
     deletion    deleting an untrusted directory tree
     system      the current user, the data directory and the boot id
-    web         listening sockets and the browser
+    web         listening sockets and the browser; see also `unix_sockets`
     drives      the file system type of a path
 
 All other packages use these modules instead of `shlex`, `fcntl`, `psutil` or `isatty`, so that

@@ -75,6 +75,16 @@ def append_attempt_logs(task_folder: str, members: Mapping[str, bytes]) -> None:
             append_transcript(task_folder, parse_entries(transcript.splitlines()))
 
 
+def read_log_tail(task_folder: str, max_bytes: int) -> str:
+    """Return the end of a task's log, or "" if the task has not started."""
+    try:
+        with open(os.path.join(task_folder, LOG), "rb") as file:
+            file.seek(max(os.fstat(file.fileno()).st_size - max_bytes, 0))
+            return file.read(max_bytes).decode(errors="replace")
+    except OSError:
+        return ""
+
+
 def _read_last_lines(path: str, start: int, end: int) -> bytes:
     """Return the end of a range of a file. A cut line is dropped unless it is the only one."""
     offset = max(start, end - MAX_ATTEMPT_BYTES)

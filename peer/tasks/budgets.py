@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from peer.core.autonomy import get_daily_budget
 from peer.core.context import Context
+from peer.core.text import format_usd
 from peer.governance.authorization import get_authorization
 from peer.storage.allowances import Amounts, Reservation, StoredAllowance
 from peer.storage.tasks import Task
@@ -429,5 +430,4 @@ def to_micro_usd(dollars: float) -> int:
 
 def format_dollars(micro_usd: int) -> str:
     """Format millionths of a dollar as `$0.42`, or as `$0.0042` for less than a cent."""
-    dollars = micro_usd / 1_000_000
-    return f"${dollars:.2f}" if dollars >= 0.01 or not micro_usd else f"${max(dollars, 0.0001):.4f}"
+    return format_usd(micro_usd / 1_000_000)

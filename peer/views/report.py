@@ -13,12 +13,19 @@ from contextlib import closing, suppress
 from peer.core.context import Context, open_peer
 from peer.core.notice import Notice
 from peer.core.sections import Entry, Section, format_entries
-from peer.core.text import JsonModel, Row, format_count, format_minute, format_timestamp, one_line
+from peer.core.text import (
+    JsonModel,
+    Row,
+    format_count,
+    format_minute,
+    format_timestamp,
+    format_usd,
+    one_line,
+)
 from peer.governance.authorization import get_authorization
 from peer.stewards.decisions import list_outgoing_request_notices
 from peer.storage.paths import get_home_root, list_identities
 from peer.tasks import permissions
-from peer.tasks.budgets import format_dollars
 from peer.tasks.cluster_budget import ClusterBudget, list_cluster_budgets
 from peer.tasks.diff import read_task_diff
 from peer.tasks.reviews import find_reviewed_task, get_review_summary, list_reviews
@@ -127,7 +134,7 @@ class WorkReport(JsonModel):
         done = format_count(len(self.done), "task") if self.done else "no tasks"
         summary = f"Since {format_minute(self.since)} UTC: {done} done"
         if self.tokens or self.cost:
-            cost = f"{format_dollars(round(self.cost * 1_000_000))} and " if self.cost else ""
+            cost = f"{format_usd(self.cost)} and " if self.cost else ""
             summary += f"; agents used {cost}{self.tokens:,} tokens"
         return f"{summary}."
 
@@ -162,7 +169,7 @@ def _describe_ready_task(task: Row) -> Entry:
     if task["reviewer"]:
         facts.append(f"accepted by {task['reviewer']}{', its author' * task['is_self_reviewed']}")
     if task["cost"]:
-        facts.append(format_dollars(round(task["cost"] * 1_000_000)))
+        facts.append(format_usd(task["cost"]))
     if task["conflicts"]:
         facts.append(f"conflicts with your branch in {one_line(', '.join(task['conflicts']), 100)}")
     return Entry(f"{task['id'][:8]}  {one_line(task['text'], 66)}", " · ".join(facts))

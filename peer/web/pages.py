@@ -17,6 +17,7 @@ from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
 from peer.core.notice import Notice
 from peer.core.text import Row, format_count
+from peer.formatting.messages import OPINION_LABELS
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
@@ -43,12 +44,6 @@ MAX_TOPICS = 30
 MAX_OPINIONS_PER_SIDE = 8
 MAX_THREAD_MESSAGES = 100
 CLAIM_KINDS = ("insight", "answer")
-_OPINION_LABELS = {
-    "claims": "claims it",
-    "supports": "endorses it",
-    "refutes": "disputes it",
-    "supersedes": "replaced it",
-}
 _OPPOSING_LINKS = ("refutes", "supersedes")
 _STATES_WORST_FIRST = ("dead", "suspect", "revoked", "halted", "late", "unknown", "alive")
 _UNHEALTHY_STATES = ("dead", "suspect", "revoked")
@@ -410,7 +405,7 @@ def build_claim_page(peer: Peer, request: PageRequest) -> Page:
             weight = max(opinion["support"], opinion["dispute"])
             # The chart shortens names, which would cut off the mark.
             name = "unverified" if opinion["from"].endswith("(unverified)") else opinion["from"]
-            side.append((name, _OPINION_LABELS[opinion["link"]], weight))
+            side.append((name, OPINION_LABELS[opinion["link"]], weight))
     chart = charts.draw_claim_support(claim.belief, claim.disbelief, supporters, opponents)
     values = {"claim": claim, "chart": chart}
     return Page("claim.html", "Knowledge", filters.format_title(claim.text), values)

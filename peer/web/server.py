@@ -19,7 +19,6 @@ from socket import socket
 from threading import Lock
 from urllib.parse import parse_qsl, urlencode
 
-import orjson
 import uvicorn
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
@@ -37,8 +36,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.text import JsonModel
 from peer.daemon.upgrade import is_installation_replaced
+from peer.formatting.output import encode_json
 from peer.platform.web import allow_port_reuse
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
@@ -263,14 +262,9 @@ async def _handle_json(
             except SomaError as error:
                 result = {"error": str(error)}
                 status = _get_status_code(error)
-            data = orjson.dumps(result, _serialize_model, orjson.OPT_PASSTHROUGH_DATACLASS)
-            return Response(data, status, media_type="application/json")
+            return Response(encode_json(result), status, media_type="application/json")
 
     return await run_in_threadpool(respond)
-
-
-def _serialize_model(record: JsonModel) -> object:
-    return record.to_json()
 
 
 async def read_body(request: Request, max_bytes: int) -> bytes | None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Sequence
 from typing import cast
@@ -14,9 +13,9 @@ from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
 from peer.tasks.assignee import holds_attempt
+from peer.tasks.attempt_logs import read_log_tail
 from peer.tasks.eligibility import describe_blocker
 from peer.tasks.methods import uses_agent
-from peer.tasks.paths import LOG
 from peer.tick.overlap import find_overlaps_before_submission
 from peer.views import spending
 from peer.views.models import Neighbour, Task
@@ -142,7 +141,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
         "check": task.more["made"].get("check"),
         "changes": review.build_changes(peer, task.id),
         "transcript": review.build_transcript(task),
-        "log": _read_log_tail(task),
+        "log": read_log_tail(task.more["folder"], MAX_LOG_BYTES),
         "buttons": buttons,
         "is_being_merged": is_being_merged,
         "merge": _plan_merge(peer, task) if "merge" in buttons else None,
@@ -172,16 +171,6 @@ def _plan_merge(peer: Peer, task: Task) -> Row:
         "selection": merging.encode_selection(tasks),
         "predecessors": [other for other in tasks if other.id != task.id],
     }
-
-
-def _read_log_tail(task: Task) -> str:
-    """Return the last `MAX_LOG_BYTES` of a task's log."""
-    try:
-        with open(os.path.join(task.more["folder"], LOG), "rb") as file:
-            file.seek(max(os.fstat(file.fileno()).st_size - MAX_LOG_BYTES, 0))
-            return file.read().decode(errors="replace")
-    except OSError:  # The task has not started.
-        return ""
 
 
 def build_usage_page(peer: Peer, request: PageRequest) -> Page:

@@ -346,8 +346,10 @@ def test_status_watch_redraws_until_interrupted(peer: PeerCli) -> None:
     )
     assert process.stderr is not None
     try:
-        seen = _read_until(controller, b"core@lab", 2)  # Wait for a redraw.
+        seen = _read_until(controller, b"core@lab", 1)
         assert seen.startswith(b"\x1b[?1049h"), "it uses the alternate screen"
+        peer("send", "scout", "hello", "--as", "core")
+        _read_until(controller, b"1 queued", 1)
         process.send_signal(signal.SIGINT)
         _read_until(controller, b"\x1b[?1049l", 1)  # The original screen is restored.
         assert process.wait(30) == 0

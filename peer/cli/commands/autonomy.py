@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 import click
 
 from peer.cli.arguments import parse_age_ms
-from peer.cli.autonomy_status import format_autonomy_status, format_cost
+from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.text import format_count, one_line
+from peer.core.text import format_count, format_usd, one_line
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
 from peer.views.autonomy import AutonomousRun
@@ -106,17 +106,17 @@ def _format_runs(runs: Sequence[AutonomousRun], since: str) -> Iterator[str]:
         yield f"Nothing ran in the last {since}"
         return
     rows = [
-        (run.id[: output.ID_CHARS], run.kind, run.state, format_cost(run.cost), _summarize(run))
+        (run.id[: output.ID_CHARS], run.kind, run.state, format_usd(run.cost), _summarize_run(run))
         for run in runs[-_MAX_LISTED_RUNS:]
     ]
     yield from output.format_table(("ID", "KIND", "STATE", "COST", "SUBJECT"), rows)
-    total = format_cost(sum(run.cost for run in runs))
+    total = format_usd(sum(run.cost for run in runs))
     shown = f"; the latest {len(rows)} are listed" if len(rows) < len(runs) else ""
     yield f"{format_count(len(runs), 'task', 'tasks')} in the last {since} cost {total}{shown}"
     yield f"Task details: `peer task show {runs[-1].id[: output.ID_CHARS]}`"
 
 
-def _summarize(run: AutonomousRun) -> str:
+def _summarize_run(run: AutonomousRun) -> str:
     """Return a planning cycle's decision, or another task's description after its ballot."""
     text = run.outcome if run.kind == "plan" and run.outcome else run.text
     if run.kind == "vote" and run.state == "done":

@@ -206,13 +206,18 @@ def _sign_pending(
     output.print_committed(invocation, rows, lambda: lines or ["No documents need your signature"])
 
 
-def _read_signed_document(file: str) -> bytes | None:
-    """Return the file's content if it is a signed document, or None if it is a draft."""
+def _read_document_file(file: str) -> bytes:
+    """Read a file up to one byte beyond the size limit, so that its parser can reject it."""
     try:
         with open(file, "rb") as stream:
-            data = stream.read(limits.steward_bytes_max + 1)
+            return stream.read(limits.steward_bytes_max + 1)
     except OSError as error:
         raise UsageError(f"cannot read {file} ({error.strerror}); check the path") from error
+
+
+def _read_signed_document(file: str) -> bytes | None:
+    """Return the file's content if it is a signed document, or None if it is a draft."""
+    data = _read_document_file(file)
     return data if data.startswith(b'{"head":') else None
 
 
@@ -303,11 +308,7 @@ def _format_pending(rows: list[Json]) -> Iterator[str]:
 
 def _read_draft(file: str) -> CharterDraft:
     """Parse a charter draft, naming the file in any `UsageError`."""
-    try:
-        with open(file, "rb") as stream:
-            data = stream.read(limits.steward_bytes_max + 1)
-    except OSError as error:
-        raise UsageError(f"cannot read {file} ({error.strerror}); check the path") from error
+    data = _read_document_file(file)
     try:
         return parse_draft(decode_text(data))
     except UnicodeDecodeError as error:

@@ -21,6 +21,5 @@ def command(invocation: Invocation) -> None:
     """
     peer = invocation.open_peer()
     report = peer.clusters()
-    if peer.warning is not None:
-        output.print_note(f"peer: {peer.warning}")
+    output.print_warning(peer.warning)
     output.print_result(invocation, report, lambda: format_cluster_report(report.to_json()))

@@ -108,7 +108,7 @@ def command(
         offer.ask_user()
     for message in dict.fromkeys(map(str, errors)):
         if message != str(errors[0]):
-            output.print_note(f"peer: {output.sanitize_line(message)}")
+            output.print_warning(message)
     if errors:
         raise errors[0]
 

@@ -24,8 +24,7 @@ def command(invocation: Invocation, name: str | None) -> None:
     shown.
     """
     heartbeat = describe_heartbeat(invocation.open_context(), name)
-    if heartbeat["error"]:
-        output.print_note(f"peer: {output.sanitize_line(heartbeat['error'])}")
+    output.print_warning(heartbeat["error"])
     output.print_result(invocation, heartbeat, lambda: _format_heartbeat(heartbeat))
 
 

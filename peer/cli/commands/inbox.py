@@ -61,8 +61,7 @@ def command(
             _print_batches(invocation, peer, batches, mark_read=mark_read)
         return
     messages = peer.inbox(unread=not include_all, limit=limit, offline=offline)
-    if peer.warning is not None:
-        output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
+    output.print_warning(peer.warning)
     omitted = 0
     if len(messages) == limit:
         omitted = peer.count_inbox(unread=not include_all) - limit
@@ -87,7 +86,7 @@ def _print_batches(
         if index == 0 and not invocation.json:
             output.print_note(f"following the inbox of {peer.name}; press Ctrl-C to stop")
         if peer.warning not in (None, warning):
-            output.print_note(f"peer: {output.sanitize_line(peer.warning or '')}")
+            output.print_warning(peer.warning)
         warning = peer.warning
         for message in messages:
             lines = [] if invocation.json else [*format_message(message, PREVIEW_LINES), ""]

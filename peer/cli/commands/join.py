@@ -90,8 +90,7 @@ def command(
         invocation.home, share, name, root, SystemClock(), SystemEntropy(), rekey=rekey
     )
     print_git_notes(joined.identity.share)
-    if joined.warning is not None:
-        output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
+    output.print_warning(joined.warning)
     if not joined.pinned:
         warn_unverified_root(joined)
     cron = schedule_new_peer(invocation, joined.identity, every) if every or rekey else None
@@ -112,8 +111,7 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
     text = decode_text(sys.stdin.buffer.readline(), "ignore") if code == "-" else code
     joined = join_by_code(invocation.home, share, text, SystemClock(), SystemEntropy())
     print_git_notes(joined.identity.share)
-    if joined.warning is not None:
-        output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
+    output.print_warning(joined.warning)
     cron = schedule_and_tick(invocation, joined.identity, every)
     readiness = None
     with suppress(SomaError), select_identity(invocation, joined.identity).open_peer() as peer:

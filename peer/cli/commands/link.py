@@ -78,8 +78,7 @@ def add_link(
         invocation.home, local_peer, parse_shared_folder(dir), name and parse_name(name)
     )
     print_git_notes(joined.identity.share)
-    if joined.warning is not None:
-        output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
+    output.print_warning(joined.warning)
     if joined.admit is not None:
         warn_unverified_root(joined)
         output.print_note(

@@ -107,7 +107,7 @@ def create_network(
         )
     if stick:
         mark_share_removable(invocation.home, value["mailbox"], share)
-    output.print_committed(invocation, value, lambda: _format_next_steps(value, invocation))
+    output.print_committed(invocation, value, lambda: _format_next_steps(value))
 
 
 def _create_subcluster(
@@ -131,7 +131,7 @@ def _create_subcluster(
     }
 
 
-def _format_next_steps(summary: dict[str, Any], invocation: Invocation) -> Iterator[str]:
+def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     """Yield a summary of the new network and the commands that add a peer."""
     yield f"created the network {output.bold(summary['cluster'])} in {summary['share']}"
     yield f"  root     {summary['root']}"

@@ -42,8 +42,7 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     peer = invocation.open_peer()
     if not every:
         peer.sync_tasks()
-        if peer.warning is not None:
-            output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
+        output.print_warning(peer.warning)
         peer.refresh_merges()
         read_local_documents(peer.context)
         fetch_spending(peer.context)

@@ -79,7 +79,7 @@ def command(
     if errors and not identities:
         raise errors[0]
     for error in errors:  # A damaged peer does not stop the others.
-        output.print_note(f"peer: {output.sanitize_line(str(error))}")
+        output.print_warning(str(error))
     jobs = [
         DaemonSpec(identity.name, os.path.abspath(folder), identity.share)
         for folder, identity in identities

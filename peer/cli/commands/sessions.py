@@ -25,8 +25,7 @@ def command(invocation: Invocation) -> None:
     """
     peer = _open_any_peer(invocation)
     sessions = peer.sessions()
-    if peer.warning is not None:
-        output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
+    output.print_warning(peer.warning)
     output.print_result(
         invocation,
         sessions,

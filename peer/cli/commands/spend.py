@@ -32,8 +32,7 @@ def command(invocation: Invocation, by: str, since: str) -> None:
     days = parse_age_ms(since) / DAY_MS
     peer = invocation.open_peer()
     summary = peer.spending(by, days=days)
-    if peer.warning is not None:
-        output.print_note(f"peer: {peer.warning}")
+    output.print_warning(peer.warning)
     if days > REPORTED_DAYS and len(summary["members"]) > 1:
         output.print_note(f"peer: other members report only their last {REPORTED_DAYS} days")
     output.print_result(invocation, summary, lambda: format_spending(summary, by, since))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import sys
+from contextlib import suppress
 
 import click
 
@@ -12,22 +12,14 @@ from peer.cli.notices import add_steward_notices
 from peer.cli.options import common_options
 from peer.core.clock import sleep_ms
 from peer.formatting import output
-from peer.formatting.status import (
-    format_status,
-)
-from peer.platform.terminal import enable_escape_sequences
+from peer.formatting.status import format_status
+from peer.platform.screen import open_screen
 from peer.scheduling.install import find_tick_runner
 from peer.views.models import Status
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 WATCH_INTERVAL_MS = 2_000
-# VT100 and xterm escape sequences.
-_ENTER_ALT_SCREEN = "\x1b[?1049h\x1b[?25l"
-_LEAVE_ALT_SCREEN = "\x1b[?25h\x1b[?1049l"
-_CURSOR_HOME = "\x1b[H"
-_CLEAR_LINE_END = "\x1b[K"
-_CLEAR_SCREEN_END = "\x1b[J"
 
 
 @click.command(
@@ -62,7 +54,6 @@ def _load_status(invocation: Invocation, peer: Peer) -> Status:
 
 
 def _is_unscheduled(invocation: Invocation) -> bool:
-
     return find_tick_runner(*invocation.identity()) is None
 
 
@@ -72,21 +63,10 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
         raise UsageError(
             "--watch needs a terminal and text output; remove it to print the status once"
         )
-    no_colour = click.get_current_context().color is False
-    enable_escape_sequences()
-    try:
-        sys.stdout.write(_ENTER_ALT_SCREEN)
+    has_colour = click.get_current_context().color is not False
+    unscheduled = _is_unscheduled(invocation)
+    with suppress(KeyboardInterrupt), open_screen() as screen:
         while True:
-            text = "".join(
-                f"{line}{_CLEAR_LINE_END}\n"
-                for line in format_status(_load_status(invocation, peer))
-            )
-            sys.stdout.write(
-                f"{_CURSOR_HOME}{click.unstyle(text) if no_colour else text}{_CLEAR_SCREEN_END}"
-            )
-            sys.stdout.flush()
+            lines = format_status(_load_status(invocation, peer), unscheduled=unscheduled)
+            screen.draw([line if has_colour else click.unstyle(line) for line in lines])
             sleep_ms(WATCH_INTERVAL_MS)
-    except KeyboardInterrupt:
-        return
-    finally:
-        sys.stdout.write(_LEAVE_ALT_SCREEN)

@@ -56,8 +56,7 @@ def command(
         watch_tasks(invocation, TaskWatch(peer, everything=include_all, label=label, limit=limit))
         return
     peer.sync_tasks()
-    if peer.warning is not None:
-        output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
+    output.print_warning(peer.warning)
     counts = peer.home.tasks.count_by_state(parse_label(label))
     if count:
         count_lines = [

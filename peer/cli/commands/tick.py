@@ -88,7 +88,7 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
         exit_code = max(exit_code, code)
     for home_error in errors:
         reports.append({"peer": None, "error": str(home_error)})
-        output.print_note(f"peer: {output.sanitize_line(str(home_error))}")
+        output.print_warning(str(home_error))
         exit_code = max(exit_code, home_error.exit_code)
     if invocation.json:
         output.print_committed(invocation, reports, list)

@@ -11,15 +11,9 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import Row, format_minute
 from peer.formatting import output
-from peer.formatting.messages import format_claim
+from peer.formatting.messages import OPINION_LABELS, format_claim
 from peer.knowledge.provenance import ClaimExplanation
 
-_OPINION_LABELS = {
-    "claims": "claims it",
-    "supports": "endorses it",
-    "refutes": "disputes it",
-    "supersedes": "replaced it",
-}
 _SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
 _PREVIEW_CHARS = 200
 
@@ -58,7 +52,7 @@ def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
         trust = output.dim(f"(trust {opinion['trust']:.2f})")
         yield (
             f"  {signed_weight:<8} {output.sanitize_line(opinion['from'])} "
-            f"{_OPINION_LABELS[opinion['link']]}{note}  {trust}"
+            f"{OPINION_LABELS[opinion['link']]}{note}  {trust}"
         )
     yield from _format_omitted(explanation, "opinions")
     yield from _format_sources(explanation.sources, 1)
