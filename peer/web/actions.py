@@ -7,6 +7,7 @@ every signature; see `peer.web.stewards`.
 from __future__ import annotations
 
 from peer.api.peer import Peer
+from peer.mail.send import Sent
 from peer.web import merging, stewards, tasks
 from peer.web.models import Form, FormHandler, FormResult, require_form_text
 from soma_protocol.errors import NotFoundError
@@ -18,16 +19,17 @@ def send_message(peer: Peer, form: Form) -> FormResult:
     encrypt = "encrypt" in form
     sent = peer.send(to, require_form_text(form), encrypt=encrypt)
     command = f"peer send {to} TEXT{' --encrypt' * encrypt}"
-    return FormResult(f"/messages/{sent.ids[0]}", f"Your message to {to} was sent.", command)
+    message = _describe_sent(f"Your message to {to}", sent)
+    return FormResult(f"/messages/{sent.ids[0]}", message, command)
 
 
 def reply_to_message(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that replies to message `id`, like `peer reply`."""
     to = peer.message(id).sender
-    peer.reply(id, require_form_text(form))
+    sent = peer.reply(id, require_form_text(form))
     return FormResult(
         _get_return_path(form, f"/messages/{id}"),
-        f"Your reply to {to} was sent.",
+        _describe_sent(f"Your reply to {to}", sent),
         f"peer reply {id[:8]} TEXT",
     )
 
@@ -48,11 +50,9 @@ def review_claim(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         action: "endorse" or "dispute".
     """
     if action == "endorse":
-        peer.endorse(id)
-        message = "Your endorsement was published."
+        message = _describe_sent("Your endorsement", peer.endorse(id))
     elif action == "dispute":
-        peer.dispute(id, require_form_text(form))
-        message = "Your dispute and its reason were published."
+        message = _describe_sent("Your dispute", peer.dispute(id, require_form_text(form)))
     else:
         raise NotFoundError(f"unknown action {action!r}; use endorse or dispute")
     reason_option = " --because TEXT" if action == "dispute" else ""
@@ -65,8 +65,8 @@ def cast_vote(peer: Peer, form: Form, id: str, choice: str) -> FormResult:
     """Handle the form that votes "yes" or "no" on proposal `id`, like `peer vote cast`."""
     if choice not in ("yes", "no"):
         raise NotFoundError(f"invalid vote {choice!r}; use yes or no")
-    peer.vote(id, choice == "yes")
-    return FormResult("/", f"You voted {choice}.", f"peer vote cast {id[:8]} {choice}")
+    message = _describe_sent(f"Your {choice} vote", peer.vote(id, choice == "yes"))
+    return FormResult("/", message, f"peer vote cast {id[:8]} {choice}")
 
 
 def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
@@ -105,6 +105,15 @@ def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
     # A bridge may have the same name as a cluster.
     output = _run_signed(peer, form, action, peer.context.full_address(name))
     return FormResult("/network", output.partition("\n")[0], f"peer {action} {name}")
+
+
+def _describe_sent(subject: str, sent: Sent) -> str:
+    """Return a sentence that says whether an item has left the home."""
+    if sent.state == "held":
+        return f"{subject} waits for a steward's approval."
+    if sent.state == "queued":
+        return f"{subject} is queued; every tick retries the delivery."
+    return f"{subject} was {'published' if sent.to == ('all',) else 'sent'}."
 
 
 def _run_signed(peer: Peer, form: Form, command: str, target: str) -> str:

@@ -175,7 +175,10 @@ def _list_headline_problems(status: Status) -> list[str]:
     """Return sentences that describe the current problems, the most serious first."""
     if status.outage_since:
         return [f"The shared folder cannot be used: {status.outage_error}."]
-    problems = [f"You are halted: {halt['because']}." for halt in status.halts]
+    problems = [
+        f"You are halted: {halt['because']}." if halt["because"] else "You are halted."
+        for halt in status.halts
+    ]
     unresponsive = [
         neighbour.name for neighbour in status.neighbours if neighbour.state in _UNHEALTHY_STATES
     ]

@@ -80,7 +80,7 @@ _ERROR_STATUS_CODES: dict[type, int] = {
 
 
 class Dashboard:
-    """The state of a dashboard server: its peer, address, sessions and recent form results."""
+    """The state of a dashboard server: its peer, address and recent form results."""
 
     def __init__(self, folder: str, identity: Identity, address: str) -> None:
         self.folder = folder
@@ -90,7 +90,6 @@ class Dashboard:
         self.entropy = SystemEntropy()
         self.server: uvicorn.Server | None = None
         self.form_lock = Lock()  # Serializes forms, so that a double click finds the first result.
-        self._sessions: set[str] = set()
         self._form_results: OrderedDict[str, FormResult] = OrderedDict()  # By form id.
 
     @property
@@ -112,13 +111,9 @@ class Dashboard:
             return auth.redeem_login_token(home, token, self.clock, self.entropy)
 
     def accepts_session(self, session: str) -> bool:
-        """Return whether a session cookie is valid. Valid sessions are cached."""
-        if session in self._sessions:
-            return True
+        """Return whether a session cookie is valid."""
         with closing(open_home_in(self.folder)) as home:
-            if is_valid := auth.is_valid_session(home, session, self.clock):
-                self._sessions.add(session)
-            return is_valid
+            return auth.is_valid_session(home, session, self.clock)
 
     def get_form_result(self, form_id: str) -> FormResult | None:
         """Return the result of a form that was already executed, or None."""
@@ -282,7 +277,7 @@ async def _handle_form(dashboard: Dashboard, handler: FormHandler, request: Requ
     if data is None:
         return _BODY_TOO_LARGE
     form = dict(parse_qsl(data.decode(errors="replace"), keep_blank_values=True))
-    form_id = form.get("form", "")
+    form_id = form.get("form") or dashboard.entropy.random_bytes(8).hex()
 
     def respond() -> Response:
         with dashboard.form_lock, dashboard.open_peer() as peer:

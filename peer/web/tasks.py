@@ -288,6 +288,7 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
             task = peer.return_task(id, review.compose_feedback(peer, id, form))
         case "stop":
             task = peer.stop_task(id)
+            command = f"peer task cancel {id[:8]}"
         case "retry":
             task = peer.retry_task(id)
         case "start":

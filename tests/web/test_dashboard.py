@@ -554,3 +554,23 @@ def test_running_dashboard_returns_503_and_asks_for_a_restart_after_an_upgrade(
     monkeypatch.setattr("peer.daemon.upgrade._STARTUP_STAMP", (0, 0))
     assert "start it again" in kay.get("/", 503)
     kay.post("/messages", 503, to="core", text="hello")
+
+
+def test_session_expires_while_the_server_keeps_running(
+    kay: WebClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kay.get("/style.css")
+    expired_ms = kay.site.clock.wall_ms() + auth.SESSION_TTL_MS + 1
+    monkeypatch.setattr(kay.site.clock, "wall_ms", lambda: expired_ms)
+    kay.get("/", 403)
+
+
+def test_forms_without_an_id_are_each_executed(kay: WebClient, core: Peer) -> None:
+    for text in ("first", "second"):
+        kay.post("/messages", to="core", text=text)
+    assert [message.text for message in core.inbox()] == ["first", "second"]
+
+
+def test_queued_message_is_not_reported_as_sent(cli: PeerCli, kay: WebClient) -> None:
+    cli.share.rename(cli.base / "away")
+    assert "Your message to core is queued" in kay.post("/messages", to="core", text="hello")
