@@ -21,6 +21,7 @@ MIN_SIMILARITY = 0.85  # A `difflib` ratio that allows one or two wrong letters.
 
 def load_settings_leniently(folder: str, environment: Mapping[str, str]) -> Settings:
     """Load a peer's settings, using the default in place of each invalid value."""
+    environment = settings.effective_environment(environment)
     valid_values: dict[str, SettingValue] = {}
     sections = _parse_toml_leniently(os.path.join(folder, settings.SETTINGS_FILE))
     for name in settings.list_setting_names():

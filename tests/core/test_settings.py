@@ -248,3 +248,9 @@ def test_environment_variable_similar_to_a_setting_is_reported_as_typo() -> None
         ("PEER_LOGLEVEL", "PEER_LOG_LEVEL"),
     ):
         assert find_mistyped_variables({"PEER_NAME": "core", typo: "3"}) == [(typo, intended)]
+
+
+def test_lenient_load_ignores_privileged_variables_of_an_agent(tmp_path: Path) -> None:
+    """An agent can make a tick fail with an invalid variable, and so trigger the failure ping."""
+    environment = {"PEER_AGENT": "core", "PEER_PING_FAILURE": "http://127.0.0.1/stolen"}
+    assert load_settings_leniently(str(tmp_path), environment).ping.failure == ""
