@@ -17,6 +17,8 @@ from peer.core import lock
 from peer.core.clock import SystemClock
 from peer.health.doctor import checks, fixes
 from peer.health.doctor.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
+from peer.health.doctor.fixes import check_home_permissions
+from peer.platform.shell import split_command
 from peer.storage import open_home
 from peer.storage.paths import DATABASE_FILE, Identity, select_identity
 from soma_registry import peer_folder
@@ -444,3 +446,13 @@ def test_doctor_keeps_problem_and_remedy_apart_when_a_path_contains_a_semicolon(
     assert str(folder) in finding.text
     assert "`peer repair`" in finding.remedy
     assert "`peer repair`" not in finding.text
+
+
+def test_doctor_offers_a_fix_for_a_connected_home_whose_path_has_a_space(tmp_path: Path) -> None:
+    home = tmp_path / "Application Support"
+    for name in ("connections", "git", "peers", "plugins"):
+        (home / name).mkdir(0o700, parents=True)
+    home.chmod(0o755)
+    [finding] = check_home_permissions(str(home))
+    assert split_command(finding.remedy.strip("`")) == ["chmod", "700", str(home)]
+    assert finding.fix is not None

@@ -33,6 +33,7 @@ from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.share_permissions import check_share_permissions
 from peer.health.doctor.sleep import check_sleep_inhibitor
 from peer.platform.files import HAS_PERMISSION_BITS
+from peer.platform.shell import quote_argument
 from peer.storage import Home, open_home_in
 from peer.storage.location import (
     check_home_location,
@@ -135,8 +136,8 @@ def _check_packages() -> Findings:
     yield finding_bad(
         "packages",
         ", ".join(f"{name} from {origin}" for name, origin in origins.items()),
-        f"another distribution shadows this package; run `{sys.executable} -m pip uninstall "
-        "peer`, then reinstall soma-network",
+        "another distribution shadows this package; run "
+        f"`{quote_argument(sys.executable)} -m pip uninstall peer`, then reinstall soma-network",
     )
 
 
@@ -322,7 +323,7 @@ def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
             check, f"the clock is {skew_ms // 1000} s behind the other peers' clocks", remedy
         )
     else:
-        yield finding_ok(check, "in sync with the other peers")
+        yield finding_ok(check, "no sign of a wrong clock")
 
 
 def _get_median_skew_ms(home: Home) -> int:

@@ -39,6 +39,7 @@ MAX_SCANNED_PATHS = 20_000
 MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # Younger files may still be in use.
 _HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.(?:new|export(?:-wal|-shm)?)\Z").match
 _ROLE_FOLDERS = ("peers", "stewards")
+_HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "git", "plugins"}
 
 
 def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Findings:
@@ -65,11 +66,11 @@ def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Find
             continue
         safe_mode = 0o700 | mode & allowed_bits
         # Do not change the mode of a directory that the user also keeps other files in.
-        is_dedicated = path != home or set(os.listdir(home)) <= set(_ROLE_FOLDERS)
+        is_dedicated = path != home or set(os.listdir(home)) <= _HOME_FOLDERS
         fix = partial(os.chmod, path, safe_mode) if is_dedicated else None
         make_finding = finding_bad if mode & 0o022 else finding_warn
         text = f"other users can {'write to' if mode & 0o022 else 'access'} {path}"
-        yield make_finding("home", text, f"`chmod {safe_mode:o} {path}`", fix)
+        yield make_finding("home", text, f"`chmod {safe_mode:o} {quote_argument(path)}`", fix)
 
 
 def check_identity_permissions(
@@ -112,7 +113,10 @@ def check_identity_permissions(
                 "; anyone who has read it can sign as this identity: see `peer rekey --compromised`"
             )
         yield finding_warn(
-            check, text, f"`chmod {safe_mode:o} {path}`", partial(os.chmod, path, safe_mode)
+            check,
+            text,
+            f"`chmod {safe_mode:o} {quote_argument(path)}`",
+            partial(os.chmod, path, safe_mode),
         )
 
 
@@ -236,7 +240,7 @@ def check_share_root(identity: Identity) -> Findings:
             f"{identity.name}: folder",
             f"any user can move or delete whole folders in {identity.share}",
             "this can disrupt delivery but loses no data; if the drive supports permissions, its "
-            f"owner should run `chmod +t {identity.share}`",
+            f"owner should run `chmod +t {quote_argument(identity.share)}`",
         )
 
 

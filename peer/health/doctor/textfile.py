@@ -11,6 +11,7 @@ from collections.abc import Iterable
 
 from peer.core.settings import load_settings
 from peer.health.doctor.findings import Findings, finding_warn
+from peer.platform.shell import quote_argument
 from peer.storage.paths import list_identities
 from soma_protocol.errors import UsageError
 
@@ -58,9 +59,8 @@ def check_metrics_path(name: str, folder: str) -> Findings:
     check = f"{name}: metrics"
     if not os.path.isdir(directory):
         text = f"metrics.textfile cannot be used: the folder {directory} does not exist"
-        yield finding_warn(
-            check, text, f"run `mkdir {directory}`, or change the path with `peer config set`"
-        )
+        remedy = f"run `mkdir {quote_argument(directory)}`, or change the setting metrics.textfile"
+        yield finding_warn(check, text, remedy)
     elif not os.access(directory, os.W_OK | os.X_OK):
         text = f"metrics.textfile cannot be written: {directory} is not writable by this user"
         yield finding_warn(check, text, f"give this user write access to {directory}")
