@@ -312,10 +312,10 @@ class Mailbox:
         if "@" in self._shorten(stored.author):
             bridges = self.home.knowledge.get_bridges([stored.id]).get(stored.id, [])
             fields["via"] = list(map(self._shorten, bridges))
-            fields["unverified"] = bool(bridges) and self._is_author_unverified(stored)
+            fields["unverified"] = bool(bridges) and self.is_author_unverified(stored)
         return fields | (self._describe_goals(stored.author, body) if kind == ANNOUNCEMENT else {})
 
-    def _is_author_unverified(self, stored: StoredMessage) -> bool:
+    def is_author_unverified(self, stored: StoredMessage) -> bool:
         """Return whether the roster of its author's cluster lacks a forwarded item's key."""
         from peer.core.clock import SystemClock
         from peer.governance.authorization import load_effective_roster

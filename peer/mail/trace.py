@@ -116,6 +116,7 @@ class Trace(JsonModel):
         route: For an item from another cluster, its author and the bridges that forwarded it, as
             reported by the last bridge.
         wake_problem: For an unread message, the reason why its idle session cannot be woken.
+        unverified: Whether only a bridge vouches for the sender. `route` then marks its name.
     """
 
     id: str
@@ -127,6 +128,7 @@ class Trace(JsonModel):
     share: FolderInspection | None
     route: tuple[str, ...] = ()
     wake_problem: str | None = None
+    unverified: bool = False
 
 
 def trace_message(
@@ -165,13 +167,14 @@ def trace_message(
     final = message.state if message.state in _FINAL_STATES else None
     return Trace(
         id=message.id,
-        sender=route[0] if route else to_short_name(message.author, identity.cluster),
+        sender=to_short_name(message.author, identity.cluster),
         to=to_short_name(message.audience, identity.cluster),
         state=held or final or decisive or last_session_state or states[-1],
         events=events,
         other_sides=(),
         share=None,
         route=route,
+        unverified=bool(route) and Mailbox(home, identity).is_author_unverified(message),
         wake_problem=None if decisive else _find_wake_problem(home, message),
     )
 
