@@ -247,7 +247,7 @@ def parse_timestamp_ms(text: str, label: str) -> int:
     try:
         parsed = datetime.fromisoformat(text.strip())
     except ValueError:
-        if re.fullmatch(r"[0-9]+[dhm]", text.strip().lower()):
+        if re.fullmatch(r"[0-9]+(d|h|m|min)", text.strip().lower()):
             return SystemClock().wall_ms() + parse_duration_ms(text, label)
         raise UsageError(
             f"invalid {label} {text[:80]!r}; use 2026-11-30, 2026-11-30T12:00Z or 30d"

@@ -6,6 +6,7 @@ import os
 import sys
 from collections import deque
 from collections.abc import Iterator
+from itertools import count
 from queue import Empty, SimpleQueue
 from threading import Thread
 
@@ -22,6 +23,7 @@ from soma_protocol.tasks import SETTLED_STATES
 
 _INITIAL_LINES = 20
 _POLL_INTERVAL_MS = 250
+_POLLS_PER_SYNC = 8
 
 
 def get_log_path(peer: Peer, task_id: str) -> str:
@@ -57,7 +59,9 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
         )
     last_state = ""
     try:
-        while True:
+        for poll in count():
+            if poll % _POLLS_PER_SYNC == 0:
+                _sync_tasks(peer)
             task = peer.task(task.id)
             for line in iter(lambda: next(log), None):
                 if not invocation.json:
@@ -81,6 +85,14 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
             f"{output.bold(short_id)}  {describe_task_state(task)}: `peer task show {short_id}`"
         ],
     )
+
+
+def _sync_tasks(peer: Peer) -> None:
+    """Receive the state of tasks on other peers, and print a warning only when it is new."""
+    previous_warning = peer.warning
+    peer.sync_tasks()
+    if peer.warning != previous_warning:
+        output.print_warning(peer.warning)
 
 
 def _tail_file(path: str) -> Iterator[str | None]:

@@ -135,14 +135,14 @@ def validate_timeout(timeout_s: float) -> float:
 
 
 def parse_duration_ms(text: str, label: str) -> int:
-    """Parse a duration such as `30d`, `12h` or `90m` into milliseconds.
+    """Parse a duration such as `30d`, `12h`, `90m` or `90min` into milliseconds.
 
     Raises:
         UsageError: The text is malformed, or is not between one minute and 365 days. The message
             calls the value `label`.
     """
-    match = re.fullmatch(r"([0-9]{1,6})([dhm])", text.strip().lower())
-    duration_ms = int(match[1]) * UNITS_MS[match[2]] if match else 0
+    match = re.fullmatch(r"([0-9]{1,6})(d|h|m|min)", text.strip().lower())
+    duration_ms = int(match[1]) * UNITS_MS[match[2][0]] if match else 0
     if not UNITS_MS["m"] <= duration_ms <= MAX_DURATION_DAYS * UNITS_MS["d"]:
         raise UsageError(
             f"{label} has the invalid duration {text[:80]!r}; use a value such as 30d, 12h or "

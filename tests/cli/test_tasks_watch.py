@@ -151,3 +151,19 @@ def test_plain_output_has_no_escapes_and_ends_with_its_reader(peer: PeerCli) -> 
         assert process.wait(120) == 0
     assert (line.split()[:2], "\x1b" in line) == ([task.id[:8], "open"], False)
     peer("tasks", "--watch", "--count", code=2)
+
+
+def test_watching_one_remote_task_receives_its_result_without_a_tick(peer: PeerCli) -> None:
+    task_id = peer("do", "echo hi", "--on", "scout").stdout.strip()
+    command = peer.build_argv("task", "watch", task_id, "--json")
+    with subprocess.Popen(command, env=peer.environment, stdout=subprocess.PIPE) as watcher:
+
+        def has_ended() -> bool:
+            peer("tick", "--as", "scout")
+            return watcher.poll() is not None
+
+        try:
+            wait_until(has_ended)
+        finally:
+            watcher.kill()
+        assert json.loads(watcher.communicate()[0])["state"] == "done"
