@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from peer import read_plan
 from peer.core.context import Context
 from peer.storage.tasks import Task
 from peer.tasks import budgets, plans
-from peer.tasks.plan_file import read_plan
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support import homes
 from tests.support.network import Network
