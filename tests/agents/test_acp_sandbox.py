@@ -26,6 +26,7 @@ from tests.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
+from tests.support.config_files import write_files
 from tests.support.polling import wait_until
 
 Json = dict[str, Any]
@@ -40,12 +41,6 @@ def rig(request: pytest.FixtureRequest, account: AgentAccount) -> Iterator[Engin
     rig = EngineRig(request.param, account)
     yield rig
     rig.kill_processes()
-
-
-def write_files(directory: Path, files: dict[str, str | Json]) -> None:
-    for name, content in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(content if isinstance(content, str) else json.dumps(content))
 
 
 def locate_home(rig: EngineRig) -> Path:

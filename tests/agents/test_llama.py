@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 import subprocess
 import time
 from collections.abc import Iterator
@@ -23,6 +22,7 @@ from peer.platform.shell import split_command
 from peer.worker.api_agent.client import ModelClient, ModelError
 from peer.worker.api_agent.history import Message
 from tests.agents.account import AgentAccount
+from tests.support.ports import find_free_port
 
 SERVER = os.environ.get("LLAMA_SERVER", "")
 MODEL = os.environ.get("LLAMA_MODEL", "")
@@ -31,8 +31,7 @@ pytestmark = pytest.mark.skipif(not (SERVER and MODEL), reason="set LLAMA_SERVER
 
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = find_free_port()
     command = [SERVER, "--model", MODEL, "--port", str(port), "--threads", "1", "--parallel", "1"]
     command += ["--ctx-size", "8192", "--temp", "0", "--n-predict", "300"]
     with subprocess.Popen(command + split_command(os.environ.get("LLAMA_ARGUMENTS", ""))) as server:

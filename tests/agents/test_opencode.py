@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,6 +25,7 @@ from tests.agents.team import (
     wait_for_sessions,
 )
 from tests.agents.terminal import create_project
+from tests.support.ports import find_free_port
 
 Team = tuple[AgentAccount, AgentAccount]
 
@@ -65,11 +65,6 @@ def run_script(
     return model.requests
 
 
-def find_free_port() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return str(server.getsockname()[1])
-
-
 def build_shell_call(command: str) -> tuple[str, dict[str, Any]]:
     return "bash", {"command": command, "description": "Run a command"}
 
@@ -79,7 +74,7 @@ def test_fresh_session_answers_questions_and_keeps_a_half_typed_prompt(
     team: Team, server: str
 ) -> None:
     laptop, desktop = team
-    arguments = () if server == "none" else ("--port", find_free_port())
+    arguments = () if server == "none" else ("--port", str(find_free_port()))
     variables = {"OPENCODE_SERVER_PASSWORD": "secret"} if server == "password" else {}
     with open_shop(team, *arguments, **variables) as shop:
         shop.terminal.type_text("half typed")

@@ -71,14 +71,6 @@ def is_mount(mount_point: Path) -> bool:
     return str(mount_point).replace(" ", "\\040") in [line.split(" ")[1] for line in lines]
 
 
-def find_free_port() -> int:
-    """Return an unused TCP port on 127.0.0.1."""
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        port: int = sock.getsockname()[1]
-        return port
-
-
 def is_listening(port: int) -> bool:
     """Return whether a TCP port on 127.0.0.1 accepts connections."""
     with socket.socket() as sock:

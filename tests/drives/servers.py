@@ -9,13 +9,13 @@ from pathlib import Path
 
 from tests.drives.mounts import (
     Mounts,
-    find_free_port,
     is_listening,
     require_program,
     require_root,
     run_command,
     wait_for,
 )
+from tests.support.ports import find_free_port
 
 SSHD_CONFIG = """
 ListenAddress 127.0.0.1

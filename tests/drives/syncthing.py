@@ -9,7 +9,8 @@ import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.drives.mounts import Mounts, find_free_port, require_program, run_command, wait_for
+from tests.drives.mounts import Mounts, require_program, run_command, wait_for
+from tests.support.ports import find_free_port
 
 API_KEY = "only-for-this-test"
 CONFIG = """

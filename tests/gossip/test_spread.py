@@ -16,7 +16,13 @@ from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question, Retraction
 from soma_protocol.page import ALL
 from tests.support import homes
-from tests.support.links import add_bridge, make_linked_clusters, read_inbox, run_all_rounds
+from tests.support.links import (
+    add_bridge,
+    list_alert_notices,
+    make_linked_clusters,
+    read_inbox,
+    run_all_rounds,
+)
 from tests.support.network import Network
 
 FIRE = Alert(text="the kiln is on fire", severity="critical")
@@ -36,11 +42,6 @@ def share_many(network: Network, count: int, topic: str = "noise") -> set[str]:
 def list_insight_ids(network: Network) -> set[str]:
     """Return the ids of the insights that an ordinary member has."""
     return {node.id for node in homes.list_nodes(network.peers["core"], "insight")}
-
-
-def list_alert_notices(network: Network) -> list[str]:
-    """Return the keys of an ordinary member's notices about alerts."""
-    return [key for key in network.notice_keys("core") if key.startswith("item:")]
 
 
 def count_worst_rounds(networks: list[Network], has_arrived: Callable[[], object]) -> int:

@@ -20,7 +20,8 @@ from peer.worker.outcome import AttemptOutcome
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.polling import wait_until
-from tests.support.web_client import WebClient, find_free_port
+from tests.support.ports import find_free_port
+from tests.support.web_client import WebClient
 
 __all__ = ["cli"]  # A fixture.
 
@@ -71,8 +72,8 @@ def run_server(command: list[Any], port: str, cli: PeerCli) -> Iterator[subproce
 def site(cli: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     monkeypatch.setenv("OTEL_INSTRUMENTATION_A2A_SDK_ENABLED", "false")  # The SDK would warn.
     form_squad(cli)
-    port = find_free_port()
-    proxy_port = find_free_port()
+    port = str(find_free_port())
+    proxy_port = str(find_free_port())
     origin = f"http://127.0.0.1:{proxy_port}"
     guide = (ROOT / "docs/guides/a2a.md").read_text()
     [locations] = re.findall(r"```nginx\n(.*?)```", guide, re.DOTALL)

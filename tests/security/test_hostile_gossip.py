@@ -21,13 +21,13 @@ from soma_protocol.page import ALL
 from tests.support import homes
 from tests.support.links import (
     add_bridge,
+    list_alert_notices,
     make_linked_clusters,
     publish_forgery,
     publish_under_invented_key,
     read_inbox,
     run_all_rounds,
 )
-from tests.support.network import Network
 
 FIRE = Alert(text="the kiln is on fire", severity="critical")
 VALVE = Insight(text="the valve sticks", topics=("valves",))
@@ -38,11 +38,6 @@ def budget(monkeypatch: pytest.MonkeyPatch) -> int:
     """Lower the weekly budget of a cluster's only link."""
     monkeypatch.setattr("soma_protocol.limits.link_daily_max", 4)
     return 28
-
-
-def list_alert_notices(network: Network) -> list[str]:
-    """Return the keys of an ordinary member's notices about alerts."""
-    return [key for key in network.notice_keys("core") if key.startswith("item:")]
 
 
 def test_copy_under_an_invented_key_leaves_an_insight_verified() -> None:

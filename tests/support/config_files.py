@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import tomllib
+from collections.abc import Mapping
 from pathlib import Path
 
 from peer.core.version import PACKAGE_ROOT
@@ -60,3 +62,10 @@ def write_legacy_connection(cli: PeerCli) -> None:
             text = text.replace(placeholder, value)
         path = name.replace(".config/", f"{cli.env['XDG_CONFIG_HOME']}/")
         write_file(Path(cli.env["HOME"], path), text)
+
+
+def write_files(directory: Path, files: Mapping[str, object]) -> None:
+    """Write files by relative path. Content that is not a string is encoded as JSON."""
+    for name, content in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(content if isinstance(content, str) else json.dumps(content))

@@ -12,7 +12,6 @@ import os
 import secrets
 import shlex
 import shutil
-import socket
 import ssl
 import subprocess
 import threading
@@ -34,6 +33,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from tests.support.polling import wait_until
+from tests.support.ports import find_free_port
 
 HOST = "127.0.0.1"
 # Before a large push, git checks its login with a request that has only this flush packet.
@@ -319,8 +319,7 @@ class SshGitServer(GitServer):
         if not sshd or os.name != "posix":
             pytest.skip("sshd is not installed")
         super().__init__(directory)
-        with socket.create_server((HOST, 0)) as listener:
-            self.port = listener.getsockname()[1]
+        self.port = find_free_port()
         self.base_url = f"ssh://{getpass.getuser()}@{HOST}:{self.port}{directory}"
         self.authorized_keys = directory / "authorized_keys"
         self.authorized_keys.write_text(f"restrict {self._generate_key('client_key')}")

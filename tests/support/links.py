@@ -188,3 +188,8 @@ class ClusterCli(PeerCli):
 def find_admit_commands(text: str) -> list[list[str]]:
     """Return the arguments of each `peer admit` command that an output suggests."""
     return [command.split()[1:] for command in re.findall(r"peer admit .*", text)]
+
+
+def list_alert_notices(network: Network) -> list[str]:
+    """Return the keys of an ordinary member's notices about alerts."""
+    return [key for key in network.notice_keys("core") if key.startswith("item:")]

@@ -20,7 +20,7 @@ import psutil
 import pytest
 
 from tests.support.polling import wait_until
-from tests.support.web_client import find_free_port
+from tests.support.ports import find_free_port
 
 PASSWORD = "test-password"
 _PROGRAMS = Path(__file__).parents[2] / "build" / "postgres" / "bin"
@@ -33,7 +33,7 @@ class PostgresServer:
     def __init__(self, programs: Path, directory: Path) -> None:
         self._programs = programs
         self._directory = directory
-        self._port = find_free_port()
+        self._port = str(find_free_port())
         self._psycopg = pytest.importorskip("psycopg")
         self._admin_url = f"host={directory} port={self._port} user=admin dbname="
         options = ("-U", "admin", "--auth-local=trust", "--auth-host=scram-sha-256", "--no-sync")

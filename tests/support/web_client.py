@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import socket
 from html.parser import HTMLParser
 from typing import Any
 
@@ -16,13 +15,6 @@ from tests.support.peer_cli import PeerCli
 
 ADDRESS = "lab-test.localhost:8420"
 ORIGIN = f"http://{ADDRESS}"
-
-
-def find_free_port() -> str:
-    """Return a local TCP port that is currently unused."""
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return str(listener.getsockname()[1])
 
 
 class WebClient:

@@ -24,8 +24,8 @@ from peer.storage.tasks import Task
 from tests.support import homes
 from tests.support.git_repositories import run_git, shop
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.ports import find_free_port
 from tests.support.transfers import RemoteSquad, squad
-from tests.support.web_client import find_free_port
 
 __all__ = ["shop", "squad"]
 
@@ -121,7 +121,9 @@ class Browser:
 @contextmanager
 def open_dashboard(cli: PeerCli, name: str) -> Iterator[Browser]:
     """Start a peer's dashboard, and log a browser in to it."""
-    argv = cli.build_argv("web", "--as", name, "--no-open", "--json", "--port", find_free_port())
+    argv = cli.build_argv(
+        "web", "--as", name, "--no-open", "--json", "--port", str(find_free_port())
+    )
     with subprocess.Popen(
         argv, env=cli.environment, cwd=cli.base, stdout=subprocess.PIPE
     ) as server:

@@ -24,7 +24,8 @@ from peer.web import auth, events, json_api, pages, server
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient, find_free_port
+from tests.support.ports import find_free_port
+from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient
 
 HOSTILE = (
     "<script>alert(1)</script>",
@@ -493,7 +494,7 @@ def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) ->
 def test_web_command_prints_new_login_link_when_server_is_running(
     cli: PeerCli, plain: bool
 ) -> None:
-    port = find_free_port()
+    port = str(find_free_port())
     arguments = ("web", "--as", "kay", "--no-open", "--json", *["--plain-address"] * plain)
     with subprocess.Popen(
         cli.build_argv(*arguments, "--port", port),

@@ -24,6 +24,7 @@ from peer.tasks.opencode_login import load_opencode_login
 from peer.worker.engines.acp_profiles import ACP_PROFILES, CustomProfile
 from peer.worker.engines.gemini_login import load_gemini_login
 from soma_protocol.errors import UsageError
+from tests.support.config_files import write_files
 from tests.support.network import FolderNetwork
 
 Json = dict[str, Any]
@@ -49,12 +50,6 @@ def peer(tmp_path: Path) -> Iterator[Context]:
     network = FolderNetwork(tmp_path, ("core",))
     yield network.peers["core"]
     network.close()
-
-
-def write_files(directory: Path, files: Json) -> None:
-    for name, content in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(content if isinstance(content, str) else json.dumps(content))
 
 
 def test_gemini_with_a_google_account_gets_no_api_key(
