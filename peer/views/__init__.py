@@ -1,1 +1,1 @@
-"""Read-only summaries that combine several packages: status, reports and briefings."""
+"""Summaries that combine several packages: status, reports and briefings."""
