@@ -32,6 +32,7 @@ from soma_protocol.errors import (
     OversizedError,
     RuleError,
     ShareDeniedError,
+    ShareError,
     SpecialFileError,
 )
 from soma_protocol.page import ALL, verify_page_header
@@ -123,8 +124,23 @@ def rotate_key(peer: Context) -> None:
         peer.entropy,
         key=signer.key,
         republish_days=REPUBLISH_DAYS,
+        keeps_tasks=_is_intact_invitee(peer),
     )
     _switch_signer(peer, signer)
+
+
+def _is_intact_invitee(peer: Context) -> bool:
+    """Return whether this home has its invitation key and wrote the peer's latest heartbeat.
+
+    Any signature of a steward replaces that key, typically just before the peer's first task.
+    """
+    if not peer.home.state.get_int("code"):
+        return False
+    try:
+        published = peer.share.read(layout.heartbeat_path(peer.name), limits.document_bytes_max)
+    except ShareError:
+        return False
+    return published == peer.home.state.get_bytes("beat")
 
 
 def try_rotate_key(peer: Context) -> bool:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from peer.core.clock import Clock, Entropy
 from peer.storage import Home
-from peer.storage.key_value import RENEW_ALL_KEY
+from peer.storage.key_value import INVITED_EPOCH_KEY, RENEW_ALL_KEY
 from peer.storage.paths import Identity
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, ShareError
@@ -112,6 +112,7 @@ def start_new_epoch(
     *,
     key: str | None = None,
     republish_days: int = REPUBLISH_DAYS,
+    keeps_tasks: bool = False,
 ) -> tuple[str, int]:
     """Give an intact home a new instance id (epoch), and requeue its undelivered items.
 
@@ -124,6 +125,7 @@ def start_new_epoch(
         entropy: The source of the new epoch id.
         key: A new signing key, which no earlier epoch used, or None to keep the current key.
         republish_days: Items published within this many days are published again.
+        keeps_tasks: Whether tasks that were sent to the ending epoch continue (TEAM-15).
 
     Returns:
         The new epoch and the number of requeued items.
@@ -133,6 +135,8 @@ def start_new_epoch(
         if (current := home.state.get_text("epoch")) is not None:
             home.receipts.reopen_unproven(current, home.state.get_int("lived_ms"))
         epoch = home.state.begin_epoch(entropy.random_bytes, history.epochs)
+        if keeps_tasks and current is not None:
+            home.state.put(INVITED_EPOCH_KEY, current)
         home.erasures.erase(history.author, history.erasures, day, is_local=True)
         home.sent.end_streams()
         requeued = home.sent.requeue_ended_epochs(home.state.earlier_epochs)

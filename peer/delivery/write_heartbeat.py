@@ -11,7 +11,7 @@ from peer.delivery import announced_tasks, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
 from peer.storage import statistics
-from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
+from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, INVITED_EPOCH_KEY, VOTING_BUNDLE_PREFIX
 from soma_protocol import canonical, limits, peer_documents, wire
 from soma_protocol.governance.documents import GOVERNANCE_VERSION
 from soma_protocol.peer_documents import AnnouncedSession, BundleHead, Capacity, FeedHead, Heartbeat
@@ -196,5 +196,6 @@ def _load_capacity(peer: Context) -> Capacity | None:
         free=fields.pop("free"),
         version=fields.pop("version", 1),
         answers=fields.pop("answers", None),
+        epoch=peer.home.state.get_text(INVITED_EPOCH_KEY),
         **{name: tuple(values) for name, values in fields.items()},
     )

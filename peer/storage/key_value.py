@@ -47,6 +47,9 @@ ENGINES_CHECKED_KEY = "engines_checked"  # Without it, the next idle tick search
 RENEW_ALL_KEY = "renew_all"
 _MAX_CACHED_MISSES = 200  # Beyond this many entries, absent keys are no longer cached.
 
+# The previous epoch, if it ended only because the peer replaced the key from its invitation.
+INVITED_EPOCH_KEY = "invited-epoch"
+
 
 class KeyValueStore:
     """Named text, integer and byte values, in the table `self`. Writes require a transaction."""
@@ -67,6 +70,11 @@ class KeyValueStore:
                 "run `peer repair`",
             )
         return epoch
+
+    @property
+    def task_epoch(self) -> str:
+        """The epoch since which the home has lost no task, which is usually the current one."""
+        return self.get_text(INVITED_EPOCH_KEY) or self.epoch
 
     @property
     def earlier_epochs(self) -> tuple[str, ...]:
@@ -94,6 +102,7 @@ class KeyValueStore:
         self.put("epoch", epoch)
         self.put("earlier_epochs", " ".join(dict.fromkeys(ended)))
         self.put("beat_seq", 0)
+        self.delete(INVITED_EPOCH_KEY)
         return epoch
 
     def get_text(self, name: str) -> str | None:

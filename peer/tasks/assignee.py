@@ -15,6 +15,7 @@ from peer.storage.tasks import Task
 from peer.tasks import access, budgets, integration, permissions, queue
 from peer.tasks.announcements import tally_results
 from peer.tasks.engine_choice import list_offered_engines
+from peer.tasks.leases import is_lost_epoch
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.updates import flush_outbox, report_to_coordinator, send_update
 from soma_protocol import canonical, limits, wire
@@ -50,7 +51,7 @@ def start_assignment(
     home.task_sync.update(task.row_id, worker=peer.address if was_claimed else None)
     home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
     task = home.tasks.get_by_row_id(task.row_id)
-    if assignment.epoch not in (None, home.state.epoch):
+    if is_lost_epoch(peer, assignment.epoch):
         reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
         queue.end_assignment(peer, task, "decline", reason)
         return None

@@ -25,6 +25,7 @@ from peer.tasks import (
     usage,
 )
 from peer.tasks.commit_transfer import list_bundle_parts
+from peer.tasks.leases import is_lost_epoch
 from soma_protocol import wire
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Item, load_stored_item
@@ -60,7 +61,7 @@ def receive_submission(peer: Context, item: Item, submission: TaskSubmission) ->
         return None
     stored = [peer.home.messages.get(item_id).data for item_id in earlier_ids]
     items = [*(load_stored_item(data, understood=True) for data in stored), item]
-    if submission.epoch not in (None, peer.home.state.epoch):
+    if is_lost_epoch(peer, submission.epoch):
         _reply_to_batch(peer, items, "resign", f"{peer.name} was restored or reset")
         return None
     try:

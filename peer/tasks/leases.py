@@ -53,17 +53,21 @@ def get_advertised_capacity(neighbour: Neighbour | None) -> Capacity:
 
 
 def find_epoch(peer: Context, address: str) -> str | None:
-    """Return another peer's epoch as its heartbeat or its receipts last showed it, or None."""
+    """Return the epoch of another peer's tasks, from its heartbeat or its receipts, or None."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     if neighbour is not None:
-        return neighbour.epoch
+        return get_advertised_capacity(neighbour).epoch or neighbour.epoch
     return next(iter(peer.home.receipts.list_epochs(address)), None)
+
+
+def is_lost_epoch(peer: Context, epoch: str | None) -> bool:
+    """Return whether this peer may have forgotten tasks that were sent to one of its epochs."""
+    return epoch not in (None, peer.home.state.epoch, peer.home.state.task_epoch)
 
 
 def is_stale_coordinator(peer: Context) -> bool:
     """Return whether this peer has a new epoch, and no tick has given up other peers' tasks yet."""
-    state = peer.home.state
-    is_new_epoch = state.get_text(OWN_EPOCH_KEY) not in (None, state.epoch)
+    is_new_epoch = is_lost_epoch(peer, peer.home.state.get_text(OWN_EPOCH_KEY))
     return is_new_epoch and bool(peer.home.tasks.list_coordinated_for_others())
 
 

@@ -166,7 +166,7 @@ def _build_message(peer: Context, task: Task, address: str) -> TaskState:
         record = replace(record, result=None, made=ResultMetadata(), notes=())
     if address != task.submitter:
         record = replace(record, usage=())
-    return TaskState(task=record, epoch=peer.home.state.epoch, assignment=assignment)
+    return TaskState(task=record, epoch=peer.home.state.task_epoch, assignment=assignment)
 
 
 def _build_assignment(peer: Context, task: Task, worker: str) -> Assignment:

@@ -288,12 +288,12 @@ def check_own_epoch(peer: Context) -> None:
     """
     state = peer.home.state
     known_epoch = state.get_text(leases.OWN_EPOCH_KEY)
-    if known_epoch == state.epoch:
+    if known_epoch == state.task_epoch:
         return
     may_send = get_authorization(peer).may_act
     with peer.home.db.atomic(durable=True):
         if known_epoch is None or may_send:
-            state.put(leases.OWN_EPOCH_KEY, state.epoch)
+            state.put(leases.OWN_EPOCH_KEY, state.task_epoch)
         if known_epoch is None:
             return
         for task in peer.home.tasks.list_coordinated_for_others():
@@ -369,7 +369,8 @@ def _resubmit_if_lost(peer: Context, address: str, tasks: Sequence[Task]) -> str
     state = peer.home.state
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     known_epoch = state.get_text(submissions.EPOCH_KEY_PREFIX + address)
-    is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch)
+    kept_epoch = leases.get_advertised_capacity(neighbour).epoch
+    is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch, kept_epoch)
     known_term = state.get_int(_RESIGNED_KEY_PREFIX + address)
     if not is_reset and not known_term:
         return None

@@ -239,6 +239,7 @@ class Capacity:
         answers: True if it lets an agent research the questions that are assigned to it.
         results: The recent outcomes of the tasks that its planner has proposed.
         engines: The engines that can start another peer's task now, most preferred first.
+        epoch: An ended epoch whose tasks it still has, because only its invitation key changed.
     """
 
     free: Count
@@ -249,6 +250,7 @@ class Capacity:
     answers: bool | None = None
     results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
+    epoch: Epoch | None = None
 
 
 @record(kw_only=True)

@@ -8,7 +8,15 @@ from peer.core.context import Context
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, publish, queue, repositories, submit, takeover
+from peer.tasks import (
+    commands,
+    dispatch,
+    publish,
+    queue,
+    repositories,
+    submit,
+    takeover,
+)
 from peer.views.tasks import summarize_task
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
@@ -391,3 +399,46 @@ def test_peer_with_the_earlier_protocol_gets_no_task(night: Night) -> None:
         night.submit("paint it", options=TaskOptions(on="librarian"))
     night.submit("paint it")
     assert night.work("scout", rounds=2) == ["paint it"]
+
+
+def replace_invitation_key(night: Night, name: str) -> None:
+    homes.set_value(night[name], "code", 1)
+    night.network.admit_next_key(name, "compromised")
+
+
+@pytest.mark.parametrize("is_accepted_first", [False, True])
+def test_tasks_continue_when_invitation_keys_are_replaced_while_the_submitter_sleeps(
+    night: Night, is_accepted_first: bool
+) -> None:
+    """TEAM-15, TEAM-77."""
+    first = night.submit("first")
+    second = night.submit("second", first)
+    if is_accepted_first:
+        night.tick("scout")
+    replace_invitation_key(night, "scout")
+    night.tick("scout")
+    replace_invitation_key(night, "librarian")
+    assert night.work("librarian", "scout", rounds=6) == ["first", "second"]
+    assert night.get(first, "scout").attempt == 1
+
+    third = night.submit("third")
+    assert night.work("core", "scout", "librarian") == ["third"]
+    for task in (first, second, third):
+        assert (night.get(task).state, night.get(task).term) == ("done", task.term)
+
+
+@pytest.mark.parametrize("is_restored_first", [False, True])
+def test_restored_invitee_refuses_tasks_of_its_first_epoch(
+    night: Night, is_restored_first: bool
+) -> None:
+    """TEAM-15."""
+    if is_restored_first:
+        backup = night.network.backup("scout")
+        night.tick("scout", minutes=10)
+        night.network.restart("scout", backup)
+    replace_invitation_key(night, "scout")
+    night.tick("scout")
+    if not is_restored_first:
+        night.network.repair("scout")
+    night.submit("paint it")
+    assert night.work("scout", "librarian") == []
