@@ -188,8 +188,7 @@ def _measure_idle_check() -> None:
         path = peer.home.db.path
         homes = [stack.enter_context(closing(open_home(path))) for _ in range(CLAIMS)]
         fraction = (
-            measure_median(lambda: statistics.has_unfinished_tasks(homes.pop().db), CLAIMS)
-            / tick_seconds
+            measure_median(lambda: statistics.has_task_work(homes.pop().db), CLAIMS) / tick_seconds
         )
     print(f"\nAn idle tick takes {format_seconds(tick_seconds)}\n")
     bound = f"at most {MAX_IDLE_FRACTION:.0%} of it"

@@ -220,7 +220,7 @@ class TasksApi(RuntimeApi):
         def is_admitted(row: stored.Task) -> bool:
             if row.state != "waiting" or not row.code.needs_baseline:
                 return row.state != "submitted"
-            if row.awaiting_approval or (row.reason and row.not_before_ms):
+            if row.awaiting_approval or row.is_blocked or (row.reason and row.not_before_ms):
                 return True  # The baseline cannot run until somebody acts.
             # A dependent task's own check is tried only after its predecessors.
             queue = self.home.merge_queues.get(row.code.queue).state

@@ -48,6 +48,8 @@ def report_start(peer: Peer, tasks: Sequence[Task], timeout_s: float) -> Iterato
             raise SomaError(f"task {short_id} {task.state}: {task.reason or 'no reason given'}")
         if task.held:
             raise HumanNeededError(f"task {short_id} needs an approval; see `peer tasks`")
+        if peer.home.tasks.get(task.id).is_blocked:
+            raise HumanNeededError(f"task {short_id} is {task.reason}")
         if task.state == "waiting" and task.starts_at and task.reason and task.worker is None:
             raise HumanNeededError(f"task {short_id} cannot start yet: {task.reason}")
     output.print_note(f"{coordinators} accepted the work")

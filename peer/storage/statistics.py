@@ -25,12 +25,17 @@ SESSION_KEY = "session"  # The key for the state and time that an agent hook las
 _SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 
 
-def has_unfinished_tasks(db: Database) -> bool:
-    """Return whether any task is unfinished, without loading the task store."""
+def has_task_work(db: Database) -> bool:
+    """Return whether a task is active or has data to send or unpack, without the task store."""
     if db.read_one(_ANY_TASK) is None:  # Compiling the next query costs more than running it.
         return False
     states = ("open", "running", "waiting", "scheduled", "merging", "reviewing", "submitted")
-    query = " UNION ALL ".join(f"SELECT 1 FROM task WHERE state = '{state}'" for state in states)
+    sources = [
+        *(f"task WHERE state = '{state}'" for state in states),
+        "transfer_pending",
+        "task_subscriber CROSS JOIN task ON n = task WHERE coordinator = '' AND sent_rev < rev",
+    ]
+    query = " UNION ALL ".join(f"SELECT 1 FROM {source}" for source in sources)
     return db.read_one(f"{query} LIMIT 1") is not None
 
 

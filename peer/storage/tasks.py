@@ -16,6 +16,8 @@ from soma_protocol.tasks import Lifecycle, Outcome, State
 HELD: Final = "held"  # The state of a session whose worker waits for a steward's approval.
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
+BLOCKED_PREFIX = "blocked: "  # Starts the reason of a task whose checks cannot run.
+
 
 class Task(NamedTuple):
     """A snapshot of a task in the local queue.
@@ -141,6 +143,11 @@ class Task(NamedTuple):
         return (
             self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.options.no_lesson
         )
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether its baseline or check cannot run until the coordinator's owner acts."""
+        return self.state in ("waiting", "merging") and self.reason.startswith(BLOCKED_PREFIX)
 
     @property
     def is_finished(self) -> bool:

@@ -84,7 +84,7 @@ def _run_linked_tick(peer: Context, *, wait: bool) -> TickReport:
 def _start_worker(peer: Context) -> None:
     """Start the worker process if there is work. It does not need the shared folder."""
     with suppress(HomeError):
-        has_work = peer.settings.telegram.chat or statistics.has_unfinished_tasks(peer.home.db)
+        has_work = peer.settings.telegram.chat or statistics.has_task_work(peer.home.db)
         if peer.folder is not None and (has_work or is_scan_due(peer)):
             from peer.tasks.launcher import start_worker
 

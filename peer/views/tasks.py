@@ -369,6 +369,7 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
     return [
         *list_task_questions(peer),
         *_list_failed_baselines(peer),
+        *_list_blocked_checks(peer),
         *items,
         *_list_expired_leases(peer),
     ]
@@ -389,6 +390,24 @@ def _list_failed_baselines(peer: Context) -> Iterator[Notice]:
             f"rebase`, or start anyway with `peer task retry {short_id} --no-baseline`"
         )
         yield _build_attention_item(peer, f"{short_id}:baseline", text, remedy, first.since_ms)
+
+
+def _list_blocked_checks(peer: Context) -> Iterator[Notice]:
+    """Yield one notice for each reason why another coordinator cannot check the user's tasks."""
+    tasks_by_reason = {
+        task.reason: task
+        for task in peer.home.tasks.list_by_state(("waiting", "merging"))
+        if task.coordinator and task.is_blocked and is_awaiting_user(task)
+    }
+    for reason, task in tasks_by_reason.items():
+        short_id = task.id[:8]
+        name = peer.short_name(task.coordinator)
+        text = f"task {short_id} is {one_line(reason, 140)}"
+        remedy = (
+            f"{name} keeps trying; fix the cause there, or run `peer task move --from {name} --to "
+            "NAME`"
+        )
+        yield _build_attention_item(peer, f"{short_id}:blocked", text, remedy, task.since_ms)
 
 
 def _list_expired_leases(peer: Context) -> Iterator[Notice]:

@@ -22,7 +22,7 @@ from peer.core.context import Context
 from peer.platform.deletion import delete_tree
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
-from peer.storage.tasks import Task
+from peer.storage.tasks import BLOCKED_PREFIX, Task
 from peer.tasks import artifacts, checks, integration, permissions, saved_work
 from peer.tasks.adoption import adopt_task, lacks_merge_queue
 from peer.tasks.checkout_warnings import list_missing_dependencies
@@ -100,9 +100,11 @@ def _run_next_step(peer: Context, queue_id: str, should_stop: Callable[[], bool]
     except checks.CheckStoppedError:
         pass
     except (OSError, SomaError) as error:
-        is_waiting = isinstance(error, checks.CheckBlockedError | artifacts.CommitsMissingError)
+        is_blocked = isinstance(error, checks.CheckBlockedError)
+        is_waiting = is_blocked or isinstance(error, artifacts.CommitsMissingError)
+        reason = f"{BLOCKED_PREFIX}{error}" if is_blocked else str(error)
         with peer.home.transaction():
-            integration.postpone_task(peer, step.task, str(error), is_error=not is_waiting)
+            integration.postpone_task(peer, step.task, reason, is_error=not is_waiting)
 
 
 def _publish_changes(peer: Context, queue_id: str) -> None:

@@ -570,7 +570,7 @@ def _describe_task(task: Task) -> str:
 
 def _finish_tick(peer: Context) -> None:
     """Start a worker if tasks remain, as the end of a tick does."""
-    if homes.has_unfinished_tasks(peer):
+    if homes.has_task_work(peer):
         launcher.start_worker(peer)
 
 

@@ -8,15 +8,19 @@ from pathlib import Path
 
 import pytest
 
+from peer import Peer
 from peer.core.context import Context
 from peer.core.settings_editor import update_settings
 from peer.mail.encryption import find_encryption_key
 from peer.tasks import commands, dispatch, merge, takeover
-from peer.tasks.artifacts import CommitsMissingError, unpack_received
+from peer.tasks.artifacts import CommitsMissingError, unpack_all, unpack_received
+from peer.tasks.checks import CheckBlockedError
 from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import MIRRORS
 from peer.tasks.results import fetch_result
 from peer.tick.phases import run_tick
+from peer.tick.runner import run_monitored_tick
+from peer.views.tasks import list_attention_items
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import UsageError
 from tests.support import homes
@@ -206,7 +210,7 @@ def test_submitter_with_an_unknown_key_gets_a_reason_and_later_the_commits(
 
 
 def _is_idle(peer: Context) -> bool:
-    return not homes.has_unfinished_tasks(peer)
+    return not homes.has_task_work(peer)
 
 
 @pytest.mark.parametrize("destination", ["core", "librarian"])
@@ -363,3 +367,37 @@ def test_long_result_of_the_coordinators_own_attempt_arrives_complete(squad: Rem
     squad.run_night(task)
     [path] = fetch_result(squad.submitter, task.id, str(squad.shop.repo), None).files
     assert Path(path).read_text().split()[-9_000:] == [str(number + 1) for number in range(9_000)]
+
+
+def test_tick_starts_a_worker_until_the_last_tasks_question_is_forwarded(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = squad.submit("""echo '{"question": "Which colour?"}'""")
+    squad.step(squad.coordinator, squad.worker)
+    starts = list[Context]()
+    monkeypatch.setattr("peer.tasks.launcher.start_worker", starts.append)
+    run_monitored_tick(squad.coordinator)
+    assert homes.get_task(squad.coordinator, task.id).state == "needs_input"
+    assert len(starts) == 1
+    unpack_all(squad.coordinator)  # The worker dies before it has sent the record.
+    run_monitored_tick(squad.coordinator)
+    assert len(starts) == 2
+    squad.step(squad.coordinator, squad.submitter)
+    assert homes.get_task(squad.submitter, task.id).question == "Which colour?"
+    assert not homes.has_task_work(squad.coordinator)
+
+
+def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse_check(*arguments: object, **options: object) -> None:
+        raise CheckBlockedError("no sandbox")
+
+    monkeypatch.setattr("peer.tasks.integration.RETRY_DELAY_MS", 60_000)
+    monkeypatch.setattr("peer.tasks.checks.run_checks", refuse_check)
+    task = squad.submit("true", check="true")
+    squad.step(squad.coordinator, squad.submitter)
+    [notice] = list_attention_items(squad.submitter)
+    assert "no sandbox" in notice.text
+    with Peer.open(home=str(squad.shop.cli.home), name="core") as peer:
+        assert peer.wait_for_start([peer.task(task.id)], 0)[0].state == "waiting"

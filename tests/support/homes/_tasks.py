@@ -48,9 +48,9 @@ def has_open_task(owner: HomeOwner) -> bool:
     return _get_home(owner).tasks.has_open_task()
 
 
-def has_unfinished_tasks(owner: HomeOwner) -> bool:
-    """Return whether any task is unfinished."""
-    return statistics.has_unfinished_tasks(_get_home(owner).db)
+def has_task_work(owner: HomeOwner) -> bool:
+    """Return whether a task is active or has data to send or unpack."""
+    return statistics.has_task_work(_get_home(owner).db)
 
 
 def has_recurring_task(owner: ReadableHome) -> bool:
