@@ -26,8 +26,6 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES
 
 _TASK_OPTIONS = [
-    "--on",
-    "--squad",
     "--method",
     "--engine",
     "--model",
@@ -35,7 +33,6 @@ _TASK_OPTIONS = [
     "--priority",
     "--after",
     "--attach",
-    "--check",
     "--review",
     "--reviewer",
     "--label",

@@ -237,6 +237,7 @@ def _replay_tasks(
             tip = replayed
     replay = _Replay(branch, commits)
     if commits:
+        branch.repository.require_identity()  # The checks can take minutes.
         _check_paths(peer, replay)
         _check_results(peer, replay, originals, log)
     return replay

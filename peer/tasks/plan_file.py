@@ -129,7 +129,8 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
 
     Args:
         path: The file. Attachments are relative to its directory.
-        options: The options that a file cannot set, such as `repo`, for every task.
+        options: The options that a file cannot set, such as `repo`, for every task. Its `on`,
+            `squad` and `check` replace the file's top-level keys.
 
     Raises:
         UsageError: The file cannot be read or is invalid.
@@ -140,6 +141,11 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
     if not document.task:
         raise UsageError(f"{path}, line 1: the plan has no tasks; add a [[task]] table")
     options = replace(options, plan_budget=to_micro_usd(document.budget))
+    shared = {key: getattr(document, key) for key in values.keys() - {"task"}}
+    if options.is_remote:
+        shared |= {"on": options.on, "squad": options.squad}
+    if options.check:
+        shared["check"] = options.check
     plan = Plan(path, source, {})
     for index, table in enumerate(document.task):
         if table.name in plan.tasks:
@@ -148,7 +154,7 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
         given = {*values["task"][index], "budget"}
         if "squad" in given:  # A task's own `on` keeps the default squad, and pins its worker.
             given.add("on")
-        defaults = {key: getattr(document, key) for key in values.keys() - given - {"task"}}
+        defaults = {key: value for key, value in shared.items() if key not in given}
         merged = _TaskTable(**vars(table) | defaults)
         plan.tasks[table.name] = _build_request(merged, options, os.path.dirname(path))
     for name in plan.tasks:

@@ -92,6 +92,16 @@ class UserRepository:
         }
         return Git.with_user_config(self.path, **inherited | variables)
 
+    def require_identity(self) -> None:
+        """Raise UsageError if git has no name and email address for the user's commits."""
+        git = self.open_as_user()
+        if not all(git.query("var", name) for name in ("GIT_AUTHOR_IDENT", "GIT_COMMITTER_IDENT")):
+            raise UsageError(
+                "merged tasks are committed in your name, which git does not know",
+                "run `git config --global user.name NAME` and `git config --global user.email "
+                "ADDRESS`, then merge again",
+            )
+
     def create_user_commits(self, parent: str, changes: Sequence[tuple[str, str]]) -> str:
         """Create a chain of commits with the user's identity and signing, and return the last.
 

@@ -102,7 +102,7 @@ def test_plan_runs_once_for_each_commit(peer: PeerCli) -> None:
     assert peer(*command).json["tasks"][0]["id"] == second["id"]
     commit_file(peer.base, "stock.txt")
     assert "stock.txt" in peer(*command).json["tasks"][1]["result"]
-    peer(*command, "--on", "scout", code=2)
+    peer(*command, "--level", "hard", code=2)
     peer(*command, "text", code=2)
 
 
@@ -125,3 +125,11 @@ def test_repository_in_a_task_directory_is_not_implied(peer: PeerCli) -> None:
     workdir.mkdir(parents=True)
     (workdir / ".git").write_text(f"gitdir: {peer.base / '.git'}\n")
     assert not submit_and_get_repo(PeerCli(workdir, peer.env))
+
+
+def test_command_line_replaces_the_defaults_of_a_plan_but_not_a_tasks_keys(peer: PeerCli) -> None:
+    halt_workers(peer)
+    tasks = '[[task]]\nname = "a"\ntext = "noop"\n[[task]]\nname = "b"\ntext = "noop"\non = ""\n'
+    (peer.base / "plan.toml").write_text(f'squad = "unknown"\n{tasks}')
+    submitted = peer("do", "--plan", "plan.toml", "--on", "scout", "--json").json["tasks"]
+    assert [task["coordinator"] for task in submitted] == ["scout", "core"]

@@ -435,3 +435,8 @@ def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_pat
     for text in ("codex", code[:-3], code + "aaaa", "."):
         output = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
         assert "`peer invite`" in output
+
+
+def test_invitation_pasted_outside_the_shared_folder_asks_for_the_folder(tmp_path: Path) -> None:
+    peer = PeerCli(tmp_path, {})
+    assert "peer join DIR --code" in peer("join", "--code", "any", code=5).stderr

@@ -455,3 +455,17 @@ def test_follow_up_is_not_lost_when_a_rebuild_combines_it_with_a_merged_commit(
     assert call(shop, "task", "merge")["merged"] == [task.id]
     assert (shop.repo / "b").exists()
     assert call(shop, "task", "show", task.id)["merged"] is True
+
+
+def test_merge_without_a_git_identity_names_the_settings(shop: RepositoryPeer) -> None:
+    land(shop, {"a": "1\n"})
+    run_git(shop.repo, "config", "user.name", "")
+    assert "user.email" in shop.cli("task", "merge", "--as", "core", code=2).stderr
+    assert list_trailers(shop) == []
+
+
+def test_rebase_warns_that_it_omits_uncommitted_files(shop: RepositoryPeer) -> None:
+    land(shop, {"a": "1\n"})
+    run_git(shop.repo, "commit", "-q", "--allow-empty", "-m", "Move on")
+    (shop.repo / ".peer.toml").write_text('setup = "true"\n')
+    assert "commit" in shop.cli("task", "rebase", "--as", "core").stderr

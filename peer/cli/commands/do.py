@@ -42,7 +42,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
     cls=TextCommand,
     epilog=output.format_examples(
         'peer do "audit all plans for stale version numbers"',
-        "peer do --plan plan.toml",
+        "peer do --plan plan.toml --squad dev --wait-start",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do "sleep 5 seconds"',
         'peer do --repo ./shop --check "make test" "fix the failing tests"',
@@ -179,6 +179,9 @@ def command(
 
     Agents, checks and shell tasks run in a sandbox that hides your files. A local agent works on
     a copy of the current git repository. Give a task other input with --repo or --attach.
+
+    A plan has a [[task]] table for each task, with the keys name, text and optionally
+    after = ["NAME"]. --on, --squad and --check set its defaults.
 
     The first line of an agent's task is announced to your cluster, unless you add --private.
     """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -26,7 +27,8 @@ from peer.scheduling.install import (
 from peer.stewards.invitations import parse_code
 from peer.storage.paths import list_identities
 from peer.worker.engine_overview import describe_squad_readiness
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError, UsageError, WrongShareError
+from soma_registry.layout import MARKER
 
 
 @click.command(
@@ -69,9 +71,8 @@ def command(
     if code is not None:
         if name or root or rekey:
             raise UsageError("--code sets the name and network; remove --name, --root and --rekey")
-        _join_by_code(
-            invocation, parse_shared_folder(dir or invocation.network or "."), code, every
-        )
+        share = parse_shared_folder(dir or invocation.network or _require_current_network())
+        _join_by_code(invocation, share, code, every)
         return
     if dir is not None and _is_invitation_code(dir):
         raise UsageError(
@@ -97,6 +98,17 @@ def command(
     output.print_committed(
         invocation, _join_to_json(joined) | {"every": cron}, lambda: _format_join(joined, cron)
     )
+
+
+def _require_current_network() -> str:
+    """Return the current directory, or raise WrongShareError if it is not a shared folder."""
+    if not os.path.lexists(MARKER):
+        raise WrongShareError(
+            "the current directory is not the shared folder",
+            "run `peer join DIR --code CODE`, where DIR is this machine's path to the folder that "
+            "was passed to `peer init`",
+        )
+    return os.curdir
 
 
 def _is_invitation_code(text: str) -> bool:

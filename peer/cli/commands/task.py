@@ -26,6 +26,7 @@ from peer.formatting.tasks import (
 from peer.platform.shell import quote_argument
 from peer.tasks import commands
 from peer.tasks.budgets import MAX_BUDGET_DOLLARS
+from peer.tasks.current_repository import describe_uncommitted_files
 from peer.tasks.merge import MergeError
 from peer.views.models import Task
 from soma_protocol.errors import UsageError
@@ -120,7 +121,11 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
     A task that conflicts with it, or fails its check, goes back to its agent. With ID, only the
     tasks with the same branch and coordinator are rebuilt.
     """
-    tasks = invocation.open_peer().rebase_tasks(id.lower())
+    peer = invocation.open_peer()
+    tasks = peer.rebase_tasks(id.lower())
+    for repository in sorted({peer.home.tasks.get(task.id).options.repo for task in tasks}):
+        if warning := describe_uncommitted_files(repository):
+            output.print_note(warning)
     lines = []
     for task in tasks:
         condition = " once it receives this request" if task.pending_action else ""
