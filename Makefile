@@ -43,7 +43,7 @@ help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
 	  while read -r name text; do printf '  make %-18s %s\n' "$$name" "$$text"; done
 
-demo: $(RUNTIME)  ## Run five peers in a temporary folder
+demo: $(RUNTIME)  ## Show sessions, shared memory and a night of work with scripted agents
 	$(BIN)/peer demo
 
 test: $(DEV)  ## Run all tests except the slow ones (minutes)

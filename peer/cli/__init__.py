@@ -111,7 +111,7 @@ COMMANDS = {
         "verify": "Prove that a steward signed a goal, a halt or an approval",
     },
     "More": {
-        "demo": "Watch five peers work in a new folder",
+        "demo": "Watch a scripted team work in a new folder",
         "simulate": "Run simulated networks with faults",
         "completion": "Print the completion script of a shell",
         "help": "Explain a command, or list them all",

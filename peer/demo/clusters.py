@@ -1,6 +1,6 @@
 """The three-cluster demo, in which bridges gossip knowledge between teams.
 
-As in `peer.demo.run`, nothing is mocked: each team has its own network and shared folder, and the
+Nothing is mocked: each team has its own network and shared folder, and the
 output is read from the peers' state.
 """
 
@@ -10,10 +10,9 @@ import os
 import textwrap
 
 from peer.core.clock import SystemClock, SystemEntropy
+from peer.demo.common import PrintLine, get_peer_command, prepare_empty_folder
 from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
-from peer.demo.narrator import PrintLine
 from peer.demo.nats_servers import LocalNatsServers
-from peer.demo.run import get_peer_command, prepare_empty_folder
 from peer.platform.shell import quote_argument
 from peer.stewards.admission import add_linked_root, sign_member_changes
 from peer.stewards.signing import get_roster_and_draft

@@ -1,8 +1,7 @@
-"""The demo's network: one steward and five peers in a new folder, with an adjustable clock.
+"""A network in one process with an adjustable clock, for the sample and the simulated demos.
 
 Every action uses the same functions as real commands do (create, join, admit, send, tick, halt).
 The clock, entropy and key seeds are injected, so the same script can run live or deterministically.
-The events are in `peer.demo.script`.
 """
 
 from __future__ import annotations

@@ -3,9 +3,9 @@
     python -m peer.demo.sample [DIR]                        regenerate sample_network
     python -m peer.demo.sample --home HOME --network COPY   create a home for a copy
 
-The sample is the `peer demo` script (`peer.demo.script`), run with a fixed clock and deterministic
-entropy and stopped before its last round. Inboxes hold unread mail, including one forged message to
-core. Only the shared folder is under version control.
+The sample is the result of `peer.demo.sample_script`, run with a fixed clock and deterministic
+entropy. Inboxes hold unread mail, including one forged message to core.
+Only the shared folder is under version control.
 
 To use the sample's peers, copy the folder and create a new home for each copy. A home that is
 behind its shared folder looks like a restored backup, and pauses.
@@ -34,7 +34,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
-from peer.demo.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, DemoScript, DemoTexts
+from peer.demo.sample_script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, SampleScript
 from peer.storage.paths import IdentityRole, list_identities, save_identity
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.signing import Signer
@@ -43,16 +43,6 @@ from soma_registry import layout
 FOLDER = "sample_network"
 END_TIME_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z
 ROLES: tuple[IdentityRole, ...] = ("peers", "stewards")
-# The signed sample is a compatibility fixture, so it keeps the wording of version 0.2.
-SAMPLE_TEXTS = DemoTexts(
-    drives_goal="Know how drives lose files, and lose none.",
-    nights_goal="Nobody is woken for what can wait.",
-    rename_plan="I rename 10,000 files.",
-    count_plan="I count what is lost.",
-    logo_plan="I draw a logo for us.",
-    endorsement="So it is: the retry helps.",
-    dispute="20 ms were too few for mine.",
-)
 
 
 class StoppedClock:
@@ -63,7 +53,7 @@ class StoppedClock:
         return END_TIME_MS
 
     def monotonic_ms(self) -> int:
-        """Return a fixed monotonic time, equal to the duration of the demo script."""
+        """Return a fixed monotonic time, equal to the duration of the script."""
         return SCRIPT_DURATION_MS + ROUND_LEAD_MS
 
     def boot_id(self) -> str:
@@ -133,13 +123,13 @@ def write_home(home: str, copy: str) -> None:
 
 
 def _run_script(scratch: str) -> tuple[str, str]:
-    """Run the script in `scratch` up to its last round; return the home and share paths."""
+    """Run the script in `scratch`; return the home and share paths."""
     home = os.path.join(scratch, "home")
     share = os.path.join(scratch, "share")
     clock = OffsetClock(StoppedClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
     network = DemoNetwork(home, share, clock, DeterministicEntropy, derive_demo_seed)
     try:
-        DemoScript(network, lambda event: None, SAMPLE_TEXTS).run_until_last_round()
+        SampleScript(network).run()
     finally:
         network.close()
     return home, share

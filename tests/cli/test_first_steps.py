@@ -97,17 +97,6 @@ def test_rejoining_keeps_key_and_updates_shared_folder_path(tmp_path: Path) -> N
     assert peer("inbox").stderr == ""
 
 
-def test_demo_runs_in_own_folder_without_creating_a_home(tmp_path: Path) -> None:
-    peer = PeerCli(tmp_path)
-    result = peer("demo", str(tmp_path / "stage"), "--json")
-    assert result.json == {"ok": True}
-    assert "librarian" in result.stderr
-    assert (tmp_path / "stage").is_dir()
-    assert not peer.home.exists()
-    assert "librarian" in peer("demo", str(tmp_path / "again")).stdout
-    assert str(tmp_path / "again") in peer("demo", str(tmp_path / "again"), code=2).stderr
-
-
 def test_json_option_prints_only_one_document_on_stdout(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)

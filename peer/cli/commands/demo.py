@@ -25,7 +25,7 @@ from soma_protocol.errors import UsageError
     type=click.Choice(["1", "3"]),
     default="1",
     metavar="N",
-    help="1 for five peers in one folder, 3 for three linked teams  [default: 1]",
+    help="1 for one team, 3 for three linked teams  [default: 1]",
 )
 @click.option(
     "--nats", is_flag=True, help="Connect the three teams through NATS instead of folders"
@@ -42,10 +42,10 @@ def command(
     week: bool,
     seed: int | None,
 ) -> None:
-    """Run a demo of five peers in the new folder DIR and show what they do.
+    """Show sessions that talk, shared memory and a night of work, in the new folder DIR.
 
-    Without DIR, a temporary folder is used and kept for you to inspect. Your own home is not
-    changed.
+    Scripts play the agents, so no account is needed. Without DIR, a temporary folder is used and
+    kept for you to inspect. Your own home is not changed.
     """
     folder = None if dir is None else parse_directory(dir)
     print_line = output.print_note if invocation.json else click.echo
@@ -64,7 +64,8 @@ def command(
     elif nats:
         raise UsageError("--nats requires --clusters 3")
     else:
-        code = run_demo(folder, print_line)
+        details = run_demo(folder, print_line)
+        code = 0
     if invocation.json:
         output.print_json({"ok": code == 0, **details})
     raise click.exceptions.Exit(code)

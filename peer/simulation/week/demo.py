@@ -6,9 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from peer.core.clock import SystemClock
+from peer.demo.common import PrintLine, get_peer_command, prepare_empty_folder
 from peer.demo.fixture import NEWCOMER
-from peer.demo.narrator import PrintLine
-from peer.demo.run import get_peer_command, prepare_empty_folder
 from peer.platform.shell import quote_argument
 from peer.simulation.week.project import LIAR, SPECIALISTS
 from peer.simulation.week.run import DAILY_BUDGET_DOLLARS, DAYS, NEWCOMER_DAY, set_up_week
