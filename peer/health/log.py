@@ -10,8 +10,8 @@ Callers must not log secrets: keys, passphrases or the `ping.*` URLs.
 from __future__ import annotations
 
 import json
-import logging
 import os
+import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
@@ -37,39 +37,32 @@ def format_log_time(timestamp_ms: int) -> str:
     return f"{format_utc(timestamp_ms, '%Y-%m-%dT%H:%M:%S')}.{timestamp_ms % 1000:03d}Z"
 
 
-class JsonLineFormatter(logging.Formatter):
-    """Log formatter that writes the time, level, event, peer and event fields as one JSON line."""
+class PeerLog:
+    """A peer's structured event log, which is rotated at its size limit."""
 
-    def format(self, record: logging.LogRecord) -> str:
-        """Return the log record as a single line of ASCII JSON."""
-        fields: LogEntry = getattr(record, "fields", {})
-        entry: LogEntry = {
-            "time": format_log_time(getattr(record, "at_ms", 0)),
-            "level": record.levelname.lower(),
-        }
-        entry |= {"event": record.getMessage(), "peer": record.name}
-        entry |= {key: _truncate_value(value) for key, value in fields.items()}
-        return json.dumps(entry, default=str).replace("\x7f", "\\u007f")
-
-
-class RotatingLogHandler(logging.Handler):
-    """Log handler that appends to the log file and rotates it at its size limit."""
-
-    def __init__(self, folder: str, settings: LogSettings) -> None:
-        """Log under the identity's directory `folder`, creating files on first use."""
-        super().__init__(LEVELS[settings.level])
-        self._folder = os.path.join(folder, FOLDER)
+    def __init__(self, folder: str | None, peer: str, settings: LogSettings, clock: Clock) -> None:
+        """Log under the identity's directory `folder`, or nowhere if that is None."""
+        self._folder = "" if folder is None else os.path.join(folder, FOLDER)
         self._path = os.path.join(self._folder, FILE)
+        self._peer = peer
+        self._clock = clock
+        self._min_level = LEVELS[settings.level]
         self._max_bytes = settings.kilobytes * 1024
         self._max_files = settings.files
-        self.setFormatter(JsonLineFormatter())
+        self._thread_lock = threading.RLock()
 
-    def emit(self, record: logging.LogRecord) -> None:
-        """Append the record to the log file, ignoring I/O errors."""
-        with suppress(OSError, HomeError):
-            self._write(self.format(record).encode() + b"\n")
+    def write(self, level: str, event: str, **fields: object) -> None:
+        """Append an event with its fields, unless `level` is below the `log.level` setting."""
+        if not self._folder or LEVELS[level] < self._min_level:
+            return
+        time = format_log_time(self._clock.wall_ms())
+        entry: LogEntry = {"time": time, "level": level, "event": event, "peer": self._peer}
+        entry |= {key: _truncate_value(value) for key, value in fields.items()}
+        line = json.dumps(entry, default=str).replace("\x7f", "\\u007f")
+        with self._thread_lock, suppress(OSError, HomeError):
+            self._append(f"{line}\n".encode())
 
-    def _write(self, data: bytes) -> None:
+    def _append(self, data: bytes) -> None:
         make_private_folder(self._folder)
         # Write the line even if rotation fails, as it does on Windows while the file is open.
         with suppress(OSError, HomeError):
@@ -102,23 +95,6 @@ class RotatingLogHandler(logging.Handler):
                 number = name.removeprefix(f"{FILE}.")
                 if number.isdecimal() and int(number) >= self._max_files:
                     os.unlink(os.path.join(self._folder, name))
-
-
-class PeerLog:
-    """A peer's structured event log. A peer without a directory logs nothing."""
-
-    def __init__(self, folder: str | None, peer: str, settings: LogSettings, clock: Clock) -> None:
-        self._clock = clock
-        # Avoid `getLogger`, whose loggers live as long as the process.
-        self._logger = logging.Logger(peer)
-        if folder is not None:
-            self._logger.addHandler(RotatingLogHandler(folder, settings))
-
-    def write(self, level: str, event: str, **fields: object) -> None:
-        """Append an event with its fields, unless `level` is below the `log.level` setting."""
-        if self._logger.handlers:
-            extra = {"at_ms": self._clock.wall_ms(), "fields": fields}
-            self._logger.log(LEVELS[level], "%s", event, extra=extra)
 
 
 def read_recent_entries(
