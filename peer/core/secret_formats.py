@@ -126,7 +126,20 @@ _FORMATS: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("a JSON Web Token", (".eyJ",), r"(?<![\w-])eyJ[\w-]{10,}\.eyJ[\w-]{10,}\.[\w-]{16,}"),
     ("a password in a URL", ("@",), _URL_PASSWORD),
 )
-_MARKERS = tuple(marker for _, markers, _ in _FORMATS for marker in markers)
+
+
+def _group_markers() -> dict[str, list[str]]:
+    """Group all markers by a character of theirs that is uncommon in prose, if they have one."""
+    groups: dict[str, list[str]] = {}
+    for _, markers, _ in _FORMATS:
+        for marker in markers:
+            character = next(filter(marker.__contains__, "_=~@/JKGI-:.A"), marker[0])
+            groups.setdefault(character, []).append(marker)
+    return groups
+
+
+# Searching for one character is many times faster than searching for a marker.
+_MARKERS_BY_CHARACTER = _group_markers()
 
 
 def find_secret(text: str) -> str | None:
@@ -147,7 +160,7 @@ def mask_secrets(text: str) -> str:
 
 def _locate_secrets(text: str) -> Iterator[tuple[str, int, int]]:
     """Yield the description, start and end of each secret. They may overlap."""
-    if not any(map(text.__contains__, _MARKERS)):
+    if not _contains_marker(text):
         return
     for description, markers, pattern in _FORMATS:
         if not any(map(text.__contains__, markers)):
@@ -156,6 +169,14 @@ def _locate_secrets(text: str) -> Iterator[tuple[str, int, int]]:
             group = "secret" if "secret" in match.re.groupindex else 0
             if not _is_placeholder(match[group]):
                 yield description, *match.span(group)
+
+
+def _contains_marker(text: str) -> bool:
+    return any(
+        any(map(text.__contains__, markers))
+        for character, markers in _MARKERS_BY_CHARACTER.items()
+        if character in text
+    )
 
 
 def _is_placeholder(candidate: str) -> bool:
