@@ -94,7 +94,13 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
         signal_process(pid, KILL)
 
 
-def test_readme_works_in_cmd_from_the_demo_to_the_merge(prompt: CommandPrompt, root: Path) -> None:
+def test_demo_merges_its_tasks_without_a_sandbox(prompt: CommandPrompt) -> None:
+    prompt.run_command("peer demo demo --json >summary.json")
+    summary = json.loads((prompt.directory / "summary.json").read_bytes())
+    assert (summary["sandbox"], len(summary["merged"])) == (False, 4)
+
+
+def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, root: Path) -> None:
     markdown = (root / "README.md").read_text(encoding="utf-8")
     hidden_commands = HIDDEN_COMMAND.findall(markdown)
     id_map: dict[str, str] = {}
@@ -112,10 +118,10 @@ def test_readme_works_in_cmd_from_the_demo_to_the_merge(prompt: CommandPrompt, r
         for machine, name in (("on_second_machine", "scout"), ("on_first_machine", "kay")):
             prompt.run_fixture(machine)
             prompt.run_command(f"peer tick --as {name}")
-        [task] = json.loads(prompt.run_command("peer tasks --all --json 2>nul"))
-        if task["state"] in ("done", "failed"):
+        tasks = json.loads(prompt.run_command("peer tasks --all --json 2>nul"))
+        if all(task["state"] in ("done", "failed") for task in tasks):
             break
-    assert task["state"] == "done", task
+    assert [task["state"] for task in tasks] == ["done", "done"], tasks
     for command in ("status", "report", "task diff", "task merge", "spend", "sessions"):
         prompt.run_command(f"peer {command}")
     assert (prompt.directory / "price.txt").read_text() == "12\n"
