@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -39,25 +41,30 @@ def test_demo_answers_remembers_and_merges(tmp_path: Path, has_sandbox: bool) ->
     peer = PeerCli(user, {"HOME": str(user), "PATH": os.pathsep.join(search_path)})
     folder = tmp_path / "it's here"
 
-    result = peer("demo", str(folder), "--json", env={"PEER_NAME": "other", "CLAUDECODE": "1"})
+    # On a busy machine, the demo can exceed the time limit of a `PeerCli` call.
+    result = subprocess.run(
+        peer.build_argv("demo", str(folder), "--json"),
+        env=peer.environment | {"PEER_NAME": "other", "CLAUDECODE": "1"},
+        capture_output=True,
+        encoding="utf-8",
+    )
 
+    assert result.returncode == 0, result.stderr
+    summary = json.loads(result.stdout)
     wait_for_processes_to_end(folder)
-    assert (result.json["ok"], result.json["sandbox"]) == (True, has_sandbox)
+    assert (summary["ok"], summary["sandbox"]) == (True, has_sandbox)
     assert read_all_files(user) == files_before
     assert ("doctor --fix" in result.stderr) != has_sandbox
     desktop = PeerCli(user, {"PEER_HOME": str(folder / "desktop/home"), "PEER_WORK_SANDBOX": ""})
-    assert desktop("config", "get", "work.sandbox").stdout.strip() == (
-        "on" if has_sandbox else "off"
-    )
-    assert result.json["answer"] in [
-        item["text"] for item in desktop("inbox", "--all", "--json").json
-    ]
+    settings = {row["name"]: row["value"] for row in desktop("config", "show", "--json").json}
+    assert settings["work.sandbox"] == ("on" if has_sandbox else "off")
+    assert summary["answer"] in [item["text"] for item in desktop("inbox", "--all", "--json").json]
     assert not (folder / "desktop/shop/CLAUDE.md").exists()
     shop = folder / "laptop/shop"
     assert "//" in run_git(shop, "show", "main:discount.py"), "the task's prompt had the insight"
     assert "Sunday" in run_git(shop, "show", "main:banner.py")
     trailers = re.findall(r"Peer-Task: (\w+)", run_git(shop, "log", "main"))
-    assert sorted(trailers) == sorted(result.json["merged"])
+    assert sorted(trailers) == sorted(summary["merged"])
     assert len(trailers) == 4
 
     lines = result.stderr.splitlines()

@@ -39,7 +39,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # Python reads these at start-up, so a different value needs a new interpreter.
 _STARTUP_VARIABLES = ("PYTHON", "COVERAGE", "LC_", "LANG")
 _MAX_REQUEST_BYTES = 1 << 20
-_LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "demo", "simulate", "--watch"))
+_LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "simulate", "--watch"))
 # A worker keeps an idle thread for each shared folder that it has opened.
 _MAX_COMMANDS_PER_WORKER = 100
 _IDLE_THREADS = ("MainThread", "share-deadline")

@@ -105,6 +105,9 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
     hidden_commands = HIDDEN_COMMAND.findall(markdown)
     id_map: dict[str, str] = {}
     for step in parse_steps(markdown):
+        if step.file_name:
+            (prompt.directory / step.file_name).write_text(step.text, encoding="utf-8")
+            continue
         if step.text in hidden_commands:
             for command in step.text.split("; "):
                 prompt.run_fixture(command)
