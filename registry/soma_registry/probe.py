@@ -13,8 +13,10 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
+from soma_protocol.errors import ShareError
 from soma_protocol.records import record
 from soma_registry.filesystem import translating_os_errors
+from soma_registry.folder import FolderShare
 from soma_registry.platform import O_NOFOLLOW, UNSUPPORTED_ERRNOS, open_directory, sync_file
 
 PROBE_FOLDER = ".probe"
@@ -64,12 +66,12 @@ def probe_drive(folder: str, now_ms: Callable[[], int]) -> DriveCapabilities:
     """
     directory = os.path.join(folder, PROBE_FOLDER)
     with translating_os_errors(PROBE_FOLDER):
-        _remove_probe_folder(directory)  # A crashed probe may have left it behind.
+        _remove_probe_folder(folder, now_ms)  # A crashed probe may have left it behind.
         os.mkdir(directory, 0o700)
         try:
             return _run_probes(directory, now_ms)
         finally:
-            _remove_probe_folder(directory)
+            _remove_probe_folder(folder, now_ms)
 
 
 def _run_probes(directory: str, now_ms: Callable[[], int]) -> DriveCapabilities:
@@ -188,9 +190,7 @@ def _measure_mtime_resolution_ns(path: str) -> int:
     return next((step for step in _RESOLUTIONS_NS if stored_ns % step == 0), 1)
 
 
-def _remove_probe_folder(directory: str) -> None:
-    with suppress(OSError):
-        for name in os.listdir(directory):
-            with suppress(OSError):
-                os.unlink(os.path.join(directory, name))
-        os.rmdir(directory)
+def _remove_probe_folder(parent: str, now_ms: Callable[[], int]) -> None:
+    """Remove the probe's folder without following a link that another user put in its place."""
+    with suppress(ShareError):
+        FolderShare(parent, "probe", lambda: str(now_ms())).remove(PROBE_FOLDER)

@@ -48,13 +48,17 @@ def test_drive_check_removes_files_left_by_an_earlier_crashed_check(tmp_path: Pa
     assert list(tmp_path.iterdir()) == []
 
 
-def test_drive_check_raises_if_a_file_sits_where_its_scratch_folder_belongs(tmp_path: Path) -> None:
-    (tmp_path / PROBE_FOLDER).write_bytes(b"in the way")
-    with pytest.raises(FileExistsError) as raised:
-        os.mkdir(tmp_path / PROBE_FOLDER)
-    assert raised.value.errno == errno.EEXIST
-    with pytest.raises(Exception, match=PROBE_FOLDER):
+@pytest.mark.posix
+def test_drive_check_does_not_delete_through_a_planted_link(tmp_path: Path) -> None:
+    private = tmp_path / "private"
+    private.mkdir()
+    (private / "key").touch()
+    (tmp_path / PROBE_FOLDER).symlink_to(private)
+    try:
         run_probe(tmp_path)
+    finally:
+        assert os.listdir(private) == ["key"]
+    assert os.listdir(tmp_path) == ["private"]
 
 
 def test_drive_check_on_read_only_drive_raises_access_denied_error(
