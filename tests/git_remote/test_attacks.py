@@ -11,6 +11,7 @@ import pytest
 
 from peer.core.clock import SystemClock
 from peer.core.context import open_peer
+from peer.core.git import repository
 from peer.core.git.access import check_move_destination, require_private
 from peer.core.git.mirror import Mirror
 from peer.core.git.refs import create_ref, restore_ref
@@ -198,3 +199,61 @@ def test_task_can_neither_read_nor_provide_a_local_repository(tmp_path: Path) ->
         subprocess.run(["git", "init", "-q", "--bare", sandbox.scratch], check=True)
         with pytest.raises(UsageError):
             check_move_destination(Path(sandbox.scratch).as_uri(), peer.identity, str(kay.home))
+
+
+def test_host_cannot_evade_the_fetch_limit_with_the_dumb_protocol(
+    tmp_path, url, https_server
+) -> None:
+    """GIT-2."""
+    open_share(url, tmp_path / "attacker").write("junk", LARGE_CONTENT)
+    https_server.run_git("update-server-info")
+    https_server.is_dumb = True
+    with pytest.raises(GitError):
+        Mirror(url, tmp_path / "b").fetch()
+    assert not list(tmp_path.glob("b/mirror/objects/??/*"))
+
+
+@pytest.mark.parametrize("place", ["history", "top", "peers"])
+def test_repair_removes_junk_that_blocks_only_newcomers(tmp_path, url, monkeypatch, place) -> None:
+    """GIT-2: each fetch of a member stays below the limit."""
+    monkeypatch.setattr(repository, "MAX_FETCH_BYTES", 100_000)
+    member = open_share(url, tmp_path / "a")
+    with member.batching.batch():
+        for folder in ("charter", "peers"):
+            member.make_folder(folder)
+        member.write("charter/honest", b"x")
+    for number in range(3):
+        path = {"history": "peers/x", "top": f"x{number}", "peers": f"peers/x{number}"}[place]
+        member.write(path, os.urandom(40_000))
+    with pytest.raises(InvalidRefError):
+        Mirror(url, tmp_path / "b").fetch()
+    assert restore_ref(Mirror(url, tmp_path / "a"))
+    newcomer = open_share(url, tmp_path / "c")
+    assert newcomer.read("charter/honest", 9) == b"x"
+    assert ("peers" in newcomer.list_names("", 9)) == (place != "peers")
+
+
+@pytest.mark.posix
+@pytest.mark.parametrize("suffix", [".git", ""])
+@pytest.mark.parametrize("danger", ["hook", "setting"])
+def test_local_repository_cannot_run_a_command_that_is_added_later(
+    tmp_path: Path, danger: str, suffix: str
+) -> None:
+    """GIT-5."""
+    path = tmp_path / "team.git"
+    for directory in (path, tmp_path / "other"):
+        subprocess.run(["git", "init", "-q", "--bare", "--shared", directory], check=True)
+    url = path.with_suffix(suffix).as_uri()
+    create_ref(Mirror(url, tmp_path / "a"))
+    script = path / "hooks" / ("pre-receive" if danger == "hook" else "other")
+    script.write_text(f"#!/bin/sh\ntouch '{tmp_path}/ran'\n")
+    script.chmod(0o755)
+    if danger == "hook":
+        open_share(url, tmp_path / "a").write("file", b"x")
+    else:
+        (path / "objects/info/alternates").write_text(f"{tmp_path}/other/objects")
+        with (path / "config").open("a") as config:
+            config.write(f"[core]\nalternateRefsCommand = {script}\n")
+        with pytest.raises(GitError):
+            open_share(url, tmp_path / "a").write("file", b"x")
+    assert not (tmp_path / "ran").exists()

@@ -99,6 +99,7 @@ class HttpsGitServer(GitServer):
         credentials_file: The helper's store. Without it, the client has no login.
         traffic: The counters since the start or the last `reset_traffic`.
         allow_anonymous_read: Allow fetches without a login.
+        is_dumb: Offer only the legacy protocol, in which a client downloads plain files.
         is_down: Close every connection without a reply.
         is_rate_limited: Answer every request with status 429.
         refuse_pushes: Answer pushes with status 403, as for a read-only token.
@@ -113,6 +114,7 @@ class HttpsGitServer(GitServer):
         super().__init__(directory)
         self.traffic = Traffic()
         self.allow_anonymous_read = False
+        self.is_dumb = False
         self.is_down = False
         self.is_rate_limited = False
         self.refuse_pushes = False
@@ -262,7 +264,7 @@ class _GitHandler(BaseHTTPRequestHandler):
             "GIT_PROTOCOL": self.headers.get("Git-Protocol", ""),
             "REQUEST_METHOD": self.command,
             "PATH_INFO": path,
-            "QUERY_STRING": query,
+            "QUERY_STRING": "" if self.server.git.is_dumb else query,
             "CONTENT_TYPE": self.headers.get("Content-Type", ""),
             "CONTENT_LENGTH": str(len(body)),
             "REMOTE_USER": "git",

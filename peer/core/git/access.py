@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.core.clock import SystemClock
+from peer.core.git.local_remote import has_harmless_settings
 from peer.core.git.repository import Repository, converting_local_errors, open_temporary_repository
 from peer.core.subprocesses import run_command
 from peer.platform.drives import is_inside
@@ -28,13 +29,6 @@ _CONNECTION_SETTING = r"http\.(?:ssl(?:cainfo|capath|verify|backend)|schannel\w+
 _LOGIN_VARIABLES = ("GIT_CONFIG_", "GIT_SSL_CERT", "GIT_SSL_KEY", "NETRC", "XDG_CONFIG_HOME")
 # A scheduler sets none of these.
 _SESSION_VARIABLE = r"(?:SSH|GIT|GCM|DBUS)_.*|.*(?:TOKEN|DISPLAY|PASSWORD)|XDG_RUNTIME_DIR"
-# git reads brackets as a host name, and does not replace invalid UTF-8 as Python does.
-_AMBIGUOUS_PATH = r"[\[\ufffd]"
-# The lines that `git init --bare` may write.
-_DEFAULT_CONFIG_LINE = (
-    r"\[core\]|bare = true"
-    r"|(?:repositoryformatversion|filemode|symlinks|ignorecase|precomposeunicode) = \w+"
-)
 
 
 def require_private(location: GitLocation) -> None:
@@ -154,8 +148,8 @@ def describe_unattended_problem(share: str) -> str | None:
 def check_move_destination(destination: str, identity: Identity, home: str | None) -> None:
     """Refuse a network move to a git repository that is public or could run commands (GIT-5).
 
-    A push to a file URL runs that repository's hooks, and the commands in its configuration, as the
-    local user. Signing a move must not be enough for that.
+    A push to a file URL runs the commands in that repository's configuration as the local user.
+    Whoever can write to it could add one just after the check in `local_remote`.
 
     Args:
         destination: The new location of the shared folder, which need not be a git URL.
@@ -179,7 +173,7 @@ def check_move_destination(destination: str, identity: Identity, home: str | Non
     ]
     path = get_share_directory(destination)
     if (
-        re.search(_AMBIGUOUS_PATH, path)
+        not has_harmless_settings(location.url)
         or not _is_plain_bare_repository(Path(path))
         or _is_exposed(Path(path), list(filter(None, exposed)))
     ):
@@ -203,15 +197,13 @@ def _is_exposed(path: Path, exposed: list[str]) -> bool:
 
 def _is_plain_bare_repository(path: Path) -> bool:
     try:
-        lines = (path / "config").read_text(encoding="utf-8").splitlines()
         head = (path / "HEAD").read_text(encoding="utf-8")
     except (OSError, ValueError):
         return False
     # With any of these, git would use another directory than the one that is checked.
-    redirections = (path / ".git", path / "commondir", Path(f"{path}.git"))
+    redirections = (path / ".git", Path(f"{path}.git"))
     return (
         head.startswith("ref: refs/")
         and not any(map(os.path.lexists, redirections))
-        and all(re.fullmatch(_DEFAULT_CONFIG_LINE, line.strip()) for line in lines)
         and all(hook.suffix == ".sample" for hook in path.glob("hooks/*"))
     )

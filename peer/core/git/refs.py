@@ -6,11 +6,13 @@ from collections import Counter
 from contextlib import suppress
 
 from peer.core.clock import SystemClock
+from peer.core.git import repository
 from peer.core.git.access import require_private
 from peer.core.git.backoff import end_pause
 from peer.core.git.errors import REF_CONFLICT_ADVICE, REF_CONFLICT_PROBLEM
 from peer.core.git.mirror import Mirror
 from soma_protocol.errors import UsageError
+from soma_registry import layout
 from soma_registry.git import objects
 from soma_registry.git.remote import (
     InvalidRefError,
@@ -72,18 +74,21 @@ def restore_ref(mirror: Mirror) -> bool:
             )
         with suppress(MissingRefError, InvalidRefError):
             _read_usable_tree(mirror, mirror.fetch())
+            # Junk that arrived in small steps blocks only a home that has to fetch everything.
+            with repository.open_temporary_repository(location, mirror.repository.path) as newcomer:
+                newcomer.fetch(location.ref)
             return False
         end_pause(mirror.repository)
         require_private(location)
         root: objects.Folder = {}
         if tip := mirror.get_mirrored_tip():
             with suppress(InvalidRefError, MissingObjectError):
-                root = _read_usable_tree(mirror, tip)
+                root = _shrink_root(mirror, _read_usable_tree(mirror, tip))
         _push_first_commit(mirror, root, expected=tips.get(location.ref, ""))
     return True
 
 
-def _read_usable_tree(mirror: Mirror, tip: str) -> objects.Folder:
+def _read_usable_tree(mirror: Mirror, tip: str) -> dict[str, objects.Node]:
     """Return a commit's root folder, or raise `InvalidRefError` if any folder is unreadable."""
     root_id = objects.read_commit(mirror, tip).tree
     level = Counter([root_id])  # The number of paths that lead to each tree.
@@ -98,7 +103,25 @@ def _read_usable_tree(mirror: Mirror, tip: str) -> objects.Folder:
                 if node.mode == objects.FOLDER:
                     next_level[node.id] += path_count
         level = next_level
-    return dict(objects.read_tree(mirror, root_id))
+    return objects.read_tree(mirror, root_id)
+
+
+def _shrink_root(mirror: Mirror, root: dict[str, objects.Node]) -> objects.Folder:
+    """Drop foreign entries, then the largest ones, until a root takes at most half of a fetch."""
+
+    def measure(entries: dict[str, objects.Node]) -> int:
+        new_objects: dict[str, bytes] = {}
+        tree = objects.add_tree(new_objects, dict(entries))
+        mirror.repository.store_objects(new_objects)
+        return int(mirror.repository.read_output("rev-list", "--objects", "--disk-usage", tree))
+
+    while root and measure(root) > repository.MAX_FETCH_BYTES // 2:
+        dropped = root.keys() - {layout.MARKER, layout.CHARTER, layout.ORDERS, layout.PEERS}
+        if not dropped:
+            _, largest = max((measure({name: node}), name) for name, node in root.items())
+            dropped = {largest}
+        root = {name: node for name, node in root.items() if name not in dropped}
+    return dict(root)
 
 
 def _push_first_commit(mirror: Mirror, root: objects.Folder, *, expected: str) -> None:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from peer.core.git.errors import CONNECTION_ADVICE, REPAIR_ADVICE, classify_failure
+from peer.core.git.local_remote import NO_HOOKS_OPTION, require_harmless_settings
 from peer.platform.deletion import delete_tree
 from peer.platform.files import replace_file
 from peer.platform.process_trees import signal_process_tree, start_process_tree
@@ -84,6 +85,10 @@ _SSH_COMMAND = "ssh -o BatchMode=yes -o ConnectTimeout=20 -o ServerAliveInterval
 
 class FetchTooLargeError(InvalidRefError):
     """A fetch exceeded `MAX_FETCH_BYTES` and was stopped."""
+
+
+class _DumbProtocolError(GitError):
+    """A fetch stored loose objects, which the smart protocol never does with our settings."""
 
 
 @contextmanager
@@ -157,7 +162,27 @@ class Repository:
         No local ref is updated, so a git that is killed leaves no lock behind.
         """
         options = ["--progress", "--no-tags", "--no-recurse-submodules"]
-        self.run(["fetch", *options, "--", self.location.url, ref], is_download=True)
+        max_pack_bytes = self.measure_packs() + MAX_FETCH_BYTES
+        loose_objects = self._list_loose_objects()
+
+        def check_download() -> None:
+            if self.measure_packs() > max_pack_bytes:
+                raise FetchTooLargeError(
+                    f"the git remote has over {MAX_FETCH_BYTES >> 20} MiB of new data",
+                    REPAIR_ADVICE,
+                )
+            if self._list_loose_objects() - loose_objects:
+                raise _DumbProtocolError(
+                    'the host uses git\'s "dumb" HTTP protocol, whose downloads cannot be limited',
+                    "use an SSH URL, or a host with the smart protocol",
+                )
+
+        try:
+            self.run(["fetch", *options, "--", self.location.url, ref], check=check_download)
+        except (_DumbProtocolError, FetchTooLargeError):
+            for folder, name in self._list_loose_objects() - loose_objects:
+                delete_tree(os.path.join(folder, name))
+            raise
         match = re.match(rb"[0-9a-f]{40}\b", (self.path / "FETCH_HEAD").read_bytes())
         if match is None:
             raise GitError("git did not report the fetched commit", "try again")
@@ -166,6 +191,8 @@ class Repository:
     def push(self, refspecs: Sequence[str], *options: str) -> None:
         """Push to the remote, and raise `GitError` unless it accepted every refspec."""
         fixed_options = ["--progress", "--no-verify", "--no-recurse-submodules"]
+        if self.location.scheme == "file":
+            fixed_options.append(NO_HOOKS_OPTION)
         self.run(["push", *fixed_options, *options, "--", self.location.url, *refspecs])
 
     def read_output(self, *arguments: str) -> str:
@@ -180,19 +207,18 @@ class Repository:
         arguments: Sequence[str],
         *,
         output: IO[bytes] | int = subprocess.DEVNULL,
-        is_download: bool = False,
+        check: Callable[[], None] = lambda: None,
     ) -> None:
         """Run a git command to its end.
 
         Args:
             arguments: The subcommand and its arguments.
             output: The file that receives its standard output.
-            is_download: Whether the packs may grow by at most `MAX_FETCH_BYTES`.
+            check: Called regularly and at the end. It raises `GitError` to stop the command.
 
         Raises:
             GitError: The command failed, stalled or exceeded a limit.
         """
-        max_pack_bytes = self.measure_packs() + MAX_FETCH_BYTES if is_download else float("inf")
         # A pipe would stay open as long as an SSH control master or a credential daemon runs.
         with tempfile.TemporaryFile(dir=self.path) as messages:
             process = self.start(
@@ -201,7 +227,7 @@ class Repository:
             # A finalizer also runs if the program exits while an abandoned thread waits here.
             end_process = weakref.finalize(self, _end_process, process)
             try:
-                self._supervise(process, messages, max_pack_bytes)
+                self._supervise(process, messages, check)
             finally:
                 end_process()
             if process.returncode:
@@ -219,8 +245,11 @@ class Repository:
             for name, value in restrict_search_path(self.environment).items()
             if name.startswith(_INHERITED_PREFIXES) or not name.startswith("GIT_")
         }
-        if arguments[0] in ("fetch", "push", "ls-remote") and self._uses_default_ssh:
-            environment["GIT_SSH_COMMAND"] = _SSH_COMMAND
+        if arguments[0] in ("fetch", "push", "ls-remote"):
+            if self.location.scheme == "file":
+                require_harmless_settings(self.location.url)
+            elif self._uses_default_ssh:
+                environment["GIT_SSH_COMMAND"] = _SSH_COMMAND
         settings = [word for setting in _SETTINGS for word in ("-c", setting)]
         return start_process_tree(
             [program, f"--git-dir={self.path}", *settings, *arguments],
@@ -237,6 +266,15 @@ class Repository:
                 total += path.stat().st_size
         return total
 
+    def _list_loose_objects(self) -> set[tuple[str, str]]:
+        """Return the folder and name of each object outside the packs, even if incomplete."""
+        loose_objects: set[tuple[str, str]] = set()
+        root = str(self.path / "objects")
+        for folder in (f"{root}/{name}" for name in os.listdir(root) if len(name) == len("ff")):
+            with suppress(FileNotFoundError):
+                loose_objects.update((folder, name) for name in os.listdir(folder))
+        return loose_objects
+
     @cached_property
     def _uses_default_ssh(self) -> bool:
         if self.location.scheme != "ssh":
@@ -246,7 +284,7 @@ class Repository:
         return not self.read_output("config", "--default=", "--get", "core.sshCommand")
 
     def _supervise(
-        self, process: subprocess.Popen[bytes], messages: IO[bytes], max_pack_bytes: float
+        self, process: subprocess.Popen[bytes], messages: IO[bytes], check: Callable[[], None]
     ) -> None:
         """Wait for a command, and raise `GitError` as soon as it stalls or exceeds a limit."""
         waited_s = last_activity_s = 0.0
@@ -255,15 +293,11 @@ class Repository:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(_CHECK_INTERVAL_S)
             self.on_progress()
-            pack_bytes = self.measure_packs()
-            if pack_bytes > max_pack_bytes:
-                raise FetchTooLargeError(
-                    f"the git remote has over {MAX_FETCH_BYTES >> 20} MiB of new data",
-                    REPAIR_ADVICE,
-                )
+            check()
             if process.returncode is not None:
                 return
             waited_s += _CHECK_INTERVAL_S
+            pack_bytes = self.measure_packs()
             message_bytes = os.fstat(messages.fileno()).st_size
             if pack_bytes + message_bytes != previous_bytes:
                 previous_bytes = pack_bytes + message_bytes
