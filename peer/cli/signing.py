@@ -47,6 +47,7 @@ from soma_protocol.names import check_scope
 MAX_PASSPHRASE_BYTES = 4_096
 _DESCRIPTOR_KEY = "peer.cli.passphrase"
 _ROOT_KEY_FOLDER_KEY = "peer.cli.root_key"
+_WARNED_KEY = "peer.cli.warned_about_old_peers"
 _MAX_DESCRIPTOR = 2**31 - 1  # The largest value of a C int.
 
 
@@ -289,7 +290,10 @@ def warn_about_old_peers(
     }
     too_old = [address for address in support if support[address] is False]
     unknown = [address for address in support if support[address] is None]
-    if too_old:
+    # A reset warns before it is signed, and any other root afterwards.
+    context = click.get_current_context()
+    if too_old and not context.meta.get(_WARNED_KEY):
+        context.meta[_WARNED_KEY] = True
         output.print_note(
             "peer: these peers are too old to enforce the root's list of valid documents: "
             f"{', '.join(too_old)}; upgrade soma-network on their machines"

@@ -56,6 +56,19 @@ class DeferredSigner(Signer):
         return value
 
 
+class RecoverySigner(Signer):
+    """A peer's pending key that was generated after the theft of its current key (CARD-5)."""
+
+    __slots__ = ()
+
+
+def store_recovery_key(folder: str, seed: bytes) -> Signer:
+    """Replace a peer's pending key with one that loads as a `RecoverySigner`."""
+    fields = {"seed": canonical.encode_base64(seed), "recovery": True}
+    write_private(os.path.join(folder, NEXT_KEY_FILE), canonical.encode(fields))
+    return RecoverySigner(seed)
+
+
 def store_key(folder: str, seed: bytes, name: str = KEY_FILE) -> Signer:
     """Write a private key to an unencrypted file, so that the peer can run unattended.
 
@@ -76,7 +89,9 @@ def load_key(folder: str, name: str = KEY_FILE) -> Signer:
     Raises:
         HomeError: The file is damaged, or other users can read it.
     """
-    return Signer(load_seed(folder, name))
+    fields = _read_key_file(folder, name)
+    seed = _decode_field(folder, fields, "seed", limits.seed_bytes)
+    return RecoverySigner(seed) if fields.get("recovery") else Signer(seed)
 
 
 def load_seed(folder: str, name: str = KEY_FILE) -> bytes:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from peer.core.clock import Clock
 from peer.core.context import Context
+from peer.core.keys import RecoverySigner
 from peer.governance.authorization import Authorization
 from peer.storage.paths import Identity
 from soma_protocol import peer_documents
@@ -55,6 +56,7 @@ def build_card(
         key=signer.key,
         at=clock.wall_ms(),
         encryption=derive_decryption_key(signer).key,
+        compromised=isinstance(signer, RecoverySigner) or None,
     )
     if previous_signer is not None:
         card = sign_succession(card, previous_signer)

@@ -77,9 +77,9 @@ def is_rotation_due(peer: Context) -> bool:
 
 def load_pending_key(peer: Context) -> Signer | None:
     """Return the new key that the local peer requested, or None if there is no request."""
-    if peer.next_signer is None and peer.folder is not None:
-        # It may have been requested after this process started.
-        peer.next_signer = keys.load_next_key(peer.folder)
+    if peer.folder is not None:
+        # It may have been requested or replaced after this process started.
+        peer.next_signer = keys.load_next_key(peer.folder) or peer.next_signer
     return peer.next_signer
 
 

@@ -464,11 +464,15 @@ class RekeyResult:
     already_requested: bool
 
 
-def request_new_key(peer: Context) -> RekeyResult:
+def request_new_key(peer: Context, *, is_compromised: bool = False) -> RekeyResult:
     """Generate a new key and publish a signed request (card) for the stewards to admit it.
 
     The peer keeps using its current key until then. Calling this again republishes the same
     request.
+
+    Args:
+        peer: The local peer.
+        is_compromised: Report the current key as stolen, and discard an earlier pending key.
 
     Raises:
         HumanNeededError: The peer is paused.
@@ -483,15 +487,20 @@ def request_new_key(peer: Context) -> RekeyResult:
         if not acquired:
             raise HomeError("a tick of this peer is running; try again when it has finished")
         next_signer = keys.load_next_key(peer.folder)
+        if is_compromised and next_signer and not isinstance(next_signer, keys.RecoverySigner):
+            _adopt_admitted_key(peer)
+            next_signer = None
         already_requested = next_signer is not None
         if next_signer is None:
-            next_signer = keys.store_key(
-                peer.folder, peer.entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE
-            )
+            seed = peer.entropy.random_bytes(limits.seed_bytes)
+            if is_compromised:
+                next_signer = keys.store_recovery_key(peer.folder, seed)
+            else:
+                next_signer = keys.store_key(peer.folder, seed, keys.NEXT_KEY_FILE)
         peer.next_signer = next_signer
         fingerprint = format_fingerprint(compute_fingerprint(next_signer.public))
         with peer.home.transaction():
-            peer.home.notices.open(
+            peer.home.notices.open_or_update(
                 "rekey",
                 "human",
                 f"{peer.name} has requested the new key {fingerprint} and uses the old one until "
@@ -501,6 +510,15 @@ def request_new_key(peer: Context) -> RekeyResult:
             )
         publish_card(peer.identity, peer.share, peer.signer, peer.clock, next_signer)
     return RekeyResult(peer.name, peer.fingerprint, fingerprint, already_requested)
+
+
+def _adopt_admitted_key(peer: Context) -> None:
+    """Switch to the pending key if it has been admitted, so that its file can be replaced."""
+    refresh_documents(peer)
+    key_state.reload_signing_key(peer)
+    if key_state.is_rotation_due(peer) and not peer.home.state.get_int("unsettled"):
+        key_state.rotate_key(peer)
+    key_state.finish_key_rotation(peer)
 
 
 def _load_verified_roster(

@@ -198,12 +198,7 @@ def repair_remote(peer: Context) -> bool:
     is_restored = restore_ref(open_mirror(peer.identity.share, peer.home_root))
     with get_batching(peer.share).batch():
         _restore_marker(peer, may_replace_network=is_restored)
-        for folder in (*steward_documents.FOLDERS, layout.PEERS):
-            try:
-                peer.share.list_names(folder, 1)
-            except (MissingError, SpecialFileError):
-                peer.share.remove_many("", [folder])
-                peer.share.make_folder(folder, shared=True)
+        steward_documents.restore_folders(peer.share, (*steward_documents.FOLDERS, layout.PEERS))
         if get_batching(peer.share).has_deferred_writes():
             peer_folder.ensure_peer_folders(peer.share, peer.name)
             publish_card(peer.identity, peer.share, peer.signer, peer.clock, load_pending_key(peer))

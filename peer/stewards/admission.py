@@ -131,7 +131,7 @@ def admit_peer(
     key_change: KeyChange = None
     if reuse:
         key_change = "reuse"
-    elif compromised:
+    elif compromised or _reports_theft(member, card, rekey=rekey):
         key_change = "compromised"
     elif rekey:
         key_change = "rekey"
@@ -158,6 +158,13 @@ def admit_peer(
         return draft, False
     draft = replace(draft, linked=linked)
     return sign_member_changes(signing, current, draft, {name: updated}), True
+
+
+def _reports_theft(member: Member | None, card: Card, *, rekey: bool) -> bool:
+    """Return whether a card that would retire a member's key reports it as stolen (CARD-5)."""
+    if not (card.compromised and _has_different_key(member, card)):
+        return False
+    return rekey or _is_endorsed_by_active_key(member, card)
 
 
 def add_linked_root(draft: Roster, cluster: str, root: str) -> tuple[LinkedCluster, ...]:

@@ -371,7 +371,8 @@ def resolve_keys(
                 "(mailbox); remove the steward with `peer steward rotate --remove "
                 f"{name_or_key}`, or the peer with `peer revoke {name_or_key}@{roster.cluster}`"
             )
-        return [entry.key for entry in member.keys if entry.state == "active"], roster.cluster
+        # A retired key still verifies pages, and stays in the member's home.
+        return [entry.key for entry in member.keys if entry.state != "compromised"], roster.cluster
     keys += [steward.key for steward in catalog.trust.root.stewards if steward.name == name_or_key]
     if not keys and len(name_or_key) == 43:
         keys = [name_or_key]

@@ -29,7 +29,7 @@ from peer.stewards.keep_list import (
     list_live_documents,
 )
 from peer.stewards.reset_changes import Change, RosterChanges, replay_key_handovers
-from peer.stewards.reset_evidence import Evidence
+from peer.stewards.reset_evidence import ResetEvidence
 from peer.stewards.signing import SigningSession
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -111,7 +111,7 @@ class ResetPlan:
     def __init__(
         self,
         signing: SigningSession,
-        evidence: Evidence,
+        evidence: ResetEvidence,
         stolen: Collection[str],
         since_ms: int | None = None,
     ) -> None:

@@ -24,7 +24,7 @@ from soma_protocol.governance.effective import StoredDocument, is_void
 from soma_protocol.governance.verify import StewardDocument
 
 
-class Evidence:
+class ResetEvidence:
     """The steward documents that were valid when this home saw them, and that no reset has voided.
 
     Attributes:
@@ -232,9 +232,9 @@ def _read_stored(home: Home, digest: str) -> bytes:
 
 
 @contextmanager
-def collect_evidence(signing: SigningSession) -> Iterator[Evidence]:
+def collect_evidence(signing: SigningSession) -> Iterator[ResetEvidence]:
     """Yield everything that a steward and the peers in the same home have seen."""
-    evidence = Evidence(signing)
+    evidence = ResetEvidence(signing)
     with open_network_homes(signing.home, signing.identity.network) as homes:
         for home, identity in homes:
             evidence.add_home(home)

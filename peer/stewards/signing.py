@@ -229,6 +229,9 @@ class SigningSession:
             _, first_root = verify_network_marker(
                 self._read_marker(), identity.network, identity.cluster
             )
+            if self.allow_offline:  # A blocked folder must not prevent a halt or a reset (HALT-6).
+                with get_batching(self.share).batch():
+                    steward_documents.restore_folders(self.share)
         except ShareError as error:
             is_wrong = isinstance(error, WrongShareError)
             if not self.allow_offline and (is_wrong or not self.files):

@@ -81,10 +81,10 @@ class ApprovalStore:
         """Return whether approval was ever requested for this cause, whatever the outcome."""
         return self._db.read_one("SELECT 1 FROM ask WHERE cause = ?", cause) is not None
 
-    def is_task_approved(self, task_id: str) -> bool:
-        """Return whether a steward approved any attempt of a task."""
-        sql = "SELECT 1 FROM ask WHERE cause > ? AND cause < ? AND state = 'approved'"
-        return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
+    def list_approved_hashes(self, task_id: str) -> list[str]:
+        """Return the hashes of the approved requests to run a task."""
+        sql = "SELECT hash FROM ask WHERE cause > ? AND cause < ? AND state = 'approved'"
+        return [row[0] for row in self._db.read(sql, f"{task_id}:", f"{task_id};")]
 
     def is_task_requested(self, task_id: str) -> bool:
         """Return whether a request to run a task awaits a steward's decision."""

@@ -12,7 +12,7 @@ from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
-from peer.tasks import access, budgets, integration, permissions, queue
+from peer.tasks import access, budgets, integration, permissions, queue, stolen_keys
 from peer.tasks.announcements import tally_results
 from peer.tasks.engine_choice import list_offered_engines
 from peer.tasks.leases import is_lost_epoch
@@ -135,18 +135,23 @@ def report_start(peer: Context, task: Task) -> None:
 def cancel_unauthorized_tasks(peer: Context) -> None:
     """End the tasks, and their subtasks, whose submitter or coordinator is halted or removed.
 
-    A stolen peer would not cancel them itself.
+    A stolen peer would not cancel them itself. Tasks that came under a stolen key end too.
     """
+    stolen_signers = stolen_keys.list_stolen_signers(peer)
+    thefts = {
+        address: stolen_keys.describe_stolen_key(peer, address) for address, _ in stolen_signers
+    }
     store = peer.home.tasks
     for task in store.list_foreign(peer.address):
         problems = (
-            _describe_lost_rights(peer, name) for name in (task.submitter, task.coordinator)
+            _describe_lost_rights(peer, address) or thefts.get(address)
+            for address in (task.submitter, task.coordinator)
         )
         reason = next(filter(None, problems), None)
         if reason is None:
             continue
         now_ms = peer.clock.wall_ms()
-        with peer.home.transaction():
+        with peer.home.db.atomic(durable=True):
             current = store.get_by_row_id(task.row_id)
             if holds_attempt(peer, current):
                 queue.end_assignment(peer, current, "decline", reason)
@@ -161,6 +166,8 @@ def cancel_unauthorized_tasks(peer: Context) -> None:
                 pending += store.list_subtasks(subtask)
                 if not subtask.is_finished:
                     queue.apply_cancellation(peer, subtask, reason)
+    for address, key in stolen_signers:
+        stolen_keys.forget_signer(peer, address, key)
 
 
 def _describe_lost_rights(peer: Context, address: str) -> str | None:

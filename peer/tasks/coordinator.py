@@ -62,7 +62,7 @@ def receive_submission(peer: Context, item: Item, submission: TaskSubmission) ->
     stored = [peer.home.messages.get(item_id).data for item_id in earlier_ids]
     items = [*(load_stored_item(data, understood=True) for data in stored), item]
     if is_lost_epoch(peer, submission.epoch):
-        _reply_to_batch(peer, items, "resign", f"{peer.name} was restored or reset")
+        reply_to_batch(peer, items, "resign", f"{peer.name} was restored or reset")
         return None
     try:
         with peer.home.db.savepoint():
@@ -71,12 +71,13 @@ def receive_submission(peer: Context, item: Item, submission: TaskSubmission) ->
                 _accept_task(peer, member)
             peer.home.tasks.promote_due(peer.clock.wall_ms())
     except SomaError as error:
-        _reply_to_batch(peer, items, "deny", str(error))
+        reply_to_batch(peer, items, "deny", str(error))
         return str(error)
     return None
 
 
-def _reply_to_batch(peer: Context, items: Sequence[Item], action: str, reason: str) -> None:
+def reply_to_batch(peer: Context, items: Sequence[Item], action: str, reason: str) -> None:
+    """Answer each submission of a batch that is not accepted with `deny` or `resign`."""
     peer.home.attachments.release(item.id for item in items)
     for item in items:
         assert isinstance(item.body, TaskSubmission)

@@ -323,7 +323,12 @@ def _number_run(peer: Context, task: Task) -> int:
 
 def is_approved(peer: Context, task: Task) -> bool:
     """Return whether a steward has approved a task with its present setup and checks."""
-    return peer.home.approvals.is_task_approved(_name_approval(peer, task))
+    # A reset or a revocation may have voided the approval since it was applied.
+    decisions = (
+        get_authorization(peer).get_decision(request_hash, peer.address)
+        for request_hash in peer.home.approvals.list_approved_hashes(_name_approval(peer, task))
+    )
+    return any(decision and decision.decision == "approve" for decision in decisions)
 
 
 def find_missing_approval(peer: Context, task: Task) -> PolicyDecision | None:

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from peer.core.context import Context
+from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
 from peer.tasks import (
     allowances,
     artifacts,
+    assignee,
     claims,
     commands,
     commit_transfer,
     coordinator,
     replica,
+    stolen_keys,
     takeover,
     usage,
 )
@@ -27,6 +30,9 @@ def receive_task_message(peer: Context, item: Item) -> str | None:
     """
     body = item.body
     takeover.check_own_epoch(peer)
+    if reason := _check_signer(peer, item):
+        _refuse_message(peer, item, reason)
+        return reason
     if isinstance(body, TaskSubmission):
         return coordinator.receive_submission(peer, item, body)
     if isinstance(body, TaskState):
@@ -36,6 +42,31 @@ def receive_task_message(peer: Context, item: Item) -> str | None:
     if isinstance(body, TaskEvent):
         return _receive_event(peer, item, body)
     return f"{item.head.author} runs an older version, whose tasks are not accepted"
+
+
+def _check_signer(peer: Context, item: Item) -> str | None:
+    """Record a message's key, or return a reason if it was withdrawn after the message arrived."""
+    author = item.head.author
+    key = peer.home.messages.get(item.id).key
+    if key is None or "@" in peer.short_name(author):
+        return None
+    if stolen_keys.is_stolen_key(peer, author, key):
+        return stolen_keys.describe_stolen_key(peer, author)
+    if stolen_keys.list_stolen_signers(peer):  # Otherwise, a new task would end with the thief's.
+        assignee.cancel_unauthorized_tasks(peer)
+    stolen_keys.record_signer(peer, author, key)
+    return None
+
+
+def _refuse_message(peer: Context, item: Item, reason: str) -> None:
+    """Drop a message, and tell its author, who may really have sent it and be waiting."""
+    peer.home.attachments.release([item.id])
+    if not get_authorization(peer).admits(item.head.author):
+        return
+    if isinstance(item.body, TaskSubmission):
+        coordinator.reply_to_batch(peer, [item], "deny", reason)
+    elif isinstance(item.body, TaskState) and item.body.assignment is not None:
+        assignee.reply_to_assignment(peer, item.head.author, item.body.task, "decline", reason)
 
 
 def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:

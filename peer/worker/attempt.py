@@ -373,6 +373,8 @@ def find_work_blocker(peer: Context) -> str:
     read_local_documents(peer)
     if get_authorization(peer).halted:
         return "halted by a steward"
+    if get_authorization(peer).withheld_orders:
+        return "paused, because a halt or resume order is missing from the shared folder"
     if is_stale_coordinator(peer):
         return "restored or reset, and waiting for its next tick"
     return "moved to another machine" if peer.home.state.get_text("moved") else ""

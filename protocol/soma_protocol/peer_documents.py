@@ -135,6 +135,7 @@ class Card:
         capabilities: Free-form tags that describe the peer.
         succeeds: In a key rotation, the old key's authorization of the new one.
         encryption: The X25519 public key for encrypting messages to the peer.
+        compromised: True if the previous key may have been stolen (CARD-5).
     """
 
     type: Literal["soma/card/1"] = CARD
@@ -146,6 +147,7 @@ class Card:
     capabilities: Annotated[tuple[Word, ...], AtMost(limits.capabilities_max)] = ()
     succeeds: KeySuccession | None = None
     encryption: Key | None = None
+    compromised: bool | None = None
 
 
 def sign_succession(card: Card, old_signer: Signer) -> Card:

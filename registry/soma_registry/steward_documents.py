@@ -35,6 +35,18 @@ def create_network_folders(share: Share) -> None:
         share.make_folder(folder, shared=True)
 
 
+def restore_folders(share: Share, folders: Iterable[str] = FOLDERS) -> None:
+    """Recreate the top-level folders that are missing, or were replaced by a file or link."""
+    for folder in folders:
+        try:
+            share.list_names(folder, 1)
+        except MissingError:
+            share.make_folder(folder, shared=True)
+        except SpecialFileError:
+            share.remove(folder)
+            share.make_folder(folder, shared=True)
+
+
 def fetch_marker(share: Share) -> bytes:
     """Read `NETWORK.json`, which identifies the network and shows that the drive is mounted.
 
@@ -133,7 +145,7 @@ def _list_folder_paths(
     except ShareError as error:
         raise ShareUnavailableError(
             f"cannot list {folder}/, so a halt order could be hidden ({error})",
-            "restore the folder, even if empty",
+            "restore the folder, even if empty; on a git remote, run `peer repair --remote`",
         ) from error
     return [f"{folder}/{name}" for name in names]
 

@@ -104,7 +104,9 @@ def test_reset_names_peers_that_cannot_enforce_it(
     with Peer.open(name="core", home=str(team.base / "kay")) as core:
         core.tick()
     team.admit("kay", "silent")
-    result = team.run("kay", "steward reset ann --json").json
+    reset = team.run("kay", "steward reset ann --json")
+    assert reset.stderr.count("core@lab") == 1
+    result = reset.json
     assert (result["too_old"], result["unknown_version"]) == (["core@lab"], ["silent@lab"])
 
 

@@ -12,7 +12,7 @@ from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
 from peer.stewards.reset import ResetPlan, sign_reset
-from peer.stewards.reset_evidence import Evidence
+from peer.stewards.reset_evidence import ResetEvidence
 from soma_protocol import limits
 from soma_protocol.governance.documents import Charter, Delegation, Member, MemberKey, Roster
 from soma_protocol.governance.trust import StewardBody
@@ -151,7 +151,7 @@ def test_reset_leaves_exactly_the_chosen_state_on_old_and_new_peers(
         network.memory.remove(get_path_and_digest(data)[0])
 
     kay = stewards.signing("kay")
-    evidence = Evidence(kay)
+    evidence = ResetEvidence(kay)
     evidence.add_home(core.home)
     stolen = stewards.keys["max"].key
     plan = ResetPlan(kay, evidence, {stolen}, theft_ms)

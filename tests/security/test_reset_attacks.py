@@ -223,3 +223,76 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
     assert copy.read_bytes() == root_key
     assert all(path.read_bytes() != root_key for path in Path(folder).glob("key*"))
     team.run("kay", "invite guest")
+
+
+@pytest.mark.parametrize("folder", ["orders", "charter"])
+@pytest.mark.parametrize("command", ["halt", "steward reset ann"])
+def test_file_in_place_of_a_folder_blocks_neither_halt_nor_reset(
+    team: Team, folder: str, command: str
+) -> None:
+    """HALT-6."""
+    team.join_newcomer()
+    team.delegate_to_ann()
+    team.admit("ann", "mallory")
+    team.run("new", "tick")
+    shutil.rmtree(Path(team.net, folder))
+    Path(team.net, folder).touch()
+    team.run("kay", command)
+    team.run("new", "tick", code=None)
+    assert bool(team.show("new")["halts"]) == (command == "halt")
+    assert command == "halt" or team.list_members("new") == {"core", "new"}
+
+
+def list_texts_after_thief_sends(team: Team) -> list[str]:
+    """Return what kay receives from the stolen copy of core, which ignores newer documents."""
+    for path in Path(team.net, "charter").iterdir():
+        path.unlink()
+    team.run("thief", "send kay obey --as core")
+    team.run("kay", "tick --as kay", code=None)
+    messages = team.run("kay", "inbox --all --json --as kay").json
+    return [message["text"] for message in messages]
+
+
+def steal_peers(team: Team) -> None:
+    """Copy the peers of kay's home to the home `thief`."""
+    team.run("kay", "tick --all")
+    shutil.copytree(team.base / "kay" / "peers", team.base / "thief" / "peers")
+
+
+@pytest.mark.parametrize("option", ["", "--rekey"])
+def test_key_reported_as_stolen_is_not_merely_retired(team: Team, option: str) -> None:
+    """CARD-5."""
+    steal_peers(team)
+    team.run("kay", "rekey --compromised --as core")
+    team.run("kay", "join", team.net, "--name", "core")  # This writes the card again.
+    team.run("kay", f"admit core {option}")
+    assert "obey" not in list_texts_after_thief_sends(team)
+
+
+def test_pending_key_that_was_stolen_with_the_home_is_replaced(team: Team) -> None:
+    """CARD-5: a peer has a pending key from the moment that it joins with a code."""
+    team.join_newcomer()
+    stolen = team.run("new", "rekey --json").json["fingerprint"]
+    request = team.run("new", "rekey --compromised --json").json
+    assert request["fingerprint"] != stolen
+    assert team.run("new", "rekey --compromised --json").json["admit"] == request["admit"]
+    team.run("kay", "admit new --rekey", code=6)
+    team.run("kay", request["admit"].removeprefix("peer "))
+    team.run("new", "tick")
+    assert team.run("new", "status --json").json["fingerprint"] == request["fingerprint"]
+
+
+def test_admitted_pending_key_is_not_lost_when_it_is_reported_as_stolen(team: Team) -> None:
+    admitted = team.run("kay", "rekey --json --as core").json["fingerprint"]
+    team.run("kay", "admit core --rekey")
+    request = team.run("kay", "rekey --compromised --json --as core").json
+    assert request["old_fingerprint"] == admitted != request["fingerprint"]
+    team.run("kay", "tick --as core")
+
+
+def test_revoked_member_cannot_go_on_with_a_retired_key(team: Team) -> None:
+    steal_peers(team)
+    team.run("kay", "rekey --as core")
+    team.run("kay", "admit core --rekey")
+    team.run("kay", "revoke core")
+    assert "obey" not in list_texts_after_thief_sends(team)

@@ -9,7 +9,7 @@ from typing import Any
 from peer.governance.authorization import load_effective_documents
 from peer.stewards.delegation import RootChange
 from peer.stewards.reset import ResetPlan, select_changes, sign_reset
-from peer.stewards.reset_evidence import Evidence
+from peer.stewards.reset_evidence import ResetEvidence
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import Identity
 from soma_protocol import canonical
@@ -204,7 +204,7 @@ class Stewards:
         self, steward: SigningSession, name: str, since_ms: int, change: RootChange | None = None
     ) -> Root:
         """Sign a reset with the default decisions after the named steward's key was stolen."""
-        plan = ResetPlan(steward, Evidence(steward), {self.keys[name].key}, since_ms)
+        plan = ResetPlan(steward, ResetEvidence(steward), {self.keys[name].key}, since_ms)
         self.root = sign_reset(steward, plan, select_changes(plan.changes), change)
         self.digest = steward.load_catalog().trust.digest
         return self.root

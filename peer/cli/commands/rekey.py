@@ -23,7 +23,7 @@ def command(invocation: Invocation, compromised: bool) -> None:
     The peer uses its old key until the first tick after the admission; nothing is lost or processed
     twice. The old key is kept to decrypt earlier messages.
     """
-    result = request_new_key(invocation.open_context())
+    result = request_new_key(invocation.open_context(), is_compromised=compromised)
     option = "--compromised" if compromised else "--rekey"
     admit_command = f"peer admit {result.name} {option} --fingerprint {result.fingerprint}"
     value = {
