@@ -447,9 +447,8 @@ def _resolve_invitation(
     if usage is None:
         if not is_expired:
             return member, ""
-        return _remove_code_key(
-            member, key
-        ), f"the invitation code for {name} was never used and is now invalid"
+        text = f"the invitation code for {name} was never used and is now invalid"
+        return _remove_code_key(member, key), text
     if usage.is_disputed(key):
         return _remove_code_key(member, key), (
             f"the invitation code for {name} was used twice, so {name} is no longer admitted; ask "

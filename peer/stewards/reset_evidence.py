@@ -21,6 +21,7 @@ from peer.storage import Home
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.governance.documents import ROOT, ROSTER, Root
 from soma_protocol.governance.effective import StoredDocument, is_void
+from soma_protocol.governance.remote_roster import to_stored_document
 from soma_protocol.governance.verify import StewardDocument
 
 
@@ -204,14 +205,7 @@ class ResetEvidence:
 
     def _add_document(self, document: StewardDocument | None) -> None:
         if document is not None:
-            summary = StoredDocument(
-                document.type,
-                document.scope,
-                document.number,
-                document.digest,
-                document.keys,
-                lambda: document.body,
-            )
+            summary = to_stored_document(document)
             self._add(summary, lambda: document.data, self.first_seen_ms[document.digest])
 
     def _add(self, document: StoredDocument, read: Callable[[], bytes], seen_ms: int) -> None:

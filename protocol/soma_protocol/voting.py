@@ -30,14 +30,13 @@ from typing import Final, Literal, NamedTuple
 
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import Roster
+from soma_protocol.governance.documents import STEWARD_ROLE, Roster
 from soma_protocol.messages import Certificate, Vote
 from soma_protocol.records import record
 from soma_protocol.signing import Signer, parse_envelope, pre_auth_encode, verify_signature
 from soma_protocol.wire import Hash, Line, NetworkId, Seq, Word
 
 TYPE: Final = "soma/ballot/1"
-STEWARD_ROLE: Final = "steward"  # Marks a member as a steward's mailbox.
 _SIGNATURE_BYTES = limits.signature_bytes
 
 

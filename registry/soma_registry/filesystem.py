@@ -22,14 +22,18 @@ from typing import NamedTuple
 
 from soma_protocol.errors import (
     MissingError,
-    OversizedError,
     ShareDeniedError,
     ShareError,
     ShareFullError,
     ShareUnavailableError,
-    SpecialFileError,
 )
-from soma_registry.interface import Rank, is_listed, select_names
+from soma_registry.interface import (
+    Rank,
+    is_listed,
+    make_oversized_error,
+    make_special_file_error,
+    select_names,
+)
 from soma_registry.platform import (
     DISK_FULL_ERRNOS,
     O_DIRECTORY,
@@ -60,7 +64,7 @@ def translate_os_error(error: OSError, path: str) -> ShareError:
             problem, "the file may appear later, once it is written or synchronised", path=path
         )
     if code in SPECIAL_FILE_ERRNOS:
-        return SpecialFileError(problem, "ask the folder's owner to remove that entry", path=path)
+        return make_special_file_error(path, problem)
     if code in DISK_FULL_ERRNOS:
         return ShareFullError(
             problem, "free up space on the drive, and the next tick will retry", path=path
@@ -134,7 +138,7 @@ def read_file_at(directory: DirectoryHandle, name: str, path: str, bytes_max: in
     try:
         size = os.fstat(fd).st_size
         if size > bytes_max:
-            raise _oversized_error(path, bytes_max)
+            raise make_oversized_error(path, bytes_max)
         data = os.read(fd, size + 1)
         # Getting exactly the reported size means that this is the whole file.
         return data if len(data) == size else _read_rest(fd, data, path, bytes_max)
@@ -170,12 +174,12 @@ def read_range_at(
 def _open_regular(directory: DirectoryHandle, name: str, path: str) -> int:
     link_status = os.lstat(directory.prefix + name) if directory.fd is None else None
     if link_status is not None and not stat.S_ISREG(link_status.st_mode):
-        raise _not_regular_error(path)
+        raise make_special_file_error(path, "not a regular file")
     fd = os.open(directory.prefix + name, _READ_FLAGS, dir_fd=directory.fd)
     try:
         status = os.fstat(fd)
         if not stat.S_ISREG(status.st_mode):
-            raise _not_regular_error(path)
+            raise make_special_file_error(path, "not a regular file")
         if link_status is not None and not os.path.samestat(link_status, status):
             raise OSError(errno.ESTALE, "the file was replaced while being opened")
     except BaseException:  # Close the descriptor on an interrupt too.
@@ -193,7 +197,7 @@ def _read_rest(fd: int, data: bytes, path: str, bytes_max: int) -> bytes:
             return b"".join(chunks)
         chunks.append(chunk)
         size += len(chunk)
-    raise _oversized_error(path, bytes_max)
+    raise make_oversized_error(path, bytes_max)
 
 
 def scan_names(directory: DirectoryHandle) -> Iterator[str]:
@@ -252,20 +256,6 @@ def make_world_readable(fd: int) -> None:
     except OSError as error:
         if error.errno not in UNSUPPORTED_ERRNOS | DENIED_ERRNOS:
             raise
-
-
-def _not_regular_error(path: str) -> SpecialFileError:
-    return SpecialFileError(
-        "not a regular file", "ask the folder's owner to remove that entry", path=path
-    )
-
-
-def _oversized_error(path: str, bytes_max: int) -> OversizedError:
-    return OversizedError(
-        f"larger than {bytes_max} bytes",
-        "the file is ignored until a smaller one replaces it",
-        path=path,
-    )
 
 
 def read_unchecked(root: DirectoryHandle, path: str, bytes_max: int) -> bytes | None:

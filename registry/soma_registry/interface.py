@@ -82,7 +82,7 @@ from itertools import chain, islice
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from soma_protocol.cache import memoized
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import MissingError, OversizedError, ShareError, SpecialFileError
 
 MAX_NAME_CHARS = 127  # This excludes the leading dot of a hidden name.
 MAX_PATH_CHARS = 240  # With the root's path, this stays below Windows' limit of 260.
@@ -219,6 +219,23 @@ class Share(Protocol):
             ShareFullError: There is no space left.
         """
         ...
+
+
+def make_missing_error(path: str) -> MissingError:
+    """Build the error for a path that does not exist (SHARE-15)."""
+    remedy = "the file may appear later, once it is written or synchronised"
+    return MissingError("no such file or folder", remedy, path=path)
+
+
+def make_special_file_error(path: str, problem: str) -> SpecialFileError:
+    """Build the error for a path at which an entry has the wrong type (SHARE-16)."""
+    return SpecialFileError(problem, "ask the folder's owner to remove that entry", path=path)
+
+
+def make_oversized_error(path: str, bytes_max: int) -> OversizedError:
+    """Build the error for a file that exceeds its size limit (SHARE-7)."""
+    remedy = "the file is ignored until a smaller one replaces it"
+    return OversizedError(f"larger than {bytes_max} bytes", remedy, path=path)
 
 
 @memoized

@@ -12,11 +12,8 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
 from soma_protocol.errors import (
-    MissingError,
-    OversizedError,
     ShareError,
     ShareUnavailableError,
-    SpecialFileError,
 )
 from soma_registry.interface import (
     Entry,
@@ -25,6 +22,9 @@ from soma_registry.interface import (
     check_folder,
     check_path,
     is_listed,
+    make_missing_error,
+    make_oversized_error,
+    make_special_file_error,
     read_sequentially,
     select_names,
     split_path,
@@ -46,24 +46,16 @@ class MemoryShare:
         """Read a whole file; see `Share.read`."""
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
-            raise SpecialFileError(
-                "not a regular file", "ask the folder's owner to remove that entry", path=path
-            )
+            raise make_special_file_error(path, "not a regular file")
         if len(node) > bytes_max:
-            raise OversizedError(
-                f"larger than {bytes_max} bytes",
-                "the file is ignored until a smaller one replaces it",
-                path=path,
-            )
+            raise make_oversized_error(path, bytes_max)
         return node
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """Read a byte range of a file; see `Share.read_range`."""
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
-            raise SpecialFileError(
-                "not a regular file", "ask the folder's owner to remove that entry", path=path
-            )
+            raise make_special_file_error(path, "not a regular file")
         return node[offset : offset + bytes_max]
 
     def read_many(
@@ -91,9 +83,7 @@ class MemoryShare:
         """Create or replace a file; see `Share.write`."""
         folder, name = self._resolve_parent(path)
         if isinstance(folder.get(name), dict):
-            raise SpecialFileError(
-                "is a folder", "ask the folder's owner to remove that entry", path=path
-            )
+            raise make_special_file_error(path, "is a folder")
         folder[name] = bytes(data)
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
@@ -105,7 +95,7 @@ class MemoryShare:
         """Remove a file or whole folder; see `Share.remove`."""
         folder, name = self._resolve_parent(path)
         if name not in folder:
-            raise _missing_error(path)
+            raise make_missing_error(path)
         del folder[name]
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
@@ -142,7 +132,7 @@ class MemoryShare:
     def _resolve_folder(self, parts: Sequence[str], path: str) -> dict[str, Node]:
         node = self._resolve_node(parts, path)
         if not isinstance(node, dict):
-            raise _not_a_folder_error(path)
+            raise make_special_file_error(path, "not a folder")
         return node
 
     def _resolve_node(self, parts: Sequence[str], path: str) -> Node:
@@ -153,26 +143,12 @@ class MemoryShare:
         node: Node = self._root
         for name in parts:
             if not isinstance(node, dict):
-                raise _not_a_folder_error(path)
+                raise make_special_file_error(path, "not a folder")
             try:
                 node = node[name]
             except KeyError:
-                raise _missing_error(path) from None
+                raise make_missing_error(path) from None
         return node
-
-
-def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError(
-        "not a folder", "ask the folder's owner to remove that entry", path=path
-    )
-
-
-def _missing_error(path: str) -> MissingError:
-    return MissingError(
-        "no such file or folder",
-        "the file may appear later, once it is written or synchronised",
-        path=path,
-    )
 
 
 def _list_visible_names(nodes: dict[str, Node], names_max: int, rank: Rank | None) -> list[str]:

@@ -25,8 +25,6 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
 from soma_protocol.errors import (
-    MissingError,
-    OversizedError,
     ShareError,
     ShareFullError,
     ShareUnavailableError,
@@ -40,6 +38,9 @@ from soma_registry.interface import (
     check_path,
     content_digest,
     is_listed,
+    make_missing_error,
+    make_oversized_error,
+    make_special_file_error,
     select_names,
     split_path,
 )
@@ -230,7 +231,7 @@ class NatsShare:
             if node is None:
                 self._publish(self._file_subject(folder), b"", "folder")
             elif node.kind != "folder":
-                raise _not_a_folder_error(path)
+                raise make_special_file_error(path, "not a folder")
 
     def _split_file(self, chunks: Iterable[bytes]) -> tuple[int, Iterator[bytes]]:
         """Return the largest part size that the servers accept, and a file's parts of that size."""
@@ -269,12 +270,8 @@ class NatsShare:
             if node is None:
                 break
             if node.kind != "folder":
-                raise _not_a_folder_error(path)
-        raise MissingError(
-            "no such file or folder",
-            "the file may appear later, once it is written or synchronised",
-            path=path,
-        )
+                raise make_special_file_error(path, "not a folder")
+        raise make_missing_error(path)
 
     def _fetch_replaced_parts(self, path: str) -> tuple[str, ...]:
         """Check that a path can be written, and return the parts of the file that it holds now."""
@@ -283,26 +280,18 @@ class NatsShare:
         if folder and (nodes[1] is None or nodes[1].kind != "folder"):
             self._raise_missing(path)
         if nodes[0] is not None and nodes[0].kind == "folder":
-            raise SpecialFileError(
-                "is a folder", "ask the folder's owner to remove that entry", path=path
-            )
+            raise make_special_file_error(path, "is a folder")
         return nodes[0].parts if nodes[0] else ()
 
     def _read_content(self, path: str, node: _Node, bytes_max: int) -> bytes:
         if node.size is not None and node.size > bytes_max:
-            raise OversizedError(
-                f"larger than {bytes_max} bytes",
-                "the file is ignored until a smaller one replaces it",
-                path=path,
-            )
+            raise make_oversized_error(path, bytes_max)
         return self._read_node_range(path, node, 0, bytes_max)
 
     def _read_node_range(self, path: str, node: _Node, offset: int, bytes_max: int) -> bytes:
         for _ in range(_MAX_READ_ATTEMPTS):
             if node.size is None:
-                raise SpecialFileError(
-                    "not a regular file", "ask the folder's owner to remove that entry", path=path
-                )
+                raise make_special_file_error(path, "not a regular file")
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
             first = offset // node.part_bytes
@@ -342,7 +331,7 @@ class NatsShare:
         """Return the subject token of each name in a folder."""
         parent = self._folder_subject(folder)
         if folder and self._fetch_node(folder).kind != "folder":
-            raise _not_a_folder_error(folder)
+            raise make_special_file_error(folder, "not a folder")
         tokens_by_name = dict[str, str]()
         count = 0
         total = 1
@@ -464,12 +453,6 @@ def _check_response(response: dict[str, Any]) -> dict[str, Any]:
             "the NATS stream does not exist", "check the stream name in the URL"
         )
     raise ShareUnavailableError(f"the NATS server reported an error: {description}")
-
-
-def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError(
-        "not a folder", "ask the folder's owner to remove that entry", path=path
-    )
 
 
 def _rechunk_parts(parts: Iterable[bytes], part_bytes: int) -> Iterator[bytes]:

@@ -88,7 +88,10 @@ def list_document_paths(share: Share, names_max: int, rank: Rank) -> list[str]:
         names_max: The maximum number of paths per folder.
         rank: The sort key of a path, which returns None to omit it.
     """
-    return _list_ranked_paths(share, names_max, rank, _DOCUMENT_FILTERS)
+    paths: list[str] = []
+    for folder, name_filter in zip(FOLDERS, _DOCUMENT_FILTERS, strict=True):
+        paths += _list_folder_paths(share, folder, names_max, rank, name_filter)
+    return paths
 
 
 def iter_partial_document_paths(share: Share) -> Iterator[str]:
@@ -117,15 +120,6 @@ def _iter_paths(
             yield from batch
             if len(batch) < MAX_LISTED_NAMES:
                 break
-
-
-def _list_ranked_paths(
-    share: Share, names_max: int, rank: Rank, name_filters: tuple[NameFilter, ...]
-) -> list[str]:
-    paths: list[str] = []
-    for folder, name_filter in zip(FOLDERS, name_filters, strict=True):
-        paths += _list_folder_paths(share, folder, names_max, rank, name_filter)
-    return paths
 
 
 def _list_folder_paths(

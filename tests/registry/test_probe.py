@@ -182,9 +182,9 @@ def test_drive_check_detects_exclusive_create_support_when_conflict_raises_eperm
 ) -> None:
     real_open = os.open
 
-    def opened(path: str, flags: int, mode: int = 0o777) -> int:
+    def opened(path: str, flags: int, mode: int = 0o777, **options: Any) -> int:
         try:
-            return real_open(path, flags, mode)
+            return real_open(path, flags, mode, **options)
         except FileExistsError as error:
             raise PermissionError(errno.EPERM, "Operation not permitted") from error
 

@@ -65,7 +65,7 @@ def test_approval_that_a_reset_voids_has_to_be_given_again() -> None:
         (request,) = [row for row in rows if row["state"] == "open" and row["id"] not in seen]
         seen.add(request["id"])
         decide_request(network, request["id"])
-        network.run_rounds()
+        network.run_rounds(2)
 
     seen: set[str] = set()
     dispatch_task(network, "make", on="scout")

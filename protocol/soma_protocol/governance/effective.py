@@ -403,12 +403,6 @@ class Policy:
         budgets = chain.from_iterable(map(self.get_budgets, CLUSTER_RESOURCES))
         return tuple(dict.fromkeys(budgets))
 
-    def get_votable_key(self, key: str, cluster: str) -> VotableKey | None:
-        """Return the declaration that lets a cluster vote on `key`, or None if it may not."""
-        return next(
-            (votable for votable in self.list_votable_keys(cluster) if votable.key == key), None
-        )
-
     def list_votable_keys(self, cluster: str) -> tuple[VotableKey, ...]:
         """Return the settings that the charters let a cluster decide by vote.
 

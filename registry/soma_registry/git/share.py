@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 
-from soma_protocol.errors import MissingError, OversizedError, ShareError, SpecialFileError
+from soma_protocol.errors import MissingError, OversizedError, ShareError
 from soma_registry.git import objects
 from soma_registry.git.objects import Folder, Node, Tree
 from soma_registry.git.remote import InvalidRefError, LargeFile, MissingRefError, Remote
@@ -21,6 +21,9 @@ from soma_registry.interface import (
     check_entry_name,
     check_folder,
     is_listed,
+    make_missing_error,
+    make_oversized_error,
+    make_special_file_error,
     read_sequentially,
     select_names,
     split_path,
@@ -28,7 +31,6 @@ from soma_registry.interface import (
 
 # A ref of its own costs a push, which smaller attachments are not worth.
 MAX_INLINE_ATTACHMENT_BYTES = 256 * 1024
-_REMOVE_ADVICE = "ask the folder's owner to remove that entry"
 
 
 class GitShare:
@@ -157,13 +159,9 @@ class GitShare:
             if file := self._sync.resolve_pointer(node):
                 return file
             if not isinstance(node, Node) or node.mode != objects.FILE:
-                raise SpecialFileError("not a regular file", _REMOVE_ADVICE, path=path)
+                raise make_special_file_error(path, "not a regular file")
             if self._sync.get_blob_size(node.id) > bytes_max:
-                raise OversizedError(
-                    f"larger than {bytes_max} bytes",
-                    "the file is ignored until a smaller one replaces it",
-                    path=path,
-                )
+                raise make_oversized_error(path, bytes_max)
             return self._sync.read_blob(node.id)
 
         return self._sync.read(open_in)
@@ -178,7 +176,7 @@ class GitShare:
         *parents, name = split_path(path)
         node = self._read_folder(parents, path).get(name)
         if isinstance(node, dict) or (node is not None and node.mode == objects.FOLDER):
-            raise SpecialFileError("is a folder", _REMOVE_ADVICE, path=path)
+            raise make_special_file_error(path, "is a folder")
 
     def _put_blob(self, path: str, mode: bytes, content: bytes) -> None:
         blobs: dict[str, bytes] = {}
@@ -190,10 +188,10 @@ def _resolve_folder(tree: Tree, names: Sequence[str], path: str) -> Folder:
     folder = tree.root
     for name in names:
         if name not in folder:
-            raise _make_missing_error(path)
+            raise make_missing_error(path)
         child = tree.open_folder(folder, name)
         if child is None:
-            raise SpecialFileError("not a folder", _REMOVE_ADVICE, path=path)
+            raise make_special_file_error(path, "not a folder")
         folder = child
     return folder
 
@@ -202,9 +200,5 @@ def _resolve_node(tree: Tree, path: str) -> Node | Folder:
     *parents, name = split_path(path)
     node = _resolve_folder(tree, parents, path).get(name)
     if node is None:
-        raise _make_missing_error(path)
+        raise make_missing_error(path)
     return node
-
-
-def _make_missing_error(path: str) -> MissingError:
-    return MissingError("no such file or folder", "it may appear after a later push", path=path)
