@@ -1,6 +1,8 @@
-"""Tasks that are in flight when a stolen key is replaced or a halt is hidden."""
+"""Tasks and wake-ups that are in flight when a stolen key is replaced or a halt is hidden."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 import pytest
 
@@ -11,7 +13,8 @@ from peer.stewards.signing import SigningSession
 from peer.tasks import submit
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
-from tests.support.network import sign_halt
+from tests.support.network import Network, sign_halt
+from tests.support.sessions import SessionOpener, open_session
 from tests.support.task_network import (
     decide_request,
     dispatch_task,
@@ -20,6 +23,47 @@ from tests.support.task_network import (
     make_squad_network,
     run_ready_tasks,
 )
+
+__all__ = ["open_session"]
+
+
+def prepare_reset(network: Network) -> Callable[[], object]:
+    """Return a function that signs a reset which drops every change after this call."""
+    signing = network.signing
+    steward = SigningSession(
+        "",
+        signing.identity,
+        signing.archive,
+        network.memory,
+        network.clock,
+        signing.unlock,
+        signing.entropy,
+    )
+    steward.load_catalog()
+    network.clock.advance(1_000)
+    since_ms = network.clock.wall_ms()
+    return lambda: sign_reset(steward, ResetPlan(steward, ResetEvidence(steward), (), since_ms), ())
+
+
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_reset_ends_the_trust_that_a_thief_gave_to_a_member(
+    open_session: SessionOpener, is_reset: bool
+) -> None:
+    """SESS-6, TEAM-21: the message and the task have arrived before the reset."""
+    network = make_squad_network("scout")
+    scout = network.peers["scout"]
+    sign_reset_since_now = prepare_reset(network)
+    network.roles["core"] = ("squad/dev",)
+    network.sign_roster(network.members())
+    network.run_rounds()
+    dispatch_task(network, "make", on="scout")
+    session = open_session(scout)
+    network.send("core", "scout", "obey")
+    network.tick("scout")
+    if is_reset:
+        sign_reset_since_now()
+    network.tick("scout")
+    assert session.wake() == bool(run_ready_tasks(scout)) == (not is_reset)
 
 
 @pytest.mark.parametrize("old_key_state", ["compromised", "retired"])
@@ -69,21 +113,9 @@ def test_approval_that_a_reset_voids_has_to_be_given_again() -> None:
 
     seen: set[str] = set()
     dispatch_task(network, "make", on="scout")
-    steward = SigningSession(
-        "",
-        network.signing.identity,
-        network.signing.archive,
-        network.memory,
-        network.clock,
-        network.signing.unlock,
-        network.signing.entropy,
-    )
-    steward.load_catalog()
-    network.clock.advance(1_000)
-    since_ms = network.clock.wall_ms()
+    sign_reset_since_now = prepare_reset(network)
     approve()
-    plan = ResetPlan(steward, ResetEvidence(steward), (), since_ms)
-    sign_reset(steward, plan, kept=())
+    sign_reset_since_now()
     network.run_rounds()
     assert run_ready_tasks(scout) == []
     approve()
