@@ -65,6 +65,23 @@ def list_cluster_roots(peer: Context, cluster: str) -> list[str]:
     return [] if data is None else list_chain_roots(data)
 
 
+def count_cluster_resets(peer: Context, cluster: str) -> int:
+    """Return the number of the latest verified reset of the local or a remote cluster, or 0."""
+    from soma_protocol.governance.remote_roster import verify_roster_chain
+
+    authorization = get_authorization(peer)
+    if cluster == peer.identity.cluster:
+        return authorization.trust.root.generation or 0
+    data = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+    if data is None or authorization.roster is None:
+        return 0
+    try:
+        _, trust = verify_roster_chain(data, cluster, authorization.roster, peer.clock.wall_ms())
+    except RuleError:
+        return 0
+    return trust.root.generation or 0
+
+
 class ForwardedAuthors:
     """Checks the authors of forwarded items against the rosters of their own clusters (LINK-20).
 

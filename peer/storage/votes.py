@@ -250,6 +250,10 @@ class VoteStore:
             *proposal.choice,
         )
 
+    def delete_regional_result(self, proposal_id: str) -> None:
+        """Forget that a region's clusters have agreed on a proposal. Its ballots stay."""
+        self._db.write("DELETE FROM certificate WHERE item = ?", proposal_id)
+
     def list_certificates(self) -> list[StoredCertificate]:
         """Return the verified proofs of vote results (certificates), sorted by voting round."""
         rows = self._db.read_cached(

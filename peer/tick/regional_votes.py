@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.delivery.summaries import REVISION_KEY, fetch_summaries
+from peer.governance.authorization import get_authorization
 from peer.storage import statistics
 from peer.storage.key_value import REGIONAL_VOTES_KEY
 
@@ -15,7 +16,8 @@ def follow_regional_votes(peer: Context) -> None:
     fetch_summaries(peer)
     state = peer.home.state
     votes = statistics.summarize_votes(peer.home.db)
-    stamp = f"{state.age_days} {state.get_int(REVISION_KEY)} {votes}"
+    root_version = get_authorization(peer).trust.root.version
+    stamp = f"{state.age_days} {root_version} {state.get_int(REVISION_KEY)} {votes}"
     if stamp == state.get_text(_COUNTED_KEY):
         return
     from peer.voting.reporting import tally_regional_votes

@@ -2,30 +2,35 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Iterator
+from functools import cache, partial
 from itertools import islice
 
 from peer.core.context import Context
+from peer.governance.remote_members import count_cluster_resets
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import get_proposal_state, list_proposals
-from peer.voting.regional import RegionalVotes
+from peer.voting.regional import ClusterTally, RegionalVotes
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 from soma_protocol.summary import ClusterBallots, RegionalProposal, Summary
 
+_RESETS_PREFIX = "regional_resets:"  # Followed by a proposal's id: the resets known when it passed.
 _ANNOUNCED_STATES = ("open", "agreed", "early", "rejected")  # In order of priority.
 
 
 def tally_regional_votes(peer: Context) -> bool:
     """Store the received ballots, and record each regional proposal that has passed.
 
-    A recorded result stays when the rosters change later (REGION-4).
+    A recorded result stays when the rosters change later, except through a reset (REGION-4).
 
     Returns:
         Whether the local cluster takes part in any regional vote.
     """
+    _reopen_after_resets(peer)
     votes = RegionalVotes(peer)
     received = votes.list_received()
     own = votes.list_own()
@@ -38,10 +43,30 @@ def tally_regional_votes(peer: Context) -> bool:
     for vote in (*received, *current):
         votes.store_ballots(vote)
     for vote in (*received, *current):
-        if not votes.has_passed(vote) and votes.count(vote).vote == "yes":
+        if not votes.has_passed(vote) and (tally := votes.count(vote)).vote == "yes":
+            resets = {name: count_cluster_resets(peer, name) for name in _list_clusters(tally)}
             with peer.home.transaction():
                 peer.home.votes.add_regional_result(vote.proposal, vote.slot)
+                peer.home.state.put(_RESETS_PREFIX + vote.proposal.id, json.dumps(resets))
     return bool(received or own)
+
+
+def _list_clusters(tally: ClusterTally) -> list[str]:
+    """Return the clusters, at any depth, whose yes votes a result rests on."""
+    parts = [part for part in tally.clusters if part.vote == "yes"]
+    return [tally.cluster, *(name for part in parts for name in _list_clusters(part))]
+
+
+def _reopen_after_resets(peer: Context) -> None:
+    """Forget the results that were counted before a reset, because a thief may have voted."""
+    state = peer.home.state
+    count_resets = cache(partial(count_cluster_resets, peer))
+    for proposal_id in sorted(state.list_suffixes(_RESETS_PREFIX)):
+        resets = json.loads(state.get_text(_RESETS_PREFIX + proposal_id) or "{}")
+        if any(count_resets(cluster) > count for cluster, count in resets.items()):
+            with peer.home.transaction():
+                peer.home.votes.delete_regional_result(proposal_id)
+                state.delete(_RESETS_PREFIX + proposal_id)
 
 
 def add_votes(peer: Context, summary: Summary) -> Summary:

@@ -16,6 +16,8 @@ import pytest
 from peer.delivery.summaries import fetch_summaries, list_advertised_topics, load_own_summary
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.stewards.halts import sign_halt
+from peer.stewards.reset import ResetPlan, sign_reset
+from peer.stewards.reset_evidence import Evidence
 from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
 from peer.views.clusters import ClusterStatus, build_cluster_report
 from peer.voting.electorate import get_electors
@@ -335,6 +337,38 @@ def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -
     region.sync()
     assert get_agreed_values(region.observer)["pace"].value == "slow"
     assert [status.value for status in list_proposals(region.lab.peers["ada"])] == ["slow"]
+
+
+@pytest.mark.parametrize("honest_voters", [(), MEMBERS])
+def test_reset_counts_a_result_again_without_the_thiefs_members(
+    region: Region, honest_voters: tuple[str, ...]
+) -> None:
+    """REGION-4."""
+    lab = region.lab
+    proposal_id = region.start_vote()
+    lab.signing.clock = lab.clock
+    theft_ms = lab.clock.wall_ms()
+    lab.signing.first_seen.record(lab.signing.archive, theft_ms - 1)
+    invented = [f"mallory{number}" for number in range(6)]
+    members = {name: {lab.add_peer(name).signer.key: "active"} for name in invented}
+    lab.signing.first_seen.record([lab.sign_roster(lab.members() | members)], theft_ms + 1)
+    region.sync()
+    cast_votes(lab, [*invented, *honest_voters], proposal_id)
+    cast_votes(region.plant, MEMBERS, proposal_id)
+    region.sync()
+    assert region.get_proposal().state == "agreed"
+
+    plan = ResetPlan(lab.signing, Evidence(lab.signing), {lab.steward.key}, theft_ms)
+    assert plan.changes
+    sign_reset(lab.signing, plan, (), new_signer=STRANGER)
+    for name in invented:
+        del lab.peers[name]
+    region.sync()
+    assert region.count_yes() == [len(honest_voters), 2]
+    assert bool(get_agreed_values(region.observer)) == bool(honest_voters)
+    for network in region.networks:
+        [status] = list_proposals(network.peers["ada"])
+        assert status.state == ("agreed" if honest_voters else "open")
 
 
 def test_bridge_cannot_lower_the_quorum_with_an_older_roster(region: Region) -> None:
