@@ -6,6 +6,7 @@
     loop         The main loop, which decides when to tick and applies backoff.
     due_ticks    The scheduled ticks that are due.
     watcher      Detection of new files, by change notifications or polling.
+    alerts       Detection of critical alerts in feeds.
 
 Only the daemon process touches the shared folder, so a process that hangs on a drive can always be
 killed. A change notification is only a hint; a directory listing decides. Nothing is written

@@ -2,7 +2,8 @@
 
 Only well-formed file names count, and only in the peer's inbox, in neighbours' outboxes that hold
 mail for it, and in `charter/` and `orders/`. Neighbours' heartbeats and feeds are excluded: every
-tick writes them, so peers would wake each other forever.
+tick writes them, so peers would wake each other forever. Only a critical alert in a feed counts;
+see `peer.daemon.alerts`.
 
 A change notification only triggers a directory listing. Notifications can be lost, so the folders
 are also listed periodically.
@@ -16,6 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 from peer.core.context import Context
+from peer.daemon.alerts import AlertScanner
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
 from soma_registry.batch import get_batching
@@ -50,6 +52,7 @@ class FolderScanner:
 
     def __init__(self, peer: Context) -> None:
         self._peer = peer
+        self._alerts = AlertScanner(peer)
         self._known: dict[str, set[str]] = {}
         self.folders: dict[str, NameFilter] = {}
         self.select_folders()
@@ -70,7 +73,7 @@ class FolderScanner:
                 )
 
     def has_new_files(self) -> bool:
-        """List the selected folders, and return whether a file appeared since the last call.
+        """Return whether a file in the selected folders, or a critical alert, is new.
 
         Raises:
             ShareError: The shared folder is unavailable or was replaced by another folder.
@@ -78,7 +81,10 @@ class FolderScanner:
         previous = self._known
         with get_batching(self._peer.share).snapshot(allow_cached=True):
             self._known = {folder: self._list_names(folder) for folder in self.folders}
-        return any(names - previous.get(folder, set()) for folder, names in self._known.items())
+            has_alert = self._alerts.flag_urgent_feeds()
+        return has_alert or any(
+            names - previous.get(folder, set()) for folder, names in self._known.items()
+        )
 
     def _list_names(self, folder: str) -> set[str]:
         is_valid_name = self.folders[folder]

@@ -42,6 +42,7 @@ MAX_PREFETCH_MS = 50
 # Larger pages gain nothing from prefetching, and use a lot of memory once parsed.
 MAX_PREFETCH_PAGE_BYTES = 16 * 1024
 PrefetchedPage = tuple[bytes, Page | None]  # A file's bytes, and its page if it was parsed.
+UNREAD_FEED_PREFIX = "feed:"  # Followed by an author whose feed the next tick must read.
 
 
 def receive_pages(
@@ -99,7 +100,7 @@ def _read_completed_page(
 def _read_feeds(peer: Context, authorization: Authorization, report: TickReport) -> None:
     """Read every feed that has new pages or could not be read completely last time."""
     state = peer.home.state
-    unread = state.list_suffixes("feed:")
+    unread = state.list_suffixes(UNREAD_FEED_PREFIX)
     for author in sorted({*peer.home.received.list_feeds_ahead(), *unread}):
         if authorization.find_member(peer.short_name(author)) is None or not peer.should_continue():
             continue
@@ -107,9 +108,9 @@ def _read_feeds(peer: Context, authorization: Authorization, report: TickReport)
         if complete == (author in unread):
             with peer.home.transaction(durable=False):
                 if complete:
-                    state.delete(f"feed:{author}")
+                    state.delete(UNREAD_FEED_PREFIX + author)
                 else:
-                    state.put(f"feed:{author}", 1)
+                    state.put(UNREAD_FEED_PREFIX + author, 1)
 
 
 def _read_departed_feeds(peer: Context, authorization: Authorization, report: TickReport) -> None:

@@ -28,6 +28,7 @@ from peer.mail.attachments import AttachmentSource
 from peer.simulation.faulty_share import Call, Fault, FaultyShare
 from peer.stewards.halts import sign_halt
 from soma_protocol import HOUR_MS
+from soma_protocol.messages import Alert
 from soma_registry import layout
 from soma_registry.memory import MemoryShare
 from tests.support import homes
@@ -131,6 +132,21 @@ def test_clock_set_back_a_day_delays_ticks_by_at_most_two_intervals(network: Net
     harness.actions[30 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-23 * HOUR_MS)
     ticks = [time_ms for reason, time_ms in harness.run_for(12 * HOUR_MS) if reason == "schedule"]
     assert max(b - a for a, b in pairwise(ticks)) <= 2 * HOUR_MS + 5_000
+
+
+def test_critical_alert_wakes_daemon_once_and_other_published_items_do_not(
+    network: Network,
+) -> None:
+    """RUN-3."""
+    set_local_time(network, "2026-11-21T07:00:00")
+    harness = LoopHarness(network)
+    warning = Alert(text='"severity":"critical"')
+    alert = Alert(text="the disk is full", severity="critical")
+    harness.actions[MINUTE_MS] = partial(network.send, "scout", "all", warning)
+    harness.actions[5 * MINUTE_MS] = partial(network.send, "scout", "all", alert)
+    [_, (reason, elapsed_ms)] = harness.run_for(20 * MINUTE_MS)
+    assert (reason, elapsed_ms // MINUTE_MS) == ("news", 5)
+    assert harness.events[-1]["report"]["received"] == 2
 
 
 def test_message_wakes_daemon_and_burst_is_batched_into_one_tick(network: Network) -> None:

@@ -1,0 +1,62 @@
+"""Notice critical alerts in the neighbours' feeds between ticks (RUN-3).
+
+Other published items must not wake a daemon, because ticks publish too. The scanner therefore reads
+each feed's next page by name, which costs one failed read per idle neighbour. A match is only a
+hint: the tick verifies the page.
+"""
+
+from __future__ import annotations
+
+from peer.core.context import Context
+from peer.delivery.receive import UNREAD_FEED_PREFIX
+from soma_protocol.errors import ShareError
+from soma_protocol.page import ALL
+from soma_registry import outbox
+from soma_registry.layout import PageName
+
+_MIN_INTERVAL_MS = 25_000  # Just below the interval of the daemon's slowest periodic scan.
+_INTERVAL_PER_NEIGHBOUR_MS = 1_000
+_MAX_PAGES_PER_FEED = 16  # In one scan.
+# Pages are canonical JSON, also inside a relay, and a text would have its quotes escaped.
+_CRITICAL_FIELD = b'"severity":"critical"'
+
+
+class AlertScanner:
+    """Detector of critical alerts in the feed pages that no tick has read yet."""
+
+    def __init__(self, peer: Context) -> None:
+        self._peer = peer
+        self._scanned_ms = peer.clock.monotonic_ms()
+        self._last_seqs: dict[tuple[str, str], int] = {}  # By author and epoch prefix.
+
+    def flag_urgent_feeds(self) -> bool:
+        """Have the next tick read each feed with a new critical alert; return whether any has one.
+
+        The feeds are scanned only if the interval has passed.
+        """
+        peer = self._peer
+        neighbours = peer.home.neighbours.all().values()
+        interval_ms = max(_MIN_INTERVAL_MS, _INTERVAL_PER_NEIGHBOUR_MS * len(neighbours))
+        if peer.clock.monotonic_ms() - self._scanned_ms < interval_ms:
+            return False
+        self._scanned_ms = peer.clock.monotonic_ms()
+        for author, epoch8, _, seq in peer.home.received.list_stream_positions(ALL):
+            stream = (peer.short_name(author), epoch8)
+            self._last_seqs[stream] = max(self._last_seqs.get(stream, 0), seq)
+        names = [other.name for other in neighbours if self._scan_feed(other.name, other.epoch[:8])]
+        for name in names:  # The author's heartbeat may not announce the page yet.
+            with peer.home.transaction(durable=False):
+                peer.home.state.put(UNREAD_FEED_PREFIX + peer.full_address(name), 1)
+        return bool(names)
+
+    def _scan_feed(self, name: str, epoch8: str) -> bool:
+        first_seq = self._last_seqs.get((name, epoch8), 0) + 1
+        for seq in range(first_seq, first_seq + _MAX_PAGES_PER_FEED):
+            try:
+                page = outbox.read_page(self._peer.share, None, PageName(name, epoch8, seq))
+            except ShareError:  # The page does not exist yet, or a tick will report the problem.
+                break
+            self._last_seqs[name, epoch8] = seq
+            if _CRITICAL_FIELD in page:
+                return True
+        return False
