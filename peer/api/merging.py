@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -19,10 +19,14 @@ if TYPE_CHECKING:
 class MergingApi(TasksApi):
     """`Peer` methods that review the code of tasks and merge it into the user's branch."""
 
-    def task_diff(self, id: str = "") -> TaskDiff:
+    def task_diff(self, id: str = "", *, is_review: bool = True) -> TaskDiff:
         """Return the change of one task, or without `id` all that `merge_tasks` would merge.
 
         Paths and patches are untrusted text; escape them before you display them.
+
+        Args:
+            id: The id of a task, or a prefix.
+            is_review: Make `merge_tasks` refuse these tasks if they change after this call.
 
         Raises:
             NotFoundError: The task is unknown, has no repository or has not started.
@@ -30,15 +34,18 @@ class MergingApi(TasksApi):
         from peer.tasks import diff, merge
 
         if id:
-            return diff.read_task_diff(self.context, self.home.tasks.get(id))
+            return diff.read_task_diff(self.context, self.home.tasks.get(id), is_review=is_review)
         self.refresh_merges()
-        return diff.read_unmerged_diff(self.context, merge.select_tasks(self.context, ())[0])
+        tasks, _ = merge.select_tasks(self.context, ())
+        return diff.read_unmerged_diff(self.context, tasks, is_review=is_review)
 
     def merge_tasks(
         self,
         ids: Sequence[str] = (),
         *,
         pull_request: bool = False,
+        recheck: bool = True,
+        reviewed: Mapping[str, Sequence[str]] | None = None,
         log: Callable[[str], None] = lambda line: None,
     ) -> MergeOutcome:
         """Replay done tasks onto the user's branch, as commits of the user, after checking them.
@@ -47,15 +54,26 @@ class MergingApi(TasksApi):
             ids: The ids of tasks, or prefixes. Their predecessors are merged too. By default, all
                 done tasks are merged.
             pull_request: Push the commits and open a pull request with `gh` instead.
+            recheck: Repeat the checks that another coordinator reports as passed.
+            reviewed: The commits that the user has reviewed, by the id of every task to merge.
+                By default, the latest `task_diff` of each task applies.
             log: Receives progress messages.
 
         Raises:
-            SomaError: A task conflicts, fails a check or would overwrite a file. Nothing changed.
+            SomaError: A task conflicts, fails a check, would overwrite a file or has changed since
+                its review. Nothing was merged.
             UsageError: A task is not done, or its repository is unusable.
         """
         from peer.tasks.merge import merge_tasks
 
-        outcome = merge_tasks(self.context, ids, pull_request=pull_request, log=log)
+        outcome = merge_tasks(
+            self.context,
+            ids,
+            pull_request=pull_request,
+            recheck=recheck,
+            reviewed=reviewed,
+            log=log,
+        )
         self._start_worker_for_all(())
         return outcome
 

@@ -382,6 +382,8 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
         yield f"merged {count} into {sanitize_line(' and '.join(outcome.branches))}"
     else:
         yield "nothing to merge"
+    for name in outcome.checked_by:
+        yield f"{sanitize_line(name)} reports that the checks passed; they were not repeated here"
     for task_id in outcome.skipped:
         yield f"{task_id[:ID_CHARS]} was left out, because a task that it depends on is not done"
 

@@ -148,7 +148,7 @@ def plan_triggers(fields: tuple[CronFields, ...]) -> list[tuple[Repetition, Cron
         [
             Repetition(hour * 60 + run.first_minute, run.step_minutes, run.times)
             for hour in group.hours
-            for run in _split_hour_into_runs(group)
+            for run in _split_into_runs(group.minutes)
         ]
         for group in fields
     ]
@@ -276,10 +276,6 @@ def _prefer_pythonw(program: str) -> str:
 def _count_day_rules(fields: CronFields) -> int:
     """Return the triggers needed per time: two if both the day and the weekday are restricted."""
     return 2 if fields.days is not None and fields.weekdays is not None else 1
-
-
-def _split_hour_into_runs(fields: CronFields) -> list[Repetition]:
-    return _split_into_runs(fields.minutes)
 
 
 def _split_into_runs(minutes: Sequence[int]) -> list[Repetition]:

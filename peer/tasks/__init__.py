@@ -5,7 +5,8 @@ can have several of these roles. This package makes the decisions, each in one d
 `peer.worker` runs the agents and the merge queue.
 
 - Submitter: `submit` and `plans` add tasks, `submissions` sends them, `commands` controls them and
-  `takeover` replaces their coordinator. `merge` replays the results onto the user's branch.
+  `takeover` replaces their coordinator. `merge` replays the results onto the user's branch,
+  and `user_review` limits it to those that the user has seen.
 - Coordinator: `dispatch` assigns tasks, `leases` expires assignments, `coordinator` applies events
   and `publish` sends the records. `integration` and `reviews` decide which results land.
 - Worker: `assignee` accepts assignments, and `workspace` and `setup` prepare an agent's checkout.

@@ -113,7 +113,7 @@ def _sum_own_budgets(peer: Context, tasks: Sequence[Task]) -> int | None:
     for task in tasks:
         # A review spends from the budget of the reviewed task.
         ancestry = store.list_ancestry(task)
-        limited = (each for each in ancestry if each.options.budget or each.options.plan_budget)
+        limited = (other for other in ancestry if other.options.budget or other.options.plan_budget)
         owner = next(limited, None)
         if owner is None:
             return None

@@ -15,7 +15,7 @@ import shutil
 from collections.abc import Collection, Iterable
 
 from peer.tasks import pack_size
-from peer.tasks.git import Git, GitError
+from peer.tasks.git import Git, GitError, infer_object_format
 from peer.tasks.mirror import StagingRepository
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
@@ -46,7 +46,7 @@ class Bundle:
     @property
     def object_format(self) -> str:
         """The name of the hash function."""
-        return "sha1" if len(self.heads[0]) == 40 else "sha256"
+        return infer_object_format(self.heads[0])
 
 
 def build_bundle(git: Git, heads: Collection[str], known: Collection[str]) -> Bundle:

@@ -14,7 +14,7 @@ from peer.core.context import Context
 from peer.platform.deletion import delete_tree, is_real_directory
 from peer.storage.merge_queues import MergeQueue
 from peer.tasks.expand import expand_checkout
-from peer.tasks.git import Git, join_paths
+from peer.tasks.git import Git, infer_object_format, join_paths
 from peer.tasks.git_rules import GitRules, install_rules
 from peer.tasks.mirror import Mirror
 from peer.tasks.snapshot import PLACEHOLDERS
@@ -137,7 +137,7 @@ def _create_git_directory(
         "--quiet",
         "--template=",
         f"--initial-branch={branch}",
-        f"--object-format={'sha1' if len(commit) == 40 else 'sha256'}",
+        f"--object-format={infer_object_format(commit)}",
         f"--separate-git-dir={checkout.git_directory}",
         checkout.directory,
     )

@@ -25,6 +25,7 @@ from peer.tasks import (
     queue,
     submissions,
     updates,
+    user_review,
 )
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.paths import get_task_dir
@@ -99,7 +100,9 @@ def stage_command(
     task = peer.home.tasks.get_by_row_id(task.row_id)
     if task.submitter:
         _apply_to_foreign_task(peer, task, action, text, sender)
-    elif not task.coordinator:
+        return
+    user_review.record_command(peer, task, action)
+    if not task.coordinator:
         apply_command(peer, task, action, text, data or {}, sender)
         if "queue" in (data or {}):  # The tasks continue from this commit if they move.
             peer.home.merge_queues.set_origin(wire.trusted(MergeQueueState, (data or {})["queue"]))
@@ -110,7 +113,7 @@ def stage_command(
         if action == "return":  # The coordinator's record keeps the outcome of a finished attempt.
             peer.home.tasks.record_verdict(task, "returned")
         if action == "merged":
-            integration.mark_merged(peer, task, data or {})
+            integration.mark_merged(peer, task)
         if "queue" in (data or {}):  # Later submissions and takeovers start from this commit.
             state = wire.trusted(MergeQueueState, (data or {})["queue"])
             path = peer.home.merge_queues.get(state.id).path
@@ -218,7 +221,7 @@ def apply_command(
     elif action == "cancel":
         queue.apply_cancellation(peer, task, text or "stopped")
     elif action == "merged":
-        integration.mark_merged(peer, task, data)
+        integration.mark_merged(peer, task)
     else:
         state = wire.validate(MergeQueueState, canonical.encode(data.get("queue", {})), "TEAM-70")
         if state.id != task.code.queue:

@@ -22,7 +22,8 @@ from peer.tasks.git import Git, GitError, split_paths
 from peer.tasks.merge_trees import merge_trees
 from peer.tasks.mirror import Mirror
 from peer.tasks.repositories import open_mirror
-from peer.tasks.unmerged import TaskCommit, UserBranch, read_commit
+from peer.tasks.unmerged import ReplayConflictError, TaskCommit, group_by_branch, read_commit
+from peer.tasks.user_review import list_shown_commits, record_diff
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import record, replace
 
@@ -31,6 +32,7 @@ _DIFF_COMMAND = (
     *("-c", "core.bigFileThreshold=1m"),  # Git treats larger files as binary.
     *("diff-tree", "-r", "--find-renames", "--no-ext-diff", "--no-textconv", "--no-color"),
 )
+_Range = tuple[str, str]  # A commit, and the commit or tree to compare with it.
 _STATUSES = {"A": "added", "D": "deleted", "R": "renamed"}
 _MODE_NAMES = {"100644": "file", "100755": "executable", "120000": "symbolic link"}
 _ABSENT_MODE = "000000"
@@ -102,8 +104,12 @@ def affects_check(path: str, check_command: str) -> bool:
     return bool(_AFFECTS_CHECK(path)) or path.rpartition("/")[2] in command_tokens
 
 
-def read_task_diff(peer: Context, task: Task, *, with_patches: bool = True) -> TaskDiff:
+def read_task_diff(
+    peer: Context, task: Task, *, with_patches: bool = True, is_review: bool = False
+) -> TaskDiff:
     """Return the change of a task: its landed commits, and any work that has not landed yet.
+
+    If `is_review` is true, a later merge accepts only this change.
 
     Raises:
         NotFoundError: The task has no repository or has not started.
@@ -116,31 +122,41 @@ def read_task_diff(peer: Context, task: Task, *, with_patches: bool = True) -> T
         )
     task = unpack_received(peer, task)
     code = task.code
-    hashes = [*code.landed, code.saved] if code.saved else code.landed
+    hashes = list_shown_commits(task)
     if not hashes and not task.attempt:
         raise NotFoundError(f"task {short_id} has no commits yet; try again after it has run")
     mirror = open_mirror(peer, peer.home.merge_queues.get(code.queue))
     commits = [read_commit(mirror, task, commit) for commit in hashes]
-    return _build_diff([task], commits, _read_files(peer, mirror, commits, with_patches))
+    files = _read_files(peer, mirror, commits, _list_ranges(peer, mirror, commits), with_patches)
+    if is_review:
+        record_diff(peer, [task], is_combined=False)
+    return _build_diff([task], commits, files)
 
 
 def read_unmerged_diff(
-    peer: Context, tasks: Sequence[Task], *, with_patches: bool = True
+    peer: Context, tasks: Sequence[Task], *, is_review: bool = False
 ) -> TaskDiff:
     """Return the combined change of those commits of some tasks that the user's branches lack.
+
+    Unless they conflict, this is exactly what merging them would change. If `is_review` is true, a
+    later merge accepts only this change.
 
     Raises:
         SomaError: A repository is unusable, or even the list of changed files is too large.
     """
     commits = []
     files = []
-    for queue_id in dict.fromkeys(task.code.queue for task in tasks if task.code.landed):
-        branch = UserBranch(peer, peer.home.merge_queues.get(queue_id))
-        missing = branch.list_missing_commits(
-            [task for task in tasks if task.code.queue == queue_id]
-        )
+    for group in group_by_branch(peer, [task for task in tasks if task.code.landed]):
+        branch = group[0][0]
+        missing = [step for view, members in group for step in view.list_missing_commits(members)]
+        try:
+            ranges = [(branch.head, last.commit) for last in branch.replay_commits(missing)[-1:]]
+        except ReplayConflictError:
+            ranges = _list_ranges(peer, branch.mirror, missing)
         commits += missing
-        files += _read_files(peer, branch.mirror, missing, with_patches)
+        files += _read_files(peer, branch.mirror, missing, ranges, with_patches=True)
+    if is_review:
+        record_diff(peer, tasks, is_combined=True)
     return _build_diff([commit.task for commit in commits], commits, files)
 
 
@@ -169,12 +185,12 @@ def _build_diff(
     )
 
 
-def _read_files(
-    peer: Context, mirror: Mirror, commits: Sequence[TaskCommit], with_patches: bool
-) -> list[FileDiff]:
-    """Return the files that some commits change, leaving out any other commit between them."""
+def _list_ranges(peer: Context, mirror: Mirror, commits: Sequence[TaskCommit]) -> list[_Range]:
+    """Combine the changes of some commits as far as possible, leaving out any between them."""
     if not commits:
         return []
+    if len(commits) > 1 and any(step.task.coordinator for step in commits):
+        return _list_untrusted_ranges(peer, mirror, commits)
     ranges = [(commits[0].parent, commits[0].commit)]
     for _, parent, commit in commits[1:]:
         base, tip = ranges[-1]
@@ -184,6 +200,41 @@ def _read_files(
             ranges.append((parent, commit))
         else:
             ranges[-1] = (base, mirror.git.create_commit(merged.tree, [tip], peer.address, "Diff"))
+    return ranges
+
+
+def _list_untrusted_ranges(
+    peer: Context, mirror: Mirror, commits: Sequence[TaskCommit]
+) -> list[_Range]:
+    """Combine another coordinator's commits only if they start from the user's files (MORN-5).
+
+    On a parent of that coordinator's choice, two changes can cancel out that would not do so on
+    the user's branch.
+    """
+    separate = [(step.parent, step.commit) for step in commits]
+    origin = peer.home.merge_queues.find_origin(commits[0].task.code.queue)
+    if origin is None or not mirror.git.resolve_commit(origin.root):
+        return separate
+    tip = origin.root
+    for parent, commit in separate:
+        paths = set(mirror.list_changed_files(parent, commit))
+        merged = merge_trees(mirror, parent, tip, commit)
+        if merged.conflicts or paths.intersection(mirror.list_changed_files(tip, parent)):
+            return separate
+        tip = merged.tree
+    return [(origin.root, tip)]
+
+
+def _read_files(
+    peer: Context,
+    mirror: Mirror,
+    commits: Sequence[TaskCommit],
+    ranges: Sequence[_Range],
+    with_patches: bool,
+) -> list[FileDiff]:
+    """Return the files that change in the ranges into which some commits were combined."""
+    if not ranges:
+        return []
     checks = {commit.task.options.check for commit in commits}
     checks.add(peer.home.merge_queues.get(commits[0].task.code.queue).state.config.check)
     return [

@@ -212,15 +212,10 @@ def rebase_queue(peer: Context, state: MergeQueueState) -> None:
                 peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
 
 
-def mark_merged(peer: Context, task: Task, data: dict[str, object]) -> None:
+def mark_merged(peer: Context, task: Task) -> None:
     """Record that the user's branch has a task's commits.
 
     Nothing changes if an agent has gone back to work on the task, because the user lacks that work.
-
-    Args:
-        peer: The local peer.
-        task: The task.
-        data: The untrusted data of the submitter's command `merged`, of which none is needed.
     """
     task = peer.home.tasks.get_by_row_id(task.row_id)
     is_rebuilding = task.code.is_withdrawn and (

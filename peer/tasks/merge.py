@@ -3,7 +3,7 @@
 `merge_tasks` works in three steps, of which only the last changes anything that the user sees:
 
 1. Replay each task's commits onto the user's branch in the mirror, where no hook, filter or merge
-   driver exists, and run the checks on the result.
+   driver exists, compare the result with what the user has reviewed, and run the checks on it.
 2. Create the same trees as commits of the user, with new messages.
 3. Fast-forward the branch, then tell the coordinators.
 
@@ -27,27 +27,31 @@ from peer.storage.merge_queues import MergeQueue
 from peer.storage.tasks import Task
 from peer.tasks import permissions
 from peer.tasks.artifacts import unpack_queue
-from peer.tasks.checks import CheckResult, run_checks
+from peer.tasks.checks import CheckBlockedError, CheckResult, run_checks
 from peer.tasks.commands import stage_command, submit_command
 from peer.tasks.dispatch import sync_tasks
 from peer.tasks.git_rules import read_rules
 from peer.tasks.integration import is_paused_by_baseline
-from peer.tasks.merge_trees import merge_trees
 from peer.tasks.mirror import StagingRepository, open_staging_repository
 from peer.tasks.pull_requests import open_pull_request
 from peer.tasks.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.tasks.repo_config import read_repository_config
 from peer.tasks.repositories import prepare_submission
+from peer.tasks.saved_work import TRAILER
 from peer.tasks.submissions import is_unaccepted
 from peer.tasks.unmerged import (
-    TRAILER,
+    BranchGroup,
+    ReplayConflictError,
     TaskCommit,
     UserBranch,
+    group_by_branch,
     list_unmerged_tasks,
     list_user_queues,
     parse_trailers,
+    read_commit,
 )
 from peer.tasks.user_repository import name_integration_branch
+from peer.tasks.user_review import ReviewedCommits, find_missing_review, load_reviewed_commits
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.records import record, replace
@@ -82,6 +86,7 @@ class MergeOutcome(JsonModel):
         pull_requests: The URLs of the pull requests that were opened instead.
         skipped: The IDs of the done tasks that were left out, because they depend on a task that
             is being worked on again.
+        checked_by: The other coordinators whose reports of passed checks were not verified here.
     """
 
     merged: tuple[str, ...]
@@ -89,6 +94,7 @@ class MergeOutcome(JsonModel):
     branches: tuple[str, ...]
     pull_requests: tuple[str, ...]
     skipped: tuple[str, ...]
+    checked_by: tuple[str, ...]
 
 
 class _Replay(NamedTuple):
@@ -96,10 +102,17 @@ class _Replay(NamedTuple):
 
     branch: UserBranch
     commits: list[TaskCommit]
+    checked_by: frozenset[str] = frozenset()
 
 
 def merge_tasks(
-    peer: Context, ids: Sequence[str], *, pull_request: bool = False, log: Log = lambda line: None
+    peer: Context,
+    ids: Sequence[str],
+    *,
+    pull_request: bool = False,
+    recheck: bool = True,
+    reviewed: ReviewedCommits | None = None,
+    log: Log = lambda line: None,
 ) -> MergeOutcome:
     """Replay done tasks onto the branches from which they were submitted.
 
@@ -107,10 +120,13 @@ def merge_tasks(
         peer: The local peer.
         ids: Task IDs or prefixes, to which the predecessors are added. Empty selects all tasks.
         pull_request: Whether to push the commits and open a pull request instead.
+        recheck: Whether to repeat the checks of other coordinators, if this machine can run them.
+        reviewed: The commits that the caller has shown of every task to merge. By default, the
+            records of `user_review` apply.
         log: Receives progress messages.
 
     Raises:
-        MergeError: A task conflicts, fails a check or would overwrite a file.
+        MergeError: A task conflicts, fails a check, would overwrite a file or needs a review.
         UsageError: A task is not ready, or its repository is unusable.
         HumanNeededError: The caller is a task's agent, or the checks cannot run on this machine.
     """
@@ -119,13 +135,21 @@ def merge_tasks(
     with lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge")):
         refresh_queues(peer)
         tasks, skipped = select_tasks(peer, ids)
-        groups = _group_by_branch(peer, [task for task in tasks if task.code.landed])
+        landed = [task for task in tasks if task.code.landed]
+        if reviewed is None:
+            if problem := find_missing_review(peer, landed, is_all=not ids):
+                raise _build_review_error(problem)
+            reviewed = load_reviewed_commits(peer)
+        elif reviewed.keys() != {task.id for task in landed}:
+            raise _build_review_error("the tasks have changed since you reviewed them")
         replays = [
-            replay for group in groups if (replay := _replay_tasks(peer, group, log)).commits
+            replay
+            for group in group_by_branch(peer, landed)
+            if (replay := _replay_tasks(peer, group, reviewed, log, recheck=recheck)).commits
         ]
         heads = [_create_user_commits(replay) for replay in replays]
         urls = []
-        for (branch, commits), head in zip(replays, heads, strict=True):
+        for (branch, commits, _), head in zip(replays, heads, strict=True):
             if pull_request:
                 urls.append(open_pull_request(branch, head, commits[-1].task.id))
             else:
@@ -135,13 +159,15 @@ def merge_tasks(
             with suppress(SomaError):  # The merge is in effect, and the next refresh records it.
                 _record_merged(peer, queue, [task for task in tasks if task.code.queue == queue_id])
             update_user_branch(peer, queue)
-    branches = [f"{branch.name} in {branch.repository.path}" for branch, _ in replays]
+    branches = [f"{branch.name} in {branch.repository.path}" for branch, _, _ in replays]
+    coordinators = {address for replay in replays for address in replay.checked_by}
     return MergeOutcome(
-        merged=tuple(dict.fromkeys(step.task.id for _, steps in replays for step in steps)),
+        merged=tuple(dict.fromkeys(step.task.id for replay in replays for step in replay.commits)),
         commit=heads[-1] if heads else None,
         branches=() if pull_request else tuple(branches),
         pull_requests=tuple(urls),
         skipped=tuple(task.id for task in skipped),
+        checked_by=tuple(sorted(map(peer.short_name, coordinators))),
     )
 
 
@@ -204,43 +230,58 @@ def _list_unmerged_predecessors(peer: Context, task: Task) -> list[Task]:
     return [other for other in visited.values() if other.code.queue and not other.is_merged]
 
 
-def _group_by_branch(
-    peer: Context, tasks: Sequence[Task]
-) -> list[list[tuple[UserBranch, list[Task]]]]:
-    """Group tasks by merge queue, and the queues of several coordinators by the user's branch."""
-    groups: dict[tuple[str, str], list[tuple[UserBranch, list[Task]]]] = {}
-    for queue_id in dict.fromkeys(task.code.queue for task in tasks):
-        queue = peer.home.merge_queues.get(queue_id)
-        members = [task for task in tasks if task.code.queue == queue_id]
-        key = (queue.state.repository, queue.state.target)
-        groups.setdefault(key, []).append((UserBranch(peer, queue), members))
-    return list(groups.values())
-
-
 def _replay_tasks(
-    peer: Context, group: Sequence[tuple[UserBranch, list[Task]]], log: Log
+    peer: Context, group: BranchGroup, reviewed: ReviewedCommits, log: Log, *, recheck: bool
 ) -> _Replay:
     """Apply the missing commits of some tasks to the user's commit, and check the result."""
     branch = group[0][0]
-    git = branch.mirror.git
     originals = [step for view, tasks in group for step in view.list_missing_commits(tasks)]
-    branch.copy_head_to_mirror()
-    tip = branch.head
-    commits = []
-    for task, parent, commit in originals:
-        merged = merge_trees(branch.mirror, parent, tip, commit, attributes_from=branch.head)
-        if merged.conflicts:
-            raise MergeError(_describe_conflict(branch, task, merged.conflicts, len(group)))
-        if merged.tree != git.resolve_tree(tip):
-            replayed = git.create_commit(merged.tree, [tip], peer.address, "Replay a task")
-            commits.append(TaskCommit(task, tip, replayed))
-            tip = replayed
-    replay = _Replay(branch, commits)
-    if commits:
-        branch.repository.require_identity()  # The checks can take minutes.
-        _check_paths(peer, replay)
-        _check_results(peer, replay, originals, log)
-    return replay
+    try:
+        commits = branch.replay_commits(originals)
+    except ReplayConflictError as error:
+        raise MergeError(_describe_conflict(branch, error.task, error.paths, len(group))) from error
+    if not commits:
+        return _Replay(branch, commits)
+    branch.repository.require_identity()  # The checks can take minutes.
+    _check_reviewed(branch, commits[-1].commit, originals, reviewed)
+    _check_paths(peer, branch, commits)
+    if recheck:
+        checked_here = [step for step in originals if not step.task.coordinator]
+        with suppress(CheckBlockedError):
+            _check_results(peer, branch, commits, checked_here, log)
+            return _Replay(branch, commits)
+    return _Replay(branch, commits, _check_results(peer, branch, commits, originals, log))
+
+
+def _check_reviewed(
+    branch: UserBranch, tip: str, originals: Sequence[TaskCommit], reviewed: ReviewedCommits
+) -> None:
+    """Raise MergeError unless the commits that the user has reviewed would give the same files."""
+    tasks = list(dict.fromkeys(step.task for step in originals))
+    changed = [
+        task for task in tasks if tuple(reviewed.get(task.id, task.code.landed)) != task.code.landed
+    ]
+    if not changed:
+        return
+    with suppress(SomaError):  # A conflict or a missing commit counts as a difference.
+        expected: list[TaskCommit] = []
+        for step in originals:
+            task = step.task
+            if task not in changed:
+                expected.append(step)
+            elif all(earlier.task != task for earlier in expected):
+                expected += [read_commit(branch.mirror, task, name) for name in reviewed[task.id]]
+        replayed = branch.replay_commits(expected)
+        if replayed and not branch.mirror.list_changed_files(replayed[-1].commit, tip):
+            return
+    names = " or ".join(task.id[:8] for task in changed)
+    raise _build_review_error(f"task {names} has changed since you reviewed it")
+
+
+def _build_review_error(problem: str) -> MergeError:
+    return MergeError(
+        f"{problem}, so nothing was merged; review the changes with `peer task diff`, then merge"
+    )
 
 
 def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], queues: int) -> str:
@@ -256,9 +297,8 @@ def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], que
     )
 
 
-def _check_paths(peer: Context, replay: _Replay) -> None:
+def _check_paths(peer: Context, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
     """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
-    branch, commits = replay
     changed = branch.mirror.list_changed_files(branch.head, commits[-1].commit)
     endangered = branch.repository.list_endangered_paths(
         changed, is_checked_out=branch.worktree is not None
@@ -294,27 +334,37 @@ def _open_staging(peer: Context, branch: UserBranch) -> Iterator[StagingReposito
 
 
 def _check_results(
-    peer: Context, replay: _Replay, originals: Sequence[TaskCommit], log: Log
-) -> None:
+    peer: Context,
+    branch: UserBranch,
+    commits: Sequence[TaskCommit],
+    checked: Sequence[TaskCommit],
+    log: Log,
+) -> frozenset[str]:
     """Run the repository's check on the last commit, and each task's own check on that task's.
 
     A check that several tasks share runs once, for the last of them. A tree that has passed the
-    same commands in a merge queue, as one of the `originals`, is not checked again.
+    same commands in a merge queue, as one of the `checked` commits, is not checked again.
+
+    Returns:
+        The addresses of the other coordinators whose reports have replaced a check.
 
     Raises:
         MergeError: A check failed.
+        CheckBlockedError: A check cannot run on this machine.
     """
-    branch, commits = replay
+    git = branch.mirror.git
     config = read_repository_config(branch.repository.git, branch.head)
     queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
     included = list({step.task.id: step.task for step in commits}.values())
-    passes = set()
-    for task, _, commit in originals:
-        former = peer.home.merge_queues.get(task.code.queue).state.config
+    passes: dict[tuple[str, str], str] = {}  # The coordinator, by tree and task's check.
+    for task, _, commit in checked:
+        state = peer.home.merge_queues.get(task.code.queue).state
+        # A replica has the user's latest commands, which its coordinator may not have run.
+        former = read_repository_config(git, state.root) if task.coordinator else state.config
         if (former.setup, former.check) == (config.setup, config.check):
-            tree = branch.mirror.git.resolve_tree(commit)
-            passes |= {(tree, ""), (tree, task.options.check)}
-
+            tree = git.resolve_tree(commit)
+            passes[tree, ""] = passes[tree, task.options.check] = task.coordinator
+    coordinators = set[str | None]()
     results: dict[tuple[str, Task | None], CheckResult] = {}
 
     def check(commit: str, task: Task | None = None) -> CheckResult:
@@ -324,7 +374,9 @@ def _check_results(
         return results[commit, task]
 
     def has_passed(commit: str, task_check: str = "") -> bool:
-        return (branch.mirror.git.resolve_tree(commit), task_check) in passes
+        coordinator = passes.get((git.resolve_tree(commit), task_check))
+        coordinators.add(coordinator)
+        return coordinator is not None
 
     last = commits[-1].commit
     if config.check and not has_passed(last) and check(last).status:
@@ -335,27 +387,33 @@ def _check_results(
     for command, (task, _, commit) in {step.task.options.check: step for step in commits}.items():
         if command and not has_passed(commit, command) and check(commit, task).status:
             raise _build_check_error(branch, task, check(commit, task))
+    return frozenset(filter(None, coordinators))
 
 
 def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResult) -> MergeError:
     step = "setup" if result.is_setup else "check"
     if task is None:
-        error = MergeError(
+        message = (
             f"the {step} fails on {branch.name} even without the tasks, so nothing was merged; "
             "commit a fix, then merge again or run `peer task rebase`"
         )
     else:
-        error = MergeError(
+        is_behind = branch.head != branch.queue.state.root
+        remedy = "rebase" if is_behind else f"return {task.id[:8]} REASON"
+        message = (
             f"the {step} fails with task {task.id[:8]} on top of {branch.name}, so nothing was "
-            "merged; to have its agent fix that, run `peer task rebase`"
+            f"merged; to have its agent fix that, run `peer task {remedy}`"
         )
+    if (task or branch.queue).coordinator:
+        message += ". If it cannot pass on this machine, use `peer task merge --no-recheck`"
+    error = MergeError(message)
     error.check_output = result.output
     return error
 
 
 def _create_user_commits(replay: _Replay) -> str:
     """Recreate replayed commits in the user's repository, on no branch, and return the last."""
-    branch, commits = replay
+    branch, commits, _ = replay
     branch.repository.git.fetch(branch.mirror.path, commits[-1].commit)
     changes = [(f"{commit}^{{tree}}", _write_message(task)) for task, _, commit in commits]
     return branch.repository.create_user_commits(branch.head, changes)
@@ -469,7 +527,7 @@ def _is_integration_commit(branch: UserBranch, commit: str) -> bool:
 
 
 def _check_trailers(peer: Context, branch: UserBranch, queue: MergeQueue) -> None:
-    """Raise SomaError if merging a queue's tip by hand would mark the wrong tasks as merged."""
+    """Raise SomaError if merging a queue's tip by hand would not merge exactly its tasks."""
     if not branch.repository.git.resolve_commit(queue.state.root):
         raise SomaError("the integration branch does not start at a commit of the user")
     tasks = list_unmerged_tasks(peer, queue)
@@ -477,13 +535,15 @@ def _check_trailers(peer: Context, branch: UserBranch, queue: MergeQueue) -> Non
         task.id for other in list_user_queues(peer) for task in list_unmerged_tasks(peer, other)
     }
     owners = {commit: [task.id] for task in tasks for commit in task.code.landed}
+    members = peer.home.tasks.list_by_queue(queue.id)
+    landed = {commit for task in members for commit in task.code.landed}
     revisions = f"{queue.state.root}..{queue.state.tip}"
     listing = branch.mirror.git.run("log", "-z", "--format=%H%n%B", revisions, "--")
-    for entry in listing.split("\0"):
+    for entry in filter(None, listing.split("\0")):
         commit, _, message = entry.partition("\n")
         claimed = [task_id for task_id in parse_trailers(message) if task_id in unmerged_ids]
-        if claimed != owners.get(commit, []):
-            raise SomaError(f"commit {commit[:12]} names another task than its record does")
+        if commit not in landed or claimed != owners.get(commit, []):
+            raise SomaError(f"commit {commit[:12]} does not match the records of the tasks")
 
 
 def rebase_queues(peer: Context, task_id: str = "") -> list[Task]:

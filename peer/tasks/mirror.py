@@ -5,8 +5,8 @@ because the database says which commit is the tip. Its refs `refs/kept/OWNER/HAS
 commits of a task or a merge queue from garbage collection.
 
 Untrusted objects never go directly into a mirror. They are unpacked and checked in a temporary
-*staging repository*, and only accepted commits are fetched. For a local snapshot, that repository
-borrows the mirror's objects; for another peer's bundle, it never does.
+*staging repository*, and only accepted commits are fetched. That repository borrows the mirror's
+objects, so `bundles` checks which of them another peer's commits use.
 
 Every change of refs holds the mirror's lock. Reads need none, because a mirror is deleted only when
 no merge queue uses it.
@@ -176,7 +176,7 @@ class StagingRepository:
 
 @contextmanager
 def open_staging_repository(
-    task_folder: str, object_format: str, rules: GitRules, mirror: Mirror | None
+    task_folder: str, object_format: str, rules: GitRules, mirror: Mirror
 ) -> Iterator[StagingRepository]:
     """Create a temporary git repository for checking untrusted commits; delete it afterwards.
 
@@ -184,16 +184,15 @@ def open_staging_repository(
         task_folder: The folder of the task, whose lock the caller holds.
         object_format: The hash function of the objects.
         rules: The excludes and attributes that apply in the staging repository.
-        mirror: The mirror whose objects the new ones may refer to, if any.
+        mirror: The mirror whose objects the new ones may refer to.
     """
     path = os.path.join(task_folder, _STAGING_REPOSITORY)
     try:
         _create_bare_repository(path, object_format)
         install_rules(rules, path)
-        if mirror is not None:
-            borrow_objects(os.path.join(path, "objects"), mirror)
-            with suppress(FileNotFoundError):
-                shutil.copy(os.path.join(mirror.path, "shallow"), path)
+        borrow_objects(os.path.join(path, "objects"), mirror)
+        with suppress(FileNotFoundError):
+            shutil.copy(os.path.join(mirror.path, "shallow"), path)
         yield StagingRepository(path, Git.isolated(path, GIT_DIR=path))
     finally:
         delete_tree(path)

@@ -17,8 +17,8 @@ _MAX_ERROR_CHARS = 300
 def open_pull_request(branch: UserBranch, head: str, task_id: str) -> str:
     """Push new commits and open a pull request against the user's branch; return its URL.
 
-    The remote branch is named after its content. An existing one is reused and never overwritten,
-    so the command can be repeated after a failure.
+    The remote branch is named after its content. An existing one with that content is reused, so
+    the command can be repeated after a failure.
 
     Args:
         branch: The user's branch, which is not changed.
@@ -35,7 +35,13 @@ def open_pull_request(branch: UserBranch, head: str, task_id: str) -> str:
     git = branch.repository.open_as_user(GIT_ALLOW_PROTOCOL=_TRANSPORTS)
     remote = _choose_remote(branch)
     name = f"peer/{task_id[:8]}-{git.resolve_tree(head)[:8]}"
-    if not git.run("ls-remote", "--", remote, f"refs/heads/{name}"):
+    existing = git.run("ls-remote", "--", remote, f"refs/heads/{name}").split()[::2]
+    for commit in existing:  # Other peers can predict the name, and may be able to push.
+        if not git.resolve_commit(commit) or git.resolve_tree(commit) != git.resolve_tree(head):
+            raise SomaError(
+                f"{remote} already has a branch {name} with other commits; inspect and delete it"
+            )
+    if not existing:
         options = ("--quiet", "--no-follow-tags", "--recurse-submodules=no")
         git.run("push", *options, "--", remote, f"{head}:refs/heads/{name}")
     revisions = f"{branch.head}..{head}"

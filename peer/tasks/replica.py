@@ -34,6 +34,7 @@ from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
 
 _EARLY_TERMS_KEY_PREFIX = "terms:"  # Followed by a submitter: new terms of tasks not known here.
 _MAX_EARLY_TERMS = 500
+_MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
 
 
 def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
@@ -117,6 +118,8 @@ def _find_record_problem(
         return "its record is inconsistent"
     if problem := records.find_inconsistency(record, author):
         return problem
+    if record.code.landed and (task or record).options.review_of:
+        return "a review cannot have commits to merge"
     if task is not None:
         return _find_update_problem(peer, task, record, author)
     if record.submitter == peer.address:
@@ -145,6 +148,14 @@ def _find_update_problem(peer: Context, task: Task, record: TaskRecord, author: 
         is_requested = is_requested or task.options.on_submitter
         if is_newer and record.worker == peer.address and not is_requested:
             return f"it was not submitted to run on {peer.name}"
+        steps = (
+            record.attempt - task.attempt,
+            record.commands - task.commands,
+            record.failures - task.failed_attempts,
+            record.interruptions - task.interruptions,
+        )
+        if max(steps) > _MAX_COUNTER_STEP:
+            return "its counters are implausible"
         # A coordinator must not reach the user's other repositories.
         is_same = is_same and record.code.queue == task.code.queue
     return None if is_same and records.has_same_definition(task, record) else "it was altered"

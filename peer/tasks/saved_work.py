@@ -18,6 +18,7 @@ from peer.tasks.mirror import Mirror
 from soma_protocol.records import record
 from soma_protocol.task_records import MAX_LANDED_COMMITS
 
+TRAILER = "Peer-Task"  # In a commit message, it names the commit's task.
 MAX_LISTED_FILES = 500
 _MAX_SUBJECT_CHARS = 70
 
@@ -95,7 +96,7 @@ def has_task_commit(mirror: Mirror, task: Task, commit: str) -> bool:
 
 def format_commit_message(task: Task) -> str:
     """Return the message of a task's commit on the integration branch."""
-    subject = one_line(task.text, _MAX_SUBJECT_CHARS).replace("Peer-Task:", "Peer-Task")
+    subject = one_line(task.text, _MAX_SUBJECT_CHARS).replace(f"{TRAILER}:", TRAILER)
     return f"{subject}\n\n{_format_trailer(task)}"
 
 
@@ -131,7 +132,7 @@ def limit_file_list(paths: Sequence[str]) -> list[str]:
 
 
 def _format_trailer(task: Task) -> str:
-    return f"Peer-Task: {task.id}"
+    return f"{TRAILER}: {task.id}"
 
 
 def _list_task_commits(mirror: Mirror, task: Task, revisions: str) -> list[str]:

@@ -21,11 +21,10 @@ from peer.tasks.git import GitError
 from peer.tasks.merge_trees import merge_trees
 from peer.tasks.mirror import Mirror
 from peer.tasks.repositories import open_mirror
-from peer.tasks.saved_work import count_landings, has_merged_change
+from peer.tasks.saved_work import TRAILER, count_landings, has_merged_change
 from peer.tasks.user_repository import UserRepository
 from soma_protocol.errors import SomaError, UsageError
 
-TRAILER = "Peer-Task"
 # `git merge --squash` indents the messages that it combines.
 _TRAILER_LINE = re.compile(rf"^[ \t]*{TRAILER}: ([a-z2-7]{{26}})[ \t\r]*$", re.MULTILINE)
 
@@ -36,6 +35,15 @@ class TaskCommit(NamedTuple):
     task: Task
     parent: str
     commit: str
+
+
+class ReplayConflictError(SomaError):
+    """A commit of `task` cannot be applied to the user's branch because of the files in `paths`."""
+
+    def __init__(self, task: Task, paths: Sequence[str]) -> None:
+        super().__init__(f"task {task.id[:8]} conflicts with your branch; run `peer task rebase`")
+        self.task = task
+        self.paths = paths
 
 
 class UserBranch:
@@ -107,9 +115,11 @@ class UserBranch:
         """Return the landed commits of some tasks that the branch lacks, in the order of landing.
 
         Raises:
-            SomaError: A commit has not been received, or is not a single change.
+            SomaError: A commit has not been received or is invalid, or a task has just changed.
         """
-        tasks = [unpack_received(self._peer, task) for task in tasks]
+        for task in tasks:
+            if unpack_received(self._peer, task).code.landed != task.code.landed:
+                raise SomaError(f"task {task.id[:8]} has just changed; run the command again")
         merged_counts = self.count_merged_commits(tasks)
         owners = {
             commit: task for task in tasks for commit in task.code.landed[merged_counts[task.id] :]
@@ -123,7 +133,39 @@ class UserBranch:
         order = self.mirror.git.run(
             "rev-list", "--reverse", "--topo-order", "--stdin", stdin=revisions
         )
-        return [commits[commit] for commit in order.split() if commit in commits]
+        missing = [commits[commit] for commit in order.split() if commit in commits]
+        for task in tasks:  # A task's own diff follows the order in its record.
+            landed = task.code.landed
+            ordered = tuple(step.commit for step in missing if step.commit in landed)
+            if ordered != landed[len(landed) - len(ordered) :]:
+                raise _build_invalid_commit_error(task)
+        return missing
+
+    def replay_commits(self, originals: Sequence[TaskCommit]) -> list[TaskCommit]:
+        """Apply commits to `head` in the mirror, and return the new ones that change anything.
+
+        Raises:
+            ReplayConflictError: A commit conflicts, or another coordinator's commit would change a
+                file that its own diff does not show (MORN-5).
+        """
+        self.copy_head_to_mirror()
+        mirror = self.mirror
+        tip = self.head
+        commits = []
+        for task, parent, commit in originals:
+            merged = merge_trees(mirror, parent, tip, commit, attributes_from=self.head)
+            conflicts = set(merged.conflicts)
+            if task.coordinator and not conflicts:
+                # Git follows renames, including those in a parent that the user never sees.
+                conflicts = set(mirror.list_changed_files(tip, merged.tree))
+                conflicts -= set(mirror.list_changed_files(parent, commit))
+            if conflicts:
+                raise ReplayConflictError(task, sorted(conflicts))
+            if merged.tree != mirror.git.resolve_tree(tip):
+                replayed = mirror.git.create_commit(merged.tree, [tip], "peer", "Replay a task")
+                commits.append(TaskCommit(task, tip, replayed))
+                tip = replayed
+        return commits
 
     def find_conflicts(self, task: Task) -> list[str]:
         """Return the files in which a task's work conflicts with the user's newer commits."""
@@ -142,6 +184,20 @@ class UserBranch:
             for path in merge_trees(self.mirror, f"{commit}^", self.head, commit).conflicts
         }
         return [path for path in since_root if path in since_parent]
+
+
+BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, with their tasks.
+
+
+def group_by_branch(peer: Context, tasks: Sequence[Task]) -> list[BranchGroup]:
+    """Group tasks by merge queue, and the queues of several coordinators by the user's branch."""
+    groups: dict[tuple[str, str], BranchGroup] = {}
+    for queue_id in dict.fromkeys(task.code.queue for task in tasks):
+        queue = peer.home.merge_queues.get(queue_id)
+        members = [task for task in tasks if task.code.queue == queue_id]
+        key = (queue.state.repository, queue.state.target)
+        groups.setdefault(key, []).append((UserBranch(peer, queue), members))
+    return list(groups.values())
 
 
 def parse_trailers(message: str) -> list[str]:
@@ -163,10 +219,15 @@ def read_commit(mirror: Mirror, task: Task, commit: str) -> TaskCommit:
             f"the commits of task {short_id} have not arrived yet; run `peer tick` and try again"
         ) from error
     if len(parents) != 1:
-        raise SomaError(
-            f"task {short_id} has an invalid commit; discard it with `peer task cancel {short_id}`"
-        )
+        raise _build_invalid_commit_error(task)
     return TaskCommit(task, parents[0], commit)
+
+
+def _build_invalid_commit_error(task: Task) -> SomaError:
+    short_id = task.id[:8]
+    return SomaError(
+        f"task {short_id} has an invalid commit; discard it with `peer task cancel {short_id}`"
+    )
 
 
 def list_user_queues(peer: Context) -> list[MergeQueue]:

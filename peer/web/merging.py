@@ -4,7 +4,7 @@ A merge runs checks, which can take minutes, so it runs in a thread and the form
 Its progress and outcome are stored in the home, where each change makes open pages refresh. The
 server handles one form at a time, and refuses a second merge while one is running.
 
-A merge form names the commit of every task that it merges. It is refused if one has changed, so a
+A merge form names the commits of every task that it merges. It is refused if one has changed, so a
 stale page cannot merge code that it did not show.
 """
 
@@ -37,7 +37,7 @@ class MergeRun(NamedTuple):
     """The latest merge that was started in the dashboard.
 
     Attributes:
-        selection: The tasks and their commits, as `encode_selection` returns them.
+        selection: The tasks and their commits, as `select_mergeable_tasks` returns them.
         server_id: Identifies the process that ran it, with which an unfinished merge ends.
         started_ms: The Unix time of its start.
         state: `running`, `merged` or `failed`.
@@ -72,39 +72,42 @@ def _store_merge_run(peer: Peer, run: MergeRun) -> None:
 def is_being_merged(peer: Peer, task_id: str) -> bool:
     """Return whether the dashboard is merging the task with this full ID right now."""
     run = load_merge_run(peer)
-    return run is not None and run.state == "running" and task_id in _decode_task_ids(run.selection)
+    return (
+        run is not None and run.state == "running" and task_id in _decode_selection(run.selection)
+    )
 
 
-def list_mergeable_tasks(peer: Peer, ids: Sequence[str] = ()) -> list[Task]:
-    """Return the tasks whose commits `peer task merge` would merge, given the same IDs.
+def select_mergeable_tasks(peer: Peer, ids: Sequence[str] = ()) -> tuple[list[Task], str]:
+    """Return the tasks that `peer task merge` would merge, and the form value with their commits.
+
+    Call this before reading the diff, so that the form never names newer commits than it shows.
 
     Raises:
         UsageError: A task that `ids` names, or one of its predecessors, cannot be merged.
     """
-    tasks, _ = select_tasks(peer.context, ids)
-    return [summarize_task(peer.context, task) for task in tasks if task.code.landed]
+    tasks = [task for task in select_tasks(peer.context, ids)[0] if task.code.landed]
+    selection = " ".join(":".join([task.id, *task.code.landed]) for task in tasks)
+    return [summarize_task(peer.context, task) for task in tasks], selection
 
 
-def encode_selection(tasks: Sequence[Task]) -> str:
-    """Return the form value that names some tasks and their latest commits."""
-    return " ".join(f"{task.id}:{task.commit}" for task in tasks)
-
-
-def _decode_task_ids(selection: str) -> list[str]:
-    return [entry.partition(":")[0] for entry in selection.split()]
+def _decode_selection(selection: str) -> dict[str, list[str]]:
+    """Return the commits that a form names, by task ID."""
+    entries = (entry.split(":") for entry in selection.split())
+    return {task_id: commits for task_id, *commits in entries}
 
 
 def build_merge_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page with the latest merge, and the tasks that are ready with their change."""
     run = load_merge_run(peer)
     is_running = run is not None and run.state == "running"
+    if not is_running:
+        peer.refresh_merges()
+    tasks, selection = select_mergeable_tasks(peer)
     changes = None if is_running else review.build_changes(peer, "")
-    tasks = list_mergeable_tasks(peer)
-    selection = encode_selection(tasks)
     if run and run.state == "failed" and set(run.selection.split()).isdisjoint(selection.split()):
         run = None  # Its tasks have since been rebased, returned or merged.
     if run and is_running:
-        task_ids = _decode_task_ids(run.selection)
+        task_ids = _decode_selection(run.selection)
         tasks = [summarize_task(peer.context, peer.home.tasks.get(id)) for id in task_ids]
         title = f"Merging {format_count(len(tasks), 'task')}…"
     elif run and run.state == "failed":
@@ -129,8 +132,8 @@ def start_merge(peer: Peer, form: Form) -> FormResult:
     if previous is not None and previous.state == "running":
         raise UsageError("a merge is already running; follow it on the Tasks page")
     selection = form.get("selection", "")
-    task_ids = _decode_task_ids(selection)
-    if not task_ids or encode_selection(list_mergeable_tasks(peer, task_ids)) != selection:
+    task_ids = list(_decode_selection(selection))
+    if not task_ids or select_mergeable_tasks(peer, task_ids)[1] != selection:
         raise UsageError("the tasks have changed since the page was loaded; review them again")
     run = MergeRun(selection, _SERVER_ID, peer.context.clock.wall_ms())
     _store_merge_run(peer, run)
@@ -148,7 +151,8 @@ def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
 
         ended = run._replace(state="failed", message=_INTERRUPTED)
         try:
-            outcome = peer.merge_tasks(_decode_task_ids(run.selection), log=report_progress)
+            reviewed = _decode_selection(run.selection)
+            outcome = peer.merge_tasks(list(reviewed), reviewed=reviewed, log=report_progress)
             ended = run._replace(state="merged", message=_describe_outcome(outcome))
         except (OSError, SomaError) as error:
             output = error.check_output if isinstance(error, MergeError) else ""
@@ -161,7 +165,10 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
     if not outcome.merged:
         return "your branch already had these changes"
     count = format_count(len(outcome.merged), "task")
-    return f"merged {count} into {' and '.join(outcome.branches)}"
+    message = f"merged {count} into {' and '.join(outcome.branches)}"
+    if outcome.checked_by:
+        message += f", without repeating the checks of {' and '.join(outcome.checked_by)} here"
+    return message
 
 
 def rebase_tasks(peer: Peer, form: Form) -> FormResult:

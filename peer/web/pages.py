@@ -220,7 +220,7 @@ def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> li
         and not item.key.startswith("request:")
         and item.key not in listed_keys
     ]
-    if mergeable := merging.list_mergeable_tasks(peer):
+    if mergeable := merging.select_mergeable_tasks(peer)[0]:
         items.append({"kind": "merge", "record": mergeable})
     return items
 

@@ -54,7 +54,7 @@ def build_changes(peer: Peer, task_id: str) -> Row | None:
     If `task_id` is empty, the diff is that of all tasks that are ready to merge.
     """
     try:
-        diff = peer.task_diff(task_id)
+        diff = peer.task_diff(task_id, is_review=False)
     except NotFoundError:
         return None
     except SomaError as error:
@@ -168,7 +168,7 @@ def compose_feedback(peer: Peer, task_id: str, form: Form) -> str:
     )
     if not comments:
         return require_form_text(form)
-    diff = peer.task_diff(task_id)
+    diff = peer.task_diff(task_id, is_review=False)
     if form.get("commit") != (diff.commit or ""):
         raise UsageError("the task has changed since the page was loaded; review it again")
     paragraphs = [require_form_text(form) if form.get("text", "").strip() else "See the comments."]

@@ -139,12 +139,12 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
     values = {
         "task": task,
         "check": task.more["made"].get("check"),
+        "merge": _plan_merge(peer, task) if "merge" in buttons else None,
         "changes": review.build_changes(peer, task.id),
         "transcript": review.build_transcript(task),
         "log": read_log_tail(task.more["folder"], MAX_LOG_BYTES),
         "buttons": buttons,
         "is_being_merged": is_being_merged,
-        "merge": _plan_merge(peer, task) if "merge" in buttons else None,
     }
     return Page("task.html", "Tasks", filters.format_title(task.text or task.method), values)
 
@@ -163,12 +163,12 @@ def _list_buttons(peer: Peer, task: Task) -> tuple[str, ...]:
 def _plan_merge(peer: Peer, task: Task) -> Row:
     """Return the form value that merges a task and the `predecessors` in it, or an `error`."""
     try:
-        tasks = merging.list_mergeable_tasks(peer, [task.id])
+        tasks, selection = merging.select_mergeable_tasks(peer, [task.id])
     except UsageError as error:
         return {"error": str(error), "selection": "", "predecessors": []}
     return {
         "error": "",
-        "selection": merging.encode_selection(tasks),
+        "selection": selection,
         "predecessors": [other for other in tasks if other.id != task.id],
     }
 

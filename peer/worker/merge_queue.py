@@ -366,9 +366,11 @@ class _Step:
         """Run the check of a task without a repository in its working directory."""
         metadata = self._read_metadata()
         directory = locate_working_directory(self._peer, self.task)
-        if "by" in metadata and metadata.get("files"):
+        has_files = "by" in metadata and metadata.get("files")
+        if has_files or metadata.get("by", self._peer.address) != self._peer.address:
+            delete_tree(directory)  # The files of an earlier result must not make the check pass.
+        if has_files:
             # The check gets copies. In the result directory it could replace the files with links.
-            delete_tree(directory)
             folder = get_task_dir(self._peer, self.task.id)
             shutil.copytree(os.path.join(folder, RESULT_DIR), directory)
         elif not os.path.lexists(directory):

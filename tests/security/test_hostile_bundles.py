@@ -14,12 +14,15 @@ import pytest
 from peer.core.context import Context, open_peer
 from peer.mail.attachments import AttachmentSource
 from peer.storage.paths import select_identity
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import bundles, private_attachments
+from peer.tasks import bundles, private_attachments, queue, submit
 from peer.tasks.artifacts import CommitsMissingError, pack_artifacts, unpack_received
 from peer.tasks.git import Git
 from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.result_files import locate_working_directory
 from peer.tasks.transcript import read_transcript
+from peer.worker.merge_queue import run_merge_queues
 from soma_protocol.errors import RuleError, SomaError
 from soma_protocol.records import replace
 from tests.support import homes
@@ -389,3 +392,17 @@ def test_bundle_cannot_name_a_commit_in_its_first_part_alone(shop: RepositoryPee
     receive_attachments(shop.peer, task, "replica", parts)
     with pytest.raises(CommitsMissingError):
         unpack_received(shop.peer, task)
+
+
+def test_result_without_files_does_not_pass_with_the_files_of_an_earlier_one(
+    shop: RepositoryPeer,
+) -> None:
+    submit.add_task(shop.peer, "report", options=TaskOptions(engine="hand", check="test -e report"))
+    task = homes.claim_task(shop.peer, 0, shop.peer.clock.wall_ms())
+    assert task is not None
+    directory = Path(locate_working_directory(shop.peer, task))
+    directory.mkdir(parents=True)
+    (directory / "report").touch()
+    queue.finish_attempt(shop.peer, task, "done", '{"by":"scout@lab"}')
+    run_merge_queues(shop.peer)
+    assert homes.list_attempts(shop.peer, task)[-1].outcome == "check_failed"

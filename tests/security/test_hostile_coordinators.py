@@ -13,8 +13,10 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import (
     budgets,
+    commands,
     confinement,
     integration,
+    merge,
     permissions,
     records,
     repositories,
@@ -374,3 +376,30 @@ def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:
     assert homes.count_tasks(scout) == {"cancelled": 1, "failed": 999}
     deliver(outsider, "librarian", "scout", TaskEvent(task=ids[0], term=1, action="retry", seq=2))
     assert homes.count_tasks(scout) == {"open": 1, "waiting": 999}
+
+
+@pytest.mark.parametrize("counter", ["attempt", "commands"])
+def test_coordinator_cannot_use_up_a_tasks_counters(squad: Network, counter: str) -> None:
+    """TEAM-75: every later record or command would be invalid, whoever coordinates the task."""
+    core = squad.peers["core"]
+    task = submit_to_scout(squad)
+    send_record(squad, task, 1_000, state="waiting", **{counter: 2**40})
+    [task] = takeover.move_tasks(core, "scout", "librarian")
+    commands.submit_command(core, task, "tell", "hurry")
+    tick(squad, "librarian")
+    run_ready_tasks(squad.peers["librarian"])
+    tick(squad, "librarian")
+    tick(squad, "core")
+    task = homes.get_task(core, task.id)
+    assert (task.state, task.pending_action) == ("done", None)
+
+
+def test_review_cannot_bring_commits_to_merge(squad: Network) -> None:
+    """TEAM-74: the coordinator adds reviews itself, so the user has not asked for that work."""
+    core = squad.peers["core"]
+    task = submit_to_scout(squad, has_queue=True, reviewer="librarian")
+    options = SharedOptions(on=task.options.reviewer, review_of=task.id)
+    text = f"Review of {task.id[:8]}: {task.text}"
+    code = replace(task.code, landed=(COMMIT,))
+    send_record(squad, task, 1, id=TASK_ID, text=text, options=options, state="done", code=code)
+    assert not any(task.code.landed for task in merge.select_tasks(core, ())[0])

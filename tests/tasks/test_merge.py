@@ -22,6 +22,7 @@ from tests.support import homes
 from tests.support.cli_tasks import UNUSED_SLOT
 from tests.support.git_repositories import RepositoryPeer, run_git
 from tests.support.git_repositories import shop as plain_shop
+from tests.support.transfers import commit_in_clone
 
 __all__ = ["plain_shop"]
 
@@ -355,6 +356,22 @@ def test_pull_request_pushes_a_branch_and_can_be_repeated_after_gh_failed(
     assert call(shop, "task", "show", task.id)["merged"] is False
     run_git(shop.repo, "pull", "-q", "origin", name)
     assert call(shop, "task", "show", task.id)["merged"] is True
+
+
+def test_pull_request_does_not_use_a_planted_branch(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """MORN-5. Every peer that knows the result can compute the branch's name."""
+    task = land(shop, {"a": "1\n"})
+    merge.refresh_queues(shop.peer)
+    remote = commit_in_clone(shop.repo, "touch backdoor")
+    tree = run_git(shop.repo, "rev-parse", f"{BRANCH}:")
+    run_git(remote, "branch", f"peer/{task.id[:8]}-{tree[:8]}")
+    run_git(shop.repo, "remote", "add", "origin", str(remote))
+    gh = install_program(shop, "gh", "echo https://example.org/pull/1")
+    monkeypatch.setenv("PATH", f"{gh.parent}{os.pathsep}{os.environ['PATH']}")
+    with pytest.raises(SomaError):
+        merge.merge_tasks(shop.peer, (), pull_request=True)
 
 
 def test_diff_flags_a_file_that_a_task_restored(shop: RepositoryPeer) -> None:

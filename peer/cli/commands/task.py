@@ -92,18 +92,22 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
 )
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--pr", is_flag=True, help="Push a new branch and open a pull request with `gh`")
+@click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
 @common_options
-def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool) -> None:
+def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_recheck: bool) -> None:
     """Merge done tasks into your branch.
 
     Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
-    replayed with your identity and checked. After a conflict or a failed check, nothing is changed.
+    replayed with your identity and checked. Nothing is merged after a conflict or a failed check,
+    or if the tasks have changed since `peer task diff` showed them.
     """
     peer = invocation.open_peer()
     try:
         with Progress() as progress:
             prefixes = [prefix.lower() for prefix in ids]
-            outcome = peer.merge_tasks(prefixes, pull_request=pr, log=progress.update)
+            outcome = peer.merge_tasks(
+                prefixes, pull_request=pr, recheck=not no_recheck, log=progress.update
+            )
     except MergeError as error:
         for line in format_quoted_text(error.check_output) if error.check_output else ():
             click.echo(line, err=True)

@@ -8,6 +8,7 @@ from peer.core.context import Context
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.tasks import Task
 from soma_protocol.records import replace
+from soma_protocol.tasks import State
 
 
 def get_task_queue(peer: Context, task: Task) -> MergeQueue:
@@ -41,3 +42,10 @@ def store_replica(
 def count_received_attachments(peer: Context) -> int:
     """Return the number of received attachments that have not been released."""
     return int(peer.home.db.read("SELECT count(*) FROM attachment WHERE mine = 0")[0][0])
+
+
+def set_replica_state(peer: Context, task: Task, state: State) -> None:
+    """Give a replica the state of a record that confirms all of the user's commands."""
+    with peer.home.transaction():
+        peer.home.task_sync.update(task.row_id, pending="[]", attempt=1, worker="")
+        peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
