@@ -3,6 +3,7 @@
 Agent programs interpret some syntax in a prompt before the model sees it. Claude Code and Gemini
 CLI replace `@path` with the contents of that file, even inside a quotation, and they run a prompt
 that starts with `/` or `!` as a command. Codex replaces `$name` with the user's skill of that name.
+They also frame their own text with tags such as `<system-reminder>`, which models give authority.
 `quote_untrusted` is the only way for another peer's text to enter a prompt, so this is the only
 place that has to know such syntax.
 """
@@ -23,6 +24,11 @@ _SKILL_MENTION = re.compile(r"\$(?!\d+(?![\w\]:-]))(\w+|[:-])")
 _CONTROL_CHARACTER = re.compile(
     r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\U000e0000-\U000e01ef]"
 )
+# Other tags are left alone, because the text may be code. `<|name|>` delimits a model's turns.
+_FRAMING_TAG = (
+    r"(?i)<(?=\|\w+\|>|[\s/]*(?:system-reminder|hook_context|session_context|task-notification"
+    r"|user-prompt-submit-hook|function_results|environment_context|user_instructions)\b)"
+)
 
 
 def quote_untrusted(text: str) -> str:
@@ -30,8 +36,8 @@ def quote_untrusted(text: str) -> str:
 
     Every line gets the prefix `| `, so no line can start with a slash command or pose as a part of
     the surrounding prompt. Every `@` becomes `\@`. `$name` becomes `${name}`, which means the
-    same to a shell. Control characters become spaces. The caller should put `UNTRUSTED_NOTICE`, or
-    its own explanation, before the first quotation.
+    same to a shell. Control characters become spaces, and the `<` of a framing tag becomes `&lt;`.
+    The caller should put `UNTRUSTED_NOTICE`, or its own explanation, before the first quotation.
 
     Args:
         text: Text that another peer wrote or influenced.
@@ -42,4 +48,5 @@ def quote_untrusted(text: str) -> str:
     escaped = _UNESCAPED_MENTION.sub(r"\\@", text)
     escaped = _SKILL_MENTION.sub(r"${\1}", escaped)
     lines = escaped.splitlines() or [""]
-    return "\n".join(f"| {_CONTROL_CHARACTER.sub(' ', line)}" for line in lines)
+    quotation = "\n".join(f"| {_CONTROL_CHARACTER.sub(' ', line)}" for line in lines)
+    return re.sub(_FRAMING_TAG, "&lt;", quotation) if "<" in quotation else quotation

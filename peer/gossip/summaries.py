@@ -23,9 +23,10 @@ from peer.delivery.summaries import (
     select_reachable,
 )
 from peer.gossip.link import open_linked_identity
-from peer.gossip.summarize import build_summary, compute_input_stamp, may_export
+from peer.gossip.summarize import build_summary, compute_input_stamp
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import publish_remote_rosters
+from peer.knowledge.visibility import is_blocked_by_charter
 from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError, ShareError, UsageError
@@ -87,7 +88,11 @@ def _publish_bundle(peer: Context) -> None:
     last_stamp = state.get_text(_BUNDLE_STAMP_KEY) or ""
     with ExitStack() as stack:
         opened = [stack.enter_context(open_linked_identity(peer, cluster)) for cluster in linked]
-        remotes = [remote for remote in opened if remote and may_export(remote, "summary")]
+        remotes = [
+            remote
+            for remote in opened
+            if remote and not is_blocked_by_charter(remote, remote.address, "summary")
+        ]
         stamp = location + " ".join(
             f"{remote.home.state.epoch}/{remote.home.state.get_int(REVISION_KEY)}"
             for remote in remotes

@@ -17,8 +17,7 @@ from peer.delivery import spending
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.delivery.summaries import RENEWAL_TICKS, REVISION_KEY, ClusterDirectory, is_stale
 from peer.governance.authorization import get_authorization, parse_stored_body
-from peer.governance.goals import load_policy
-from peer.knowledge.visibility import filter_visible
+from peer.knowledge.visibility import filter_visible, is_blocked_by_charter
 from peer.storage import statistics
 from peer.storage.key_value import CONFIRMED_ORDERS_PREFIX
 from soma_protocol import DAY_MS, HOUR_MS, limits
@@ -41,23 +40,6 @@ from soma_protocol.summary import (
 _ALERT_CHARS = 200
 _MAX_SAMPLED_INSIGHTS = 2_000
 _EXTERNAL_READER = "reader@"  # This address is in no cluster.
-
-
-def may_export(peer: Context, kind: str, author: str | None = None) -> bool:
-    """Return whether the charters let a kind of content leave the cluster without approval.
-
-    Args:
-        peer: The local peer.
-        kind: An item kind, or `summary`.
-        author: The address of a member whose own charters must allow it too.
-    """
-    policies = [get_authorization(peer).policy]
-    if author is not None:
-        policies.append(load_policy(peer.home, peer.identity.network, author))
-    return all(
-        policy.has_network_charter and policy.evaluate("carry", kind).verdict in ("free", "notice")
-        for policy in policies
-    )
 
 
 def compute_input_stamp(peer: Context) -> str:
@@ -93,7 +75,7 @@ def build_summary(peer: Context, *, for_export: bool) -> Summary:
     quoted = [
         _quote_alert(peer, alert)
         for alert in alerts[: limits.summary_alerts_max]
-        if not for_export or may_export(peer, Alert.kind, alert.head.author)
+        if not (for_export and is_blocked_by_charter(peer, alert.head.author, Alert.kind))
     ]
     summary = Summary(
         network=peer.identity.network,

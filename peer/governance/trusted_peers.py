@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
-from peer.governance.muting import is_muted
+from peer.governance.muting import is_muted, list_muted
 from peer.storage import Home
 from soma_protocol import canonical
 from soma_protocol.governance.documents import STEWARD_ROLE, Member, Roster
@@ -54,6 +54,7 @@ class TrustCircle:
             f"{member.name}@{cluster}": member for member in (roster.members if roster else ())
         }
         local_member = self._members.get(address)
+        has_muted = bool(list_muted(home))
         self.others = frozenset(
             other
             for other, member in self._members.items()
@@ -61,7 +62,7 @@ class TrustCircle:
             and local_member is not None
             and member.active
             and _is_in_circle(local_member, member)
-            and not is_muted(home, other)
+            and not (has_muted and is_muted(home, other))
         )
 
     def trusts(self, address: str) -> bool:

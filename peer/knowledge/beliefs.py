@@ -32,6 +32,7 @@ from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
 
 CLAIM_KINDS = (Insight.kind, Answer.kind)
+ID_CHARS = 8  # The part of a claim's id that prompts and digests show.
 MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
 RECENT_DAYS = 7
 DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
@@ -107,8 +108,8 @@ class Beliefs:
 
         Args:
             nodes: The claims.
-            credible_only: Whether to ignore the opinions of untrusted and discredited peers, as
-                every decision about an agent's prompt must.
+            credible_only: Whether to ignore the opinions of untrusted and discredited peers and
+                of compromised keys, as every decision about an agent's prompt must.
         """
         claims = list(nodes)
         if not claims:
@@ -121,6 +122,7 @@ class Beliefs:
             opinion_ids.union(node.id for node in claims)
         )
         unknown_key_ids = self.home.knowledge.filter_signed_with_new_key(bridges_by_id)
+        keys = self.home.knowledge.get_signing_keys(opinion_ids) if credible_only else {}
         beliefs = {}
         for node in claims:
             edges = edges_by_id.get(node.id, [])
@@ -128,7 +130,8 @@ class Beliefs:
                 edges = [
                     edge
                     for edge in edges
-                    if edge.author == node.author or self.evidence.is_credible(edge.author)
+                    if edge.author == node.author
+                    or self.evidence.is_credible_signer(edge.author, keys.get(edge.id))
                 ]
             trust: Callable[[str], float] = self.get_trust
             if bridges_by_id:

@@ -14,7 +14,7 @@ from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel
 from peer.governance.muting import filter_unmuted
 from peer.knowledge import models
-from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, Beliefs
+from peer.knowledge.beliefs import ID_CHARS, MAX_NODES_PER_TOPIC, Beliefs
 from peer.knowledge.ranking import normalise_text
 from peer.storage.knowledge import KnowledgeEdge, KnowledgeNode
 from soma_protocol import DAY_MS
@@ -28,7 +28,6 @@ MAX_TOPICS = 20
 MAX_CONTRIBUTORS = 8
 MAX_SCANNED_ITEMS = 5_000  # The newest items of each author are scanned first.
 _WITHDRAWN_STATES = ("superseded", "retracted")
-ID_CHARS = 8
 
 
 @record
@@ -153,7 +152,7 @@ class Digest(JsonModel):
 def build_digest(beliefs: Beliefs, topics: Sequence[str] = (), since_day: int = 0) -> Digest:
     """Summarize the knowledge that arrived or changed since a given day.
 
-    The digest is for the peer's owner only, because it applies no visibility rules.
+    The digest is for the peer's owner only, because it includes direct messages.
 
     Args:
         beliefs: The home's knowledge.

@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Literal
 
 from peer.core.context import Context
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
-from peer.knowledge.beliefs import CLAIM_KINDS
+from peer.knowledge.beliefs import CLAIM_KINDS, ID_CHARS
 from peer.mail.send import Sent, send_items
 from peer.storage.knowledge import KnowledgeNode, OpinionRecord
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -51,11 +52,8 @@ def record_feedback(
     rated_ids = []
     for verdict, prefixes in reports:
         for prefix in split_ids(prefixes):
-            try:
-                send_feedback(peer, prefix, verdict, reason)
-            except SomaError:
-                continue
-            rated_ids.append(find_claim(peer, prefix).id)
+            with suppress(SomaError):
+                rated_ids += _rate_claims(peer, prefix, verdict, reason)
     return rated_ids
 
 
@@ -80,12 +78,28 @@ def send_feedback(peer: Context, prefix: str, verdict: Verdict, reason: str = ""
         UsageError: Feedback is disabled, the claim is the peer's own, or it is already rated.
         HumanNeededError: The peer is halted, or the charter forbids the opinion.
     """
+    return next(iter(_rate_claims(peer, prefix, verdict, reason).values()))
+
+
+def _rate_claims(peer: Context, prefix: str, verdict: Verdict, reason: str) -> dict[str, Sent]:
+    """Rate the claims that a prefix stands for, and return the results by id; raise if none is."""
     if peer.settings.memory.feedback == "no":
         raise UsageError(
             "feedback from agents is disabled; the user can enable it with `peer config set "
             "memory.feedback yes`"
         )
-    claim = find_claim(peer, prefix)
+    claims = _find_claims(peer, prefix) if verdict == "wrong" else [find_claim(peer, prefix)]
+    sent_by_id = {}
+    for claim in claims:
+        try:
+            sent_by_id[claim.id] = _rate_claim(peer, claim, verdict, reason)
+        except UsageError:
+            if claim is claims[-1] and not sent_by_id:
+                raise
+    return sent_by_id
+
+
+def _rate_claim(peer: Context, claim: KnowledgeNode, verdict: Verdict, reason: str) -> Sent:
     if claim.author == peer.address:
         raise UsageError(
             f"{claim.id[:8]} was written by this peer; if it is wrong, retract or supersede it"
@@ -123,18 +137,29 @@ def find_claim(peer: Context, prefix: str) -> KnowledgeNode:
     Raises:
         NotFoundError: No such claim matches, or several do.
     """
+    claim, *others = _find_claims(peer, prefix)
+    if others:
+        raise NotFoundError(f"{prefix} identifies several claims; give more characters of the id")
+    return claim
+
+
+def _find_claims(peer: Context, prefix: str) -> list[KnowledgeNode]:
+    """Return the claims with an id prefix. Only one that is shown in prompts may be ambiguous.
+
+    An author can make two ids agree in that many characters, which must not prevent a dispute.
+    """
     matches = peer.home.knowledge.find_by_prefix(prefix) if len(prefix) >= MIN_ID_CHARS else []
     claims = [
         node
         for node in matches
         if node.kind in CLAIM_KINDS and (node.is_public or node.kind == Answer.kind)
     ]
-    if len(claims) != 1:
+    if not claims or (len(claims) > 1 and len(prefix) < ID_CHARS):
         raise NotFoundError(
             f"{prefix[:60]!r} does not identify an insight or answer; use the id that was shown "
             "with it"
         )
-    return claims[0]
+    return claims
 
 
 def _list_own_opinions(peer: Context, claim_id: str) -> list[OpinionRecord]:

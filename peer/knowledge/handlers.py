@@ -53,10 +53,10 @@ def answer_question(received: Received, view: HandlerView) -> list[Effect]:
         return []
     is_direct = received.audience == view.address
     effects: list[Effect] = []
-    claim = view.find_answer(item.body)
     # To avoid duplicate answers to a broadcast, a peer that was not asked first quotes only its own
     # insight.
-    if claim and (is_direct or view.address in (*item.body.first, claim.authors[0])):
+    own_only = not is_direct and view.address not in item.body.first
+    if claim := view.find_answer(item.body, own_only=own_only):
         effects.append(Send(to=item.head.author, body=quote_insight(claim)))
     if is_direct and view.has_agent:
         effects.append(DelegateAnswer())
@@ -116,17 +116,16 @@ def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
     if item.head.auto or view.is_mailbox or received.audience != ALL:
         return []
     overlapping = [
-        own
+        (own.id, own.body.text)
         for own in view.list_announcements()
         if isinstance(own.body, Announcement) and has_overlap(own.body, item.body)
     ][:MAX_REPORTED_OVERLAPS]
     if not overlapping:
         return []
     lines = [
-        f"I am working on that, too: {' '.join(_get_text(own).split())[:300]}"
-        for own in overlapping
+        f"I am working on that, too: {' '.join(text.split())[:300]}" for _, text in overlapping
     ]
-    claims = tuple(own.id for own in overlapping)
+    claims = tuple(item_id for item_id, _ in overlapping)
     return [Send(to=item.head.author, body=Answer(text="\n".join(lines), claims=claims))]
 
 
@@ -143,7 +142,3 @@ def has_overlap(first: Announcement, second: Announcement) -> bool:
         >= MIN_OVERLAP_RATIO * min(len(first_keywords), len(second_keywords))
         and len(first_keywords & second_keywords) > 1
     )
-
-
-def _get_text(item: object) -> str:
-    return str(getattr(getattr(item, "body", None), "text", ""))

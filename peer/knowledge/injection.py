@@ -15,12 +15,12 @@ from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads
+from peer.knowledge.beliefs import ID_CHARS
 from peer.knowledge.relevance import RelevantInsight, Scope
 
 MAX_INSIGHTS = 3
 MAX_TOKENS = 400
 _BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
-_ID_CHARS = 8
 _MAX_REPOSITORY_CHARS = 60
 _HEADING = f"Your team's insights. {UNTRUSTED_NOTICE}"
 _CUT_MARK = "… (`recall` has the rest)"
@@ -109,7 +109,7 @@ def _list_entries(insight: RelevantInsight) -> Iterator[tuple[str, RelevantInsig
 def _describe_origin(insight: RelevantInsight) -> str:
     """Name an insight's id, author and bridge. Only forwarded insights need full addresses."""
     author = insight.authors[0] if insight.via else insight.authors[0].partition("@")[0]
-    origin = f"Insight {insight.id[:_ID_CHARS]} from {author}"
+    origin = f"Insight {insight.id[:ID_CHARS]} from {author}"
     if len(insight.authors) > 1:
         origin += f" and {len(insight.authors) - 1} more"
     return f"{origin} via {insight.via[0].partition('@')[0]}" if insight.via else origin

@@ -126,7 +126,8 @@ class Matcher:
 
     def match(self, texts: Sequence[str]) -> list[Match]:
         """Return the overlap of the query with each text."""
-        texts = [text[:MAX_INSIGHT_CHARS] for text in texts]
+        # A prompt omits leading whitespace, which could otherwise push text beyond the limit.
+        texts = [text.lstrip()[:MAX_INSIGHT_CHARS] for text in texts]
         splits = [_split_prose_and_lists(text) for text in texts]
         stems = stem_words(
             term for prose, lists in splits for run in (*prose, *lists) for term in _list_terms(run)

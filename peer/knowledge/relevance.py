@@ -342,7 +342,9 @@ def _select_usable(
     """Return one result for each current, visible and trustworthy text, best supported first."""
     in_scope = [node for node in nodes if scope.includes(_get_body(node))]
     visible = filter_visible(peer, readers, filter_unmuted(peer.home, in_scope))
-    trustworthy = filter_trustworthy(peer, visible) if visible else []
+    trustworthy = filter_trustworthy(peer, visible)
+    if len(trustworthy) < len(visible):
+        trustworthy = _drop_disputed_texts(peer, trustworthy, visible)
     view = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     beliefs = view.compute_beliefs(trustworthy, credible_only=True)
     current = [node for node in trustworthy if beliefs[node.id].state == "current"]
@@ -364,6 +366,22 @@ def _select_usable(
             squad=_get_body(copies[0]).squad,
         )
         for copies in copies_by_text.values()
+    ]
+
+
+def _drop_disputed_texts(
+    peer: Context, nodes: Sequence[KnowledgeNode], candidates: Sequence[KnowledgeNode]
+) -> list[KnowledgeNode]:
+    """Remove the unrated copies of the candidates that the local peer disputes."""
+    opinions = peer.home.knowledge.list_opinions_on([node.id for node in candidates])
+    is_endorsed = {
+        opinion.target: opinion.is_positive
+        for opinion in opinions
+        if opinion.witness == peer.address
+    }
+    texts = {normalise_text(node.text) for node in candidates if is_endorsed.get(node.id) is False}
+    return [
+        node for node in nodes if is_endorsed.get(node.id) or normalise_text(node.text) not in texts
     ]
 
 

@@ -4,7 +4,8 @@
 
 1. A trusted peer wrote the claim, or the person behind a trusted peer endorsed it. An agent's
    feedback never qualifies a claim, so an agent cannot be talked into granting trust. A lesson
-   counts as written by its author and by each of its contributors (LESSON-4).
+   counts as written by its author and by each of its contributors, of which none may be
+   discredited (LESSON-4).
 2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
    compromised. The author is not muted.
 3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
@@ -57,7 +58,7 @@ def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[Kn
         if peer.address in opinions and not opinions[peer.address].is_positive:
             return False
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
-        is_author_trusted = all(map(circle.trusts, list_writers(claim)))
+        is_author_trusted = all(map(scorer.is_credible, list_writers(claim)))
         if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
             return False
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:

@@ -158,7 +158,7 @@ def is_blocked_by_charter(peer: Context, author: str, kind: str) -> bool:
     The verdict `approve` blocks an item too, because no steward is asked about stored items.
     """
     policies = [get_authorization(peer).policy]
-    if not is_external(peer, author):
+    if author != peer.address and not is_external(peer, author):
         policies.append(load_policy(peer.home, peer.identity.network, author))
     return any(
         not policy.has_network_charter

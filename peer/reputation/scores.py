@@ -101,6 +101,10 @@ class ReputationScorer:
         """Return whether a peer is trusted and not discredited."""
         return self.circle.trusts(address) and not self.is_discredited(address)
 
+    def is_credible_signer(self, address: str, key: str | None) -> bool:
+        """Return whether a peer is credible, and an item signed with a key is really its own."""
+        return self.is_credible(address) and self.circle.is_valid_signer(address, key)
+
     def list_credible_others(self) -> list[str]:
         """Return the full addresses of the other peers that are trusted and not discredited."""
         ledger = self._get_ledger()

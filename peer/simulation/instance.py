@@ -21,7 +21,6 @@ from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_posix
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import DriveView
-from peer.simulation.faulty_share import Killed
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord, read_plain_item
 from peer.simulation.rng import SeededRng
@@ -405,6 +404,3 @@ class Instance:
             self.power_cut_scheduled or (self.power_cut_armed and self.running_processes)
         ):
             self.durable_state = self.create_backup(0)
-
-
-__all__ = ["Backup", "Instance", "Killed", "ObservedSigner", "StepAction"]

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from peer.simulation.drive import StepHook
 from peer.storage import Home
 from peer.storage.database import MAX_CACHED_STATEMENTS, Database
 
@@ -48,15 +49,12 @@ class VirtualClock:
         self.boots += 1
 
 
-# Called around each commit with ("commit" or "committed", "", "", b"").
-StepHook = Callable[[str, str, str, bytes], None]
-
-
 class ObservedDatabase(Database):
     """An in-memory `Database` that reports commits and rollbacks to callbacks.
 
     Attributes:
-        step: Called just before and just after each commit; it may kill the process.
+        step: Called with "commit" before each commit and with "committed" after it. It may kill
+            the process.
         on_commit: Called after a commit with whether it was durable.
         on_rollback: Called when a transaction is rolled back.
         get_savepoint_mark: Called when a savepoint starts, to obtain a position.

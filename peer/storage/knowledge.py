@@ -303,8 +303,10 @@ class KnowledgeStore:
         return 0 if row is None else int(row[0])
 
     def find_by_prefix(self, prefix: str) -> list[KnowledgeNode]:
-        """Return up to three nodes whose item id starts with a prefix."""
-        return self._select_nodes("id BETWEEN ? AND ? ORDER BY id LIMIT 3", prefix, prefix + "\x7f")
+        """Return up to 100 nodes whose item id starts with a prefix."""
+        return self._select_nodes(
+            "id BETWEEN ? AND ? ORDER BY id LIMIT 100", prefix, prefix + "\x7f"
+        )
 
     def get_topics(self, row_ids: Sequence[int]) -> dict[int, list[str]]:
         """Return the sorted topics of each node, by row id."""

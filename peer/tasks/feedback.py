@@ -3,7 +3,8 @@
 The ids of the insights in the agent's prompt and in its `recall` results are stored with the task,
 and only those can be rated. The verdicts are stored too, so they survive a crash of the worker.
 They are published whatever becomes of the result, but not for a submitter that the worker does not
-trust: its task text could have told the agent what to report.
+trust: its task text could have told the agent what to report. Nor are they published for a private
+task, such as that of an A2A client.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ import re
 from collections.abc import Iterable
 
 from peer.core.context import Context
+from peer.knowledge.beliefs import ID_CHARS
 from peer.knowledge.feedback import record_feedback, split_ids
 from peer.knowledge.visibility import list_reply_readers
 from peer.reputation.scores import ReputationScorer
 from peer.storage.tasks import Task
 from soma_protocol.records import record
 
-ID_CHARS = 8
 # Quoted text has a margin, so other peers cannot write such a line.
 _INTRODUCTION = re.compile(rf"^Insight (\w{{{ID_CHARS}}}) from ", re.MULTILINE)
 _REPORT_LINE = re.compile(r"[*`\s]*(HELPED|WRONG|FAILED|LESSON)[*`]*:[*`]*(.*)")
@@ -97,7 +98,7 @@ def store_verdicts(peer: Context, task: Task, helped: str, wrong: str) -> list[s
 def publish_verdicts(peer: Context, task: Task) -> None:
     """Publish the stored verdicts of a task's agent. Repeating the call publishes nothing more."""
     verdicts = peer.home.tasks.get_insight_verdicts(task)
-    if not verdicts:
+    if not verdicts or task.options.no_lesson:
         return
     scorer = ReputationScorer(peer.home, peer.address)
     if all(map(scorer.is_credible, _list_instructors(peer, task))):

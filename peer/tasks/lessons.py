@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import hashlib
 
+from soma_protocol.tasks import THINK
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.knowledge.trust import filter_trustworthy, list_writers
@@ -67,13 +68,14 @@ def settle_lessons(peer: Context) -> list[str]:
 
 
 def _publish_lesson(peer: Context, task: Task, lesson: Lesson) -> None:
-    contributors = _list_contributors(peer, task)
+    sources = _list_source_tasks(peer, task)
+    contributors = _list_contributors(peer, sources)
     if len(contributors) > limits.contributors_max:
         raise HumanNeededError(
             "too many peers have influenced it; publish it yourself with `peer share`"
         )
     # One untrusted name has the effect of many, so a long search result never costs the lesson.
-    names = dict.fromkeys([*contributors, *_list_recalled_outsiders(peer, task)])
+    names = dict.fromkeys([*contributors, *_list_recalled_outsiders(peer, sources)])
     contributors = tuple(sorted([*names][: limits.contributors_max]))
     repository = identify_task_repository(peer, task)
     body = Insight(
@@ -104,22 +106,48 @@ def _find_squad(peer: Context, task: Task) -> str | None:
     return next(filter(None, squads), None)
 
 
-def _list_recalled_outsiders(peer: Context, task: Task) -> list[str]:
-    """Return the untrusted peers whose unendorsed text the tool `recall` showed to an agent."""
-    prefixes = peer.home.tasks.list_shown_insights(task)
+def _list_source_tasks(peer: Context, task: Task) -> list[Task]:
+    """Return a task and the stored tasks whose results lead to it, at any depth."""
+    store = peer.home.tasks
+    sources = {task.row_id: task}
+    pending = [task]
+    while pending:
+        current = pending.pop()
+        for source in (*store.list_dependencies(current), *store.list_subtasks(current)):
+            if source.row_id not in sources:
+                sources[source.row_id] = source
+                pending.append(source)
+    return list(sources.values())
+
+
+def _list_recalled_outsiders(peer: Context, tasks: list[Task]) -> list[str]:
+    """Return the untrusted or discredited peers whose unendorsed text `recall` showed to agents.
+
+    The agents are those of the tasks and of their ancestors, which wrote the tasks' texts. The brain
+    is exempt: it searches so widely that one outsider could devalue every lesson.
+    """
+    store = peer.home.tasks
+    prefixes = {
+        prefix
+        for task in tasks
+        for ancestor in store.list_ancestry(task)
+        if ancestor.method != THINK
+        for prefix in store.list_shown_insights(ancestor)
+    }
     nodes = [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
     trustworthy_ids = {node.id for node in filter_trustworthy(peer, nodes)}
     writers = {
         writer for node in nodes if node.id not in trustworthy_ids for writer in list_writers(node)
     }
-    circle = ReputationScorer(peer.home, peer.address).circle
-    return sorted(writer for writer in writers if not circle.trusts(writer))
+    scorer = ReputationScorer(peer.home, peer.address)
+    return sorted(writer for writer in writers if not scorer.is_credible(writer))
 
 
-def _list_contributors(peer: Context, task: Task) -> tuple[str, ...]:
-    """Return the other peers that wrote part of a task, its code, its notes or its inputs."""
+def _list_contributors(peer: Context, tasks: list[Task]) -> tuple[str, ...]:
+    """Return the other peers that wrote part of these tasks, their code or their notes."""
     store = peer.home.tasks
-    addresses = {note.sender for note in store.list_notes(task) if "@" in note.sender}
-    for source in (task, *store.list_dependencies(task), *store.list_subtasks(task)):
-        addresses |= list_readers(peer, source)
+    addresses = set[str]()
+    for task in tasks:
+        addresses |= {note.sender for note in store.list_notes(task) if "@" in note.sender}
+        addresses |= list_readers(peer, task)
     return tuple(sorted(addresses - {peer.address}))

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 
 from peer.core.context import Context
 from peer.core.schedule import Timetable, check_cron
+from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.mail.replies import send_reply
 from peer.storage.tasks import Task
@@ -183,7 +184,7 @@ def _keep_lesson(peer: Context, task: Task, metadata_json: str) -> None:
     metadata = canonical.decode(metadata_json.encode())
     if "by" in metadata:  # Only the worker publishes a lesson.
         return
-    text = one_line(str(metadata.get("learned", "")), MAX_LESSON_CHARS)
+    text = one_line(mask_secrets(str(metadata.get("learned", ""))), MAX_LESSON_CHARS)
     # An agent that has only resolved a conflict does not repeat its lesson.
     if not text and (task.attempt - 1, "", "conflict") in peer.home.tasks.list_attempts(task):
         text = peer.home.lessons.find_text(task.row_id, task.attempt - 1)

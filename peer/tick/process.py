@@ -80,14 +80,18 @@ class HomeView:
     def _beliefs(self) -> Beliefs:
         return build_reader_beliefs(self._peer, self._readers)
 
-    def find_answer(self, question: Question) -> FoundClaim | None:
+    def find_answer(self, question: Question, *, own_only: bool = False) -> FoundClaim | None:
         """Return the one insight that answers a question and that the sender may see, or None.
 
-        The search counts against the sender's rate limit.
+        With `own_only`, the result is None unless the local peer wrote that insight. The search
+        counts against the sender's rate limit.
         """
+        if own_only and not self._peer.home.knowledge.list_by_author(self.address, ("insight",), 1):
+            return None
         lookup_times_ms = self._peer.lookup_times_ms.setdefault(self._sender, [])
         lookup_times_ms.append(self._peer.clock.monotonic_ms())
-        return find_answering_insight(self._peer, question, self._readers)
+        claim = find_answering_insight(self._peer, question, self._readers)
+        return None if claim and own_only and claim.authors[0] != self.address else claim
 
     def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
         """Return the other live members that have expertise in the topics."""

@@ -186,8 +186,12 @@ def _describe_totals(totals: Totals) -> Row:
 def _iter_orders(
     peer: Context, directory: ClusterDirectory, names: list[str], summaries: dict[str, Summary]
 ) -> Iterator[OrderStatus]:
-    """Yield the active halts and the resumes that are recent or have not reached every cluster."""
+    """Yield the active halts and the resumes that are recent or have not reached every cluster.
+
+    A resume is not listed for a cluster to which an active halt or a newer resume applies.
+    """
     orders = list_cluster_orders(peer)
+    listed_names = set[str]()
     for digest, order in orders.items():
         scopes = _list_affected_scopes(peer, digest, orders)
         clusters = tuple(
@@ -196,7 +200,9 @@ def _iter_orders(
             else _read_confirmation(name, summaries.get(name), digest)
             for name in names
             if any(scope_contains(scope, name) for scope in scopes)
+            if order.order != "resume" or name not in listed_names
         )
+        listed_names.update(entry.name for entry in clusters)
         is_awaited = any(
             entry.state == "unconfirmed"
             and entry.name in summaries

@@ -46,8 +46,11 @@ class HandlerView(Protocol):
     def is_mailbox(self) -> bool:
         """Whether the local peer is a mailbox: a peer whose messages a steward reads in person."""
 
-    def find_answer(self, question: Question) -> FoundClaim | None:
-        """Return the one insight that answers a question and that the sender may see, or None."""
+    def find_answer(self, question: Question, *, own_only: bool = False) -> FoundClaim | None:
+        """Return the one insight that answers a question and that the sender may see, or None.
+
+        With `own_only`, the result is None unless the local peer wrote that insight.
+        """
 
     @property
     def has_agent(self) -> bool:

@@ -133,6 +133,9 @@ def test_regional_halt_and_resume_report_which_clusters_have_confirmed(world: Hi
     rows = world.list_clusters("world")
     assert (rows["lab.eu"]["health"], rows["plant.eu"]["health"]) == ("ok", "halted")
 
+    world.steward("halt", "*.eu")
+    assert world.read_confirmations("halt").keys() == expected.keys()
+
 
 def test_halt_crosses_clusters_outside_its_scope_without_halting_them(world: Hierarchy) -> None:
     """REGION-5."""

@@ -19,9 +19,9 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
     """Report on an insight you used. `verdict`: helped, wrong, or retract (your own)."""
     if verdict not in ("helped", "wrong", "retract"):
         raise UsageError(f"invalid verdict {verdict[:40]!r}; choose from helped, wrong, retract")
-    claim = find_claim(peer.context, id)
-    short_id = claim.id[:ID_CHARS]
+    short_id = id[:ID_CHARS]
     if verdict == "retract":
+        claim = find_claim(peer.context, id)
         if claim.author != peer.context.address:
             raise UsageError(
                 f"{short_id} was written by another peer; use the verdict `wrong` instead"
@@ -31,7 +31,7 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
         state = outcome.state if isinstance(outcome, Sent) else "cancelled"
     else:
         state = send_feedback(
-            peer.context, claim.id, "helped" if verdict == "helped" else "wrong", reason
+            peer.context, id, "helped" if verdict == "helped" else "wrong", reason
         ).state
     yield f"{short_id}  {verdict}: {state}"
 

@@ -2,8 +2,7 @@
 
 The model is all-MiniLM-L6-v2 (N. Reimers, I. Gurevych 2019; Apache 2.0): BERT with 6 layers of 384
 dimensions, mean-pooled over the tokens and scaled to unit length. The user downloads its weights
-once with `peer knowledge index`. Nothing is downloaded at run time, and no text
-leaves the process.
+once with `peer knowledge index`. Nothing is downloaded at run time, and no text leaves the process.
 
 This package needs the `embed` extra. `peer.knowledge.semantic` decides which items are embedded and
 stores the vectors.

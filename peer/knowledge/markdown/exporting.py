@@ -162,7 +162,9 @@ def _format_header(name: str, scope: _Scope) -> str:
     lines = [
         f"{field}: {json.dumps(value, ensure_ascii=False)}\n" for field, value in fields if value
     ]
-    return f"{_format_opening(name)}{''.join(lines)}---\n\n# Insights\n\n{_INTRODUCTION}"
+    # Other peers choose the names. In YAML, the escape sequence means the same as `@`.
+    scope_text = _MENTION.sub(r"\\x40", _CONTROL.sub("?", "".join(lines)))
+    return f"{_format_opening(name)}{scope_text}---\n\n# Insights\n\n{_INTRODUCTION}"
 
 
 def _format_section(peer: Context, node: KnowledgeNode, body: Insight, author: str) -> str:

@@ -14,13 +14,13 @@ from itertools import pairwise
 from soma_protocol.records import record
 
 MAX_PART_CHARS = 1_000  # Without the heading. A prompt has room for about this much.
-_MAX_HEADING_CHARS = 200
+_MAX_HEADING_CHARS = 200  # A longer one is ordinary text, since cutting it could disguise a secret.
 _MIN_STATEMENT_WORDS = 4  # A shorter heading without any text is only a placeholder.
 _FRONT_MATTER = re.compile(
     r"---[ \t]*\n((?:#.*\n)*[\w-]+:.*\n(?:.*\n)*?)(?:---|\.\.\.)[ \t]*(?:\n|\Z)"
 )
 _FIELD = re.compile(r"(?m)^([\w-]+):(.*(?:\n(?:[ \t]|- ).*)*)")
-_FENCE = re.compile(r"\s*(?:[-*] |\d+\. )?(`{3,}(?!.*`)|~{3,})")
+_FENCE = re.compile(r"\s*(?:[-*] |\d+\. )?(`{3,}+(?!.*`)|~{3,})")
 _HEADING = re.compile(r" {0,3}(#{1,6})(?:[ \t]+(.*))?")
 _UNDERLINE = re.compile(r"={3,}|-{3,}")
 _INLINE_COMMENT = re.compile(r"(`[^`]*`)|<!--(?:(?!<!--).)*?-->")
@@ -81,6 +81,9 @@ def parse_document(text: str, *, is_memory_index: bool = False) -> Document:
         text = text[match.end() :]
     title = fields.get("title") or fields.get("name", "")
     description = fields.get("description", "")
+    if len(title) > _MAX_HEADING_CHARS:
+        description = f"{title}\n\n{description}".rstrip()
+        title = ""
     sections = []
     blocks = [*_split_at_headings(text, is_memory_index), ([], [], None)]
     for (headings, lines, export), (next_headings, _, _) in pairwise(blocks):
@@ -100,7 +103,7 @@ def parse_document(text: str, *, is_memory_index: bool = False) -> Document:
 
 def _parse_value(value: str) -> str:
     """Return a YAML scalar as one line, or a list as its entries separated by commas."""
-    value = re.sub(r"\n\s*- ", ", ", value)
+    value = re.sub(r"\n[ \t]*- ", ", ", value)
     value = " ".join(re.sub(r"\A\s*[>|][+-]?\n", "", value).split()).removeprefix(", ")
     if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"":
         return value[1:-1].replace('\\"', '"')
@@ -127,8 +130,9 @@ def _split_at_headings(
             yield list(headings.values()), lines, export
             level, name = heading
             headings = {outer: headings[outer] for outer in headings if outer < level}
-            headings[level] = name[:_MAX_HEADING_CHARS]
-            lines = [name[_MAX_HEADING_CHARS:]]
+            is_too_long = len(name) > _MAX_HEADING_CHARS
+            headings[level] = "" if is_too_long else name
+            lines = [name if is_too_long else ""]
             export = None
         elif is_code:
             lines.append(line)

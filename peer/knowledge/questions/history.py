@@ -17,7 +17,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache, partial
 
 from peer.core.context import Context
 from peer.governance.squads import list_own_squads
@@ -274,6 +274,7 @@ class QuestionLog:
     def __init__(self, peer: Context) -> None:
         self._peer = peer
         self._threads: dict[str, _Thread] = {}
+        self._is_trusted = cache(partial(is_trusted, peer))
         first_day = peer.home.state.age_days - REUSE_DAYS
         nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
         self.questions = [
@@ -296,7 +297,7 @@ class QuestionLog:
         return [
             other
             for other in candidates
-            if (other.asker == asker or other.asker in self._trusted_askers)
+            if (other.asker == asker or self._is_trusted(other.asker))
             and is_equivalent(question, other.body)
         ]
 
@@ -306,15 +307,10 @@ class QuestionLog:
         return [
             other
             for other in self.questions
-            if other.asker in self._trusted_askers
+            if self._is_trusted(other.asker)
             if (set(question.topics) - {LOCAL_TOPIC}).intersection(other.body.topics)
             or len(words & _analyze_question(other.body.text)[0]) > 1
         ]
-
-    @cached_property
-    def _trusted_askers(self) -> set[str]:
-        askers = {question.asker for question in self.questions}
-        return {asker for asker in askers if is_trusted(self._peer, asker)}
 
     @cached_property
     def _questions_by_words(self) -> dict[frozenset[str], list[QuestionHistory]]:
@@ -466,6 +462,12 @@ def is_reliable(peer: Context, address: str) -> bool:
     return is_trusted(peer, address) and not is_discredited(peer, address)
 
 
+def has_reliable_signer(peer: Context, item_id: str, author: str) -> bool:
+    """Return whether a reliable peer signed an item, with a key that is not compromised."""
+    key = peer.home.knowledge.get_signing_keys([item_id]).get(item_id)
+    return ReputationScorer(peer.home, peer.address).is_credible_signer(author, key)
+
+
 def is_discredited(peer: Context, address: str) -> bool:
     """Return whether a peer has been wrong so often that its answers count for nothing."""
     return ReputationScorer(peer.home, peer.address).is_discredited(address)
@@ -477,7 +479,7 @@ def is_disputed(peer: Context, answer_ids: Iterable[str]) -> bool:
     edges_by_id = knowledge.get_incoming_links(list(answer_ids), ("refutes",))
     recipients = {node.id: node.audience for node in knowledge.get_many(edges_by_id).values()}
     return any(
-        edge.author == recipients.get(answer_id) or is_reliable(peer, edge.author)
+        edge.author == recipients.get(answer_id) or has_reliable_signer(peer, edge.id, edge.author)
         for answer_id, edges in edges_by_id.items()
         for edge in edges
     )

@@ -14,7 +14,8 @@ from peer.simulation.faults.files import (
     remove_node,
     write_node,
 )
-from peer.simulation.instance import Instance, Killed
+from peer.simulation.faulty_share import Killed
+from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from soma_protocol.errors import ShareDeniedError, ShareError, ShareFullError, ShareUnavailableError

@@ -15,7 +15,6 @@ from peer.stewards import create_network
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, ShareError
 from soma_protocol.governance import verify
-from soma_protocol.governance.verify import build_marker
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from soma_registry.layout import PageName
@@ -671,4 +670,4 @@ def _make_foreign_marker(world: World, rng: SeededRng) -> bytes:
     root = create_network.build_first_root(
         STEWARD_NAME, signer, world.steward.signing.clock.wall_ms()
     )
-    return build_marker(world.cluster, verify.sign_document(root, "", signer))
+    return verify.build_marker(world.cluster, verify.sign_document(root, "", signer))

@@ -7,7 +7,8 @@ from collections import Counter
 from peer.simulation.drive import DRIVE_LAGS, DriveView, peek_node
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms, get_visible_store
-from peer.simulation.instance import Backup, Instance, Killed, StepAction
+from peer.simulation.faulty_share import Killed
+from peer.simulation.instance import Backup, Instance, StepAction
 from peer.simulation.machine import ObservedDatabase
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
