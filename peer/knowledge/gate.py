@@ -80,7 +80,7 @@ def select_background(
     Args:
         candidates: The insights.
         query_words: The number of distinct content words in the query.
-        insight_count: The number of insights in the home.
+        insight_count: The number of credible peers' insights in the home.
     """
     strictness = 1 + STRICTNESS_GROWTH * log(max(insight_count / SMALL_HOME_INSIGHTS, 1))
     positions = {

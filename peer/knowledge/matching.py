@@ -97,7 +97,7 @@ class Matcher:
         Args:
             text: The query.
             frequencies: The number of insights that contain each of its words.
-            insight_count: The number of insights in the home.
+            insight_count: The number of insights among which they were counted.
         """
         words = split_words(text)
         terms = _list_terms(words)

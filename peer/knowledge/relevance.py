@@ -27,7 +27,7 @@ from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge import KnowledgeNode
-from peer.storage.knowledge_index import KnowledgeIndex, NodeFilter
+from peer.storage.knowledge_index import NodeFilter
 from peer.storage.tokenizer import stem_words
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight
@@ -37,7 +37,6 @@ from soma_protocol.words import split_query, split_words
 MAX_TEXT_CHARS = 8_000  # The middle of a longer text is ignored.
 MAX_SEARCH_WORDS = 100
 MAX_CANDIDATES = 30
-MAX_ENDORSED_MATCHES = 5
 MAX_SEMANTIC_CANDIDATES = 10
 MAX_EMBEDDINGS_PER_CALL = 200  # About four seconds of work.
 MAX_CORRECTION_DEPTH = 5  # Corrections can be revised and corrected in turn.
@@ -132,27 +131,31 @@ def find_relevant_insights(
         semantic: Whether to use the embedding model if it is installed.
     """
     index = peer.home.knowledge_index
-    insight_count = index.count_insights()
     if len(text) > MAX_TEXT_CHARS:
         # A request stands before or after the material that was pasted with it.
         text = f"{text[: MAX_TEXT_CHARS // 2]}\n\n{text[-MAX_TEXT_CHARS // 2 :]}"
-    if not insight_count or not split_words(text):
+    if not index.count_insights() or not split_words(text):
         return []
-    frequencies = index.count_insights_with(split_query(text))
-    node_filter = _build_filter(peer, scope)
-    row_ids = _search_words(index, frequencies, node_filter)
+    backers = _list_backers(peer)
+    corpus = index.select_corpus(backers)
+    frequencies = index.count_insights_with(split_query(text), corpus)
+    words = sorted(filter(frequencies.get, frequencies), key=frequencies.__getitem__)
+    rarest = {word: frequencies[word] for word in words[:MAX_SEARCH_WORDS]}
+    node_filter = _build_filter(peer, scope, backers)
+    row_ids = index.search_insights(rarest, corpus, node_filter, MAX_CANDIDATES)
     uses_model = semantic and peer.settings.memory.semantic == "auto"
     cosines = _compare_meanings(peer, text, node_filter, row_ids) if uses_model else {}
     nodes = peer.home.knowledge.get_by_row_ids([*row_ids, *cosines]).values()
-    insights = _drop_repeated_corrections(_build_results(peer, nodes, scope, readers))
+    with peer.home.db.pin_data_version():
+        insights = _drop_repeated_corrections(_build_results(peer, nodes, scope, readers))
     if not insights:
         return []
-    matcher = Matcher(text, frequencies, insight_count)
+    matcher = Matcher(text, frequencies, corpus.size)
     candidates = _build_candidates(matcher, insights, cosines, topics)
     if as_answer:
         answer = gate.select_answer(candidates)
         return [] if answer is None else [insights[answer]]
-    positions = gate.select_background(candidates, matcher.word_count, insight_count)
+    positions = gate.select_background(candidates, matcher.word_count, corpus.size)
     return [insights[position] for position in positions[:limit]]
 
 
@@ -170,7 +173,7 @@ def list_best_supported_insights(
         readers: The full addresses of the other peers that will see the result.
     """
     row_ids = peer.home.knowledge_index.list_supported_and_newest(
-        _build_filter(peer, scope), max(limit, MAX_SUPPORTED_CANDIDATES)
+        _build_filter(peer, scope, _list_backers(peer)), max(limit, MAX_SUPPORTED_CANDIDATES)
     )
     nodes = peer.home.knowledge.get_by_row_ids(row_ids).values()
     insights = _build_results(peer, nodes, scope, readers)
@@ -191,28 +194,20 @@ def extract_content_words(text: str) -> frozenset[str]:
     return frozenset(stem_words(word.text for word in split_words(text)).values())
 
 
-def _build_filter(peer: Context, scope: Scope) -> NodeFilter:
+def _list_backers(peer: Context) -> list[str]:
+    """Return the peers whose authorship or endorsement can qualify an insight."""
+    return [peer.address, *ReputationScorer(peer.home, peer.address).list_credible_others()]
+
+
+def _build_filter(peer: Context, scope: Scope, backers: Collection[str]) -> NodeFilter:
     """Return the filter that keeps inapplicable insights from filling the pool of candidates."""
     node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
-    scorer = ReputationScorer(peer.home, peer.address)
-    node_filter.restrict_to_backed([peer.address, *scorer.list_credible_others()])
+    node_filter.restrict_to_backed(backers)
     node_filter.exclude_withdrawn()
     node_filter.restrict_scope("squad", scope.squads)
     if not scope.any_repository:
         node_filter.restrict_scope("repository", [scope.repository] if scope.repository else [])
     return node_filter
-
-
-def _search_words(
-    index: KnowledgeIndex, frequencies: Mapping[str, int], node_filter: NodeFilter
-) -> list[int]:
-    """Return the row ids of the best and of the most endorsed matches for the rarest words."""
-    words = sorted(filter(frequencies.get, frequencies), key=frequencies.__getitem__)
-    words = words[:MAX_SEARCH_WORDS]
-    row_ids = list(index.search(words, node_filter, MAX_CANDIDATES, rank_by_all_words=True))
-    if len(row_ids) == MAX_CANDIDATES:
-        row_ids += index.search_endorsed(words, node_filter, MAX_ENDORSED_MATCHES)
-    return row_ids
 
 
 def _compare_meanings(

@@ -9,8 +9,8 @@ authors, so that a prolific one cannot crowd them out. Deleted nodes are removed
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from peer.storage.database import Database, Row
 from peer.storage.tokenizer import STEMMING_TOKENIZER, extract_body_text
@@ -23,9 +23,11 @@ SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 # The matches ranked per query. Ranking takes 1 to 2 µs for each.
 MAX_SCANNED_MATCHES = 2_000
 MAX_COUNTED_MATCHES = 2_000  # A word with more matches counts as having this many.
+_MAX_COUNTED_PER_QUERY = 40_000  # Shared by its words; larger counts are extrapolated.
 _MAX_COUNTED_NODES = 10_000
 _SAMPLED_MATCHES = 200  # Enough to tell whether one author dominates the matches.
 MAX_ENDORSED_CANDIDATES = 1_000  # The most endorsed nodes across all topics.
+MAX_ENDORSED_MATCHES = 5
 RESERVED_PLACE_INTERVAL = 5  # Every fifth place is for an author that is not shown yet.
 MAX_LOOKBACK_ROWS = 100_000  # How far back to look for other authors if one dominates the matches.
 MAX_PREFILTERED_NODES = 5_000  # A filter that leaves no more is applied before the search.
@@ -151,6 +153,20 @@ class NodeFilter:
         return "".join(f" AND {condition}" for condition in self._conditions)
 
 
+class Corpus(NamedTuple):
+    """The insights among which the frequencies of words are measured.
+
+    Attributes:
+        size: Their approximate number.
+        sql: A condition on `known_words` that selects them, starting with AND.
+        values: The parameters to bind to `sql`.
+    """
+
+    size: int
+    sql: str
+    values: tuple[str, ...] = ()
+
+
 class KnowledgeIndex:
     """The full-text index of the knowledge graph, in the lazily created table `known_words`."""
 
@@ -160,12 +176,7 @@ class KnowledgeIndex:
         self._cached_terms: tuple[object, tuple[list[str], int]] = None, ([], 0)
 
     def search(
-        self,
-        words: Sequence[str],
-        node_filter: NodeFilter,
-        max_hits: int,
-        *,
-        rank_by_all_words: bool = False,
+        self, words: Sequence[str], node_filter: NodeFilter, max_hits: int
     ) -> dict[int, float]:
         """Find the nodes that contain any of the words.
 
@@ -174,13 +185,51 @@ class KnowledgeIndex:
             node_filter: The nodes to consider.
             max_hits: The maximum number of results. If there are more matches, a fifth of the
                 places is reserved for the best match of each author that would be left out.
-            rank_by_all_words: Whether words that are too common to search for still add to the
-                score, which takes longer.
 
         Returns:
             The BM25 score by row id, best first.
         """
-        ranked = self._rank_matches(words, node_filter, rank_by_all_words)
+        return self._select_hits(self._rank_matches(words, node_filter), node_filter, max_hits)
+
+    def search_insights(
+        self, frequencies: Mapping[str, int], corpus: Corpus, node_filter: NodeFilter, max_hits: int
+    ) -> list[int]:
+        """Find insights by the rarest of some words, and rank them by all of the words.
+
+        Args:
+            frequencies: The words, with their counts from `count_insights_with`.
+            corpus: The insights to search. No other item can displace a match.
+            node_filter: Further conditions.
+            max_hits: As for `search`. If it is reached, a few well-endorsed matches are added.
+
+        Returns:
+            The row ids, best first.
+        """
+        words = _select_rarest_words(frequencies)
+        if not words:
+            return []
+        query = _match_any(words)
+        if len(words) < len(frequencies):
+            query = f"({query}) AND ({_match_any(frequencies)})"
+        newest = self._db.read(
+            f"SELECT rowid, -rank FROM known_words WHERE known_words MATCH ?{corpus.sql}"
+            " ORDER BY rowid DESC LIMIT ?",
+            query,
+            *corpus.values,
+            MAX_SCANNED_MATCHES,
+        )
+        ranked = sorted(newest, key=lambda row: -row[1])
+        if len(newest) == MAX_SCANNED_MATCHES:
+            ranked = self._add_other_authors(ranked, [query], newest[-1][0] - 1)
+        row_ids = list(self._select_hits(ranked, node_filter, max_hits))
+        if len(row_ids) == max_hits:
+            row_ids += self.search_endorsed(words, node_filter, MAX_ENDORSED_MATCHES)
+        return row_ids
+
+    def _select_hits(
+        self, ranked: Sequence[ScoredNode], node_filter: NodeFilter, max_hits: int
+    ) -> dict[int, float]:
+        """Return the best matches that pass a filter, with places reserved for further authors."""
         reserved = max_hits // RESERVED_PLACE_INTERVAL
         hits: list[ScoredNode] = []
         other_hits: list[ScoredNode] = []
@@ -203,8 +252,7 @@ class KnowledgeIndex:
     ) -> list[int]:
         """Return the row ids of the most endorsed matches, which no flood can displace."""
         self.update()
-        terms, _ = self._select_terms(words)
-        if not terms:
+        if not words:
             return []
         # The + makes SQLite search by words; see `_add_other_authors`.
         rows = self._db.read(
@@ -212,25 +260,68 @@ class KnowledgeIndex:
             " WHERE known_words MATCH ? AND +rowid IN (SELECT n FROM node WHERE supporters > 0"
             f" ORDER BY supporters DESC, n DESC LIMIT ?)){node_filter.sql}"
             " ORDER BY +node.supporters DESC, node.n DESC LIMIT ?",
-            " OR ".join(terms),
+            _match_any(words),
             MAX_ENDORSED_CANDIDATES,
             *node_filter.values,
             max_hits,
         )
         return [row[0] for row in rows]
 
-    def count_insights_with(self, words: Sequence[str]) -> dict[str, int]:
-        """Count the insights that contain each word, up to `MAX_COUNTED_MATCHES`.
+    def select_corpus(self, backers: Collection[str]) -> Corpus:
+        """Select the insights that any of these peers wrote or endorsed.
 
-        Questions and answers do not count, so asking about a subject does not make it common.
+        Neither asking about a subject nor an outsider's flood can then make its words common.
+        """
+        other_kinds = f"SELECT n FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})"
+        sql = f" AND +rowid NOT IN ({other_kinds})"
+        total = self.count_insights()
+        outsiders = self._list_authors().difference(backers)
+        if not outsiders:
+            return Corpus(total, sql)
+        encoded_backers = canonical.encode(sorted(backers)).decode()
+        encoded_outsiders = canonical.encode(sorted(outsiders)).decode()
+        is_listed = "author IN (SELECT value FROM json_each(?))"
+        [(excluded,)] = self._db.read(
+            f"SELECT (SELECT count(*) FROM node WHERE {is_listed})"
+            f" - (SELECT count(*) FROM node WHERE kind <> 'insight' AND +{is_listed})",
+            encoded_outsiders,
+            encoded_outsiders,
+        )
+        # SQLite builds a temporary index of the listed nodes, so the smaller group is listed.
+        operator, authors = (
+            ("IN", encoded_backers) if 2 * excluded > total else ("NOT IN", encoded_outsiders)
+        )
+        sql += (
+            f" AND (+rowid {operator} (SELECT n FROM node WHERE {is_listed}) OR +rowid IN"
+            f" (SELECT n FROM support CROSS JOIN node ON id = target WHERE support.{is_listed}))"
+        )
+        return Corpus(total - excluded, sql, (authors, encoded_backers))
+
+    def _list_authors(self) -> set[str]:
+        """Return the authors of all nodes, with one index lookup for each."""
+        rows = self._db.read(
+            "WITH RECURSIVE authors (address) AS (SELECT min(author) FROM node UNION ALL"
+            " SELECT (SELECT min(author) FROM node WHERE author > address) FROM authors"
+            " WHERE address IS NOT NULL) SELECT address FROM authors WHERE address IS NOT NULL"
+        )
+        return {address for (address,) in rows}
+
+    def count_insights_with(self, words: Sequence[str], corpus: Corpus) -> dict[str, int]:
+        """Count the insights of a corpus that contain each word, up to `MAX_COUNTED_MATCHES`.
+
+        If there are many words, the count of a common one is estimated from its oldest matches.
         """
         self.update()
+        sample_size = min(_MAX_COUNTED_PER_QUERY // (len(words) or 1) + 1, MAX_COUNTED_MATCHES)
         rows = self._db.read(
-            "SELECT key, (SELECT count(*) FROM (SELECT 1 FROM known_words"
-            " WHERE known_words MATCH word.value AND +rowid NOT IN"
-            f" (SELECT n FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})) LIMIT ?))"
-            " FROM json_each(?) AS word",
-            MAX_COUNTED_MATCHES,
+            "SELECT key, (SELECT CASE WHEN count(*) < ? THEN count(*)"
+            " ELSE max(count(*), min(count(*) * (SELECT max(n) FROM node) / max(row_id), ?)) END"
+            " FROM (SELECT rowid AS row_id FROM known_words"
+            f" WHERE known_words MATCH word.value{corpus.sql} LIMIT ?)) FROM json_each(?) AS word",
+            sample_size,
+            min(corpus.size, MAX_COUNTED_MATCHES),
+            *corpus.values,
+            sample_size,
             canonical.encode(list(map(_quote_term, words))).decode(),
         )
         return {words[position]: count for position, count in rows}
@@ -245,17 +336,12 @@ class KnowledgeIndex:
         )
         return int(rows[0][0])
 
-    def _rank_matches(
-        self, words: Sequence[str], node_filter: NodeFilter, rank_by_all_words: bool
-    ) -> list[ScoredNode]:
+    def _rank_matches(self, words: Sequence[str], node_filter: NodeFilter) -> list[ScoredNode]:
         """Return the matches with their BM25 scores, best first. Some may not pass the filter."""
         self.update()
         terms, above = self._select_terms(words)
         if not terms:
             return []
-        all_terms = dict.fromkeys(map(_quote_term, words))
-        if rank_by_all_words and len(terms) < len(all_terms):
-            terms = [f"({' OR '.join(terms)}) AND ({' OR '.join(all_terms)})"]
         candidates = self.prefilter(node_filter)
         if candidates is not None:
             return self._rank_candidates(candidates, terms)
@@ -415,7 +501,7 @@ class KnowledgeIndex:
         cache_key = (tuple(words), self._db.get_change_stamp("known_words"))
         if self._cached_terms[0] == cache_key:
             return self._cached_terms[1]
-        counted = []
+        counts = {}
         for word in dict.fromkeys(words):
             row = self._db.read_one(
                 "SELECT count(*) FROM (SELECT 1 FROM known_words WHERE known_words"
@@ -424,16 +510,11 @@ class KnowledgeIndex:
                 MAX_SCANNED_MATCHES,
             )
             assert row is not None
-            counted.append((int(row[0]), _quote_term(word)))
-        terms = list[str]()
-        match_count = 0
-        for count, quoted in sorted(counted):
-            if terms and match_count + count > MAX_SCANNED_MATCHES:
-                break
-            terms += [quoted] if count else []
-            match_count += count
+            counts[word] = int(row[0])
+        rarest = _select_rarest_words(counts)
+        terms = list(map(_quote_term, rarest))
         row = None
-        if match_count >= MAX_SCANNED_MATCHES:
+        if sum(counts[word] for word in rarest) >= MAX_SCANNED_MATCHES:
             row = self._db.read_one(
                 "SELECT rowid FROM known_words WHERE known_words MATCH ?"
                 " ORDER BY rowid DESC LIMIT 1 OFFSET ?",
@@ -491,6 +572,22 @@ def remove_from_index(db: Database, row_id: int, data: bytes) -> None:
 def _encode_row_ids(row_ids: Collection[int]) -> tuple[int, int, str]:
     """Return row ids as the parameters of `_MATCH_AMONG`."""
     return min(row_ids), max(row_ids), canonical.encode(sorted(row_ids)).decode()
+
+
+def _select_rarest_words(counts: Mapping[str, int]) -> list[str]:
+    """Return the rarest word that has matches, and as many others as can be ranked in time."""
+    words = list[str]()
+    match_count = 0
+    for count, word in sorted((count, word) for word, count in counts.items() if count):
+        match_count += count
+        if words and match_count > MAX_SCANNED_MATCHES:
+            break
+        words.append(word)
+    return words
+
+
+def _match_any(words: Iterable[str]) -> str:
+    return " OR ".join(map(_quote_term, words))
 
 
 def _quote_term(word: str) -> str:

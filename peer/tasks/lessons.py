@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import hashlib
 
-from soma_protocol.tasks import THINK
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.knowledge.trust import filter_trustworthy, list_writers
@@ -30,6 +29,7 @@ from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.messages import Insight
 from soma_protocol.relay import LOCAL_TOPIC
+from soma_protocol.tasks import THINK
 
 _RETRACTION_REASON = "the result of its task was not accepted"
 
@@ -123,8 +123,8 @@ def _list_source_tasks(peer: Context, task: Task) -> list[Task]:
 def _list_recalled_outsiders(peer: Context, tasks: list[Task]) -> list[str]:
     """Return the untrusted or discredited peers whose unendorsed text `recall` showed to agents.
 
-    The agents are those of the tasks and of their ancestors, which wrote the tasks' texts. The brain
-    is exempt: it searches so widely that one outsider could devalue every lesson.
+    The agents are those of the tasks and of their ancestors, which wrote the tasks' texts. The
+    brain is exempt: it searches so widely that one outsider could devalue every lesson.
     """
     store = peer.home.tasks
     prefixes = {

@@ -233,9 +233,21 @@ def test_too_common_words_affect_the_order_on_request(monkeypatch: pytest.Monkey
     texts = ["copper wire", "copper roof", *["thin wire"] * 5, *["something else"] * 20]
     for number, text in enumerate(texts, 1):
         add_item(home, number, Insight(text=text))
-    search = home.knowledge_index.search
-    assert list(search(["copper", "wire"], NodeFilter(), 10)) == [2, 1]
-    assert list(search(["copper", "wire"], NodeFilter(), 10, rank_by_all_words=True)) == [1, 2]
+    index = home.knowledge_index
+    assert list(index.search(["copper", "wire"], NodeFilter(), 10)) == [2, 1]
+    corpus = index.select_corpus([home.knowledge.get_by_row_ids([1])[1].author])
+    frequencies = index.count_insights_with(["copper", "wire"], corpus)
+    assert index.search_insights(frequencies, corpus, NodeFilter(), 10) == [1, 2]
+
+
+def test_long_query_counts_rare_words_and_estimates_common_ones() -> None:
+    home = make_home()
+    for number in range(1, 121):
+        add_item(home, number, Insight(text="copper" if number == 1 else f"wire{number % 2}"))
+    index = home.knowledge_index
+    corpus = index.select_corpus([home.knowledge.get_by_row_ids([1])[1].author])
+    frequencies = index.count_insights_with(["copper", "wire0", *["tin"] * 2_000], corpus)
+    assert frequencies == {"copper": 1, "wire0": 60, "tin": 0}
 
 
 def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
