@@ -6,17 +6,16 @@ alternating processes, and their CPU times are compared, so the machine matters 
 
 from __future__ import annotations
 
-import io
 import os
 import subprocess
 import sys
 import tempfile
-import zipfile
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.measure import Trial, compare, print_verdict
+from tests.support import previous_release
 
 ROUNDS = 5
 WARM_ROUNDS = 3  # Enough for all peers to discover each other.
@@ -25,8 +24,7 @@ PEERS = 50
 MANY_PEERS = 1_000
 MAX_MEMORY_MIB = 1_024
 MIN_SPEED_RATIO = 0.8
-BASELINE = "0.2.0"
-BASELINE_COMMIT = "a394f70930869d4501369fee8184b462e0818522"  # The last change to its code.
+BASELINE = previous_release.VERSION
 CURRENT = "this version"
 REPOSITORY = Path(__file__).resolve().parents[1]
 TARGETS = (
@@ -68,7 +66,7 @@ def run(rounds: int) -> None:
 def compare_speed(rounds: int) -> None:
     """Print the speed of each workload as a ratio to the baseline version."""
     with tempfile.TemporaryDirectory() as folder:
-        if not _extract_baseline(folder):
+        if not previous_release.extract_packages(Path(folder)):
             print(f"speed not measured: git cannot find {BASELINE}; run this in a full clone")
             return
         versions = {BASELINE: _Version(Path(folder), "parse", "run"), CURRENT: _Version(REPOSITORY)}
@@ -86,18 +84,6 @@ def compare_speed(rounds: int) -> None:
                 f"{ratio:.2f}",
                 ratio >= MIN_SPEED_RATIO,
             )
-
-
-def _extract_baseline(folder: str) -> bool:
-    """Extract the baseline's packages into a folder; return False if git cannot provide them."""
-    command = ["git", "archive", "--format=zip", BASELINE_COMMIT, "peer", "protocol", "registry"]
-    try:
-        process = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=True)
-    except (FileNotFoundError, subprocess.CalledProcessError):
-        return False
-    with zipfile.ZipFile(io.BytesIO(process.stdout)) as archive:
-        archive.extractall(folder)
-    return True
 
 
 def _measure_rounds(version: _Version, traffic: str) -> float:

@@ -21,6 +21,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.visitors import open_as_visitor
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.compatibility import describe_outdated
 from peer.core.context import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.core.text import format_count
@@ -29,7 +30,7 @@ from peer.governance.goals import load_effective_charters
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import list_charters, read_charters
-from peer.stewards.confirmations import check_reset_support
+from peer.stewards.confirmations import read_latest_heartbeats
 from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import is_warning
 from peer.stewards.first_seen import FirstSeenLog
@@ -283,20 +284,20 @@ def warn_about_old_peers(
     Returns:
         Their addresses for `--json`, as `too_old` and `unknown_version`.
     """
-    support = {
-        f"{name}@{roster.cluster}": is_supported
+    heartbeats = {
+        f"{name}@{roster.cluster}": heartbeat
         for roster in rosters
-        for name, is_supported in check_reset_support(signing, roster).items()
+        for name, heartbeat in read_latest_heartbeats(signing, roster).items()
     }
-    too_old = [address for address in support if support[address] is False]
-    unknown = [address for address in support if support[address] is None]
+    too_old = [address for address, latest in heartbeats.items() if latest and latest.is_outdated]
+    unknown = [address for address, latest in heartbeats.items() if latest is None]
     # A reset warns before it is signed, and any other root afterwards.
     context = click.get_current_context()
     if too_old and not context.meta.get(_WARNED_KEY):
         context.meta[_WARNED_KEY] = True
         output.print_note(
-            "peer: these peers are too old to enforce the root's list of valid documents: "
-            f"{', '.join(too_old)}; upgrade soma-network on their machines"
+            f"peer: {describe_outdated(too_old)}, which ignores the root's list of valid "
+            "documents, so it may obey void ones or a lifted halt; upgrade soma-network there"
         )
     if unknown and name_unknown:
         output.print_note(

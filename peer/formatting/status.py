@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from peer.core.compatibility import UPGRADE_NOTICE_KEY
 from peer.core.text import format_count, format_duration, format_minute, format_usd, truncate
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
@@ -41,6 +42,7 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
         ),
         f"{output.bold(status.address)}  {status.fingerprint}",
         *_format_facts(status, None if columns is None else columns - FACT_INDENT, unscheduled),
+        *_format_upgrade(status.concerns),
         "",
         *_format_neighbours(status.neighbours),
         "",
@@ -115,6 +117,13 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
         yield f"  notices    {_fit_line('; '.join(status.notices), max_columns)}"
     if status.quarantined:
         yield f"  rejected   {status.quarantined} in quarantine: `peer quarantine list`"
+
+
+def _format_upgrade(notices: Sequence[Notice]) -> list[str]:
+    """Name the peers that need an upgrade, unless that notice is first and so is never cut off."""
+    return [
+        f"  upgrade    {notice.text}" for notice in notices[1:] if notice.key == UPGRADE_NOTICE_KEY
+    ]
 
 
 def _format_folder(status: Status) -> Iterator[str]:

@@ -19,7 +19,7 @@ from peer.storage.paths import get_home_root, is_git_url
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, WrongShareError
 from soma_protocol.names import to_full_address, to_short_name
-from soma_protocol.records import record
+from soma_protocol.records import field_names, record
 
 if TYPE_CHECKING:
     from peer.storage.paths import Identity
@@ -37,6 +37,13 @@ _INVITED = "invited"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
 _SESSION_FIELDS = ("to_session", "to_squad", "from_session", "repository", "wake_depth")
+# The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
+_COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
+    "note": ("text",),
+    "question": ("text", "topics", "asker", "squad"),
+    "answer": ("text", "claims"),
+    "alert": ("text", "severity"),
+}
 _OPTIONAL_BODY_FIELDS = (
     "topics",
     "severity",
@@ -276,8 +283,8 @@ class Mailbox:
         understood = bool(stored.understood) and content is not None
         content = content or value
         kind = content["kind"]
-        body = content.get("body") or {}
-        key_trust = self._look_up_key(stored.author, stored.key)
+        body = _select_known_fields(kind, content.get("body")) if understood else {}
+        key_trust = self.get_key_trust(stored.author, stored.key)
         trust = "own" if stored.is_local or stored.is_internal else key_trust
         return Message(
             id=stored.id,
@@ -367,12 +374,15 @@ class Mailbox:
 
     def _render_text(self, kind: str, body: Row) -> str:
         """Return the display text of a body of any kind, with quoted text marked by `>`."""
+        if not body:  # It was erased.
+            return ""
         if kind == "digest":
             return "\n".join(body["lines"])
         if kind != "request":
             return _extract_text(body)
-        held_item = body["item"] if isinstance(body["item"].get("body"), dict) else {"body": {}}
-        quoted = self._render_text("", held_item["body"]) or "(no text)"
+        held_item = body["item"]  # Only its type has been validated.
+        held_body = _select_known_fields(str(held_item.get("kind")), held_item.get("body"))
+        quoted = _extract_text(held_body) or "(no text)"
         to = self._shorten(body["audience"])
         heading = f"requests approval to send this {held_item.get('kind', 'item')} to {to}:"
         if held_item.get("kind") == "task":
@@ -398,11 +408,7 @@ class Mailbox:
         )
         return [] if roster is None else wire.dump(roster)["members"]
 
-    def get_key_trust(self, author: str, key: str) -> str:
-        """Return the roster's status for an author's signing key; see `Message.trust`."""
-        return self._look_up_key(author, key)
-
-    def _look_up_key(self, author: str, key: str | None) -> str:
+    def get_key_trust(self, author: str, key: str | None) -> str:
         """Return the roster's status for a signing key, such as `admitted` or `retired`.
 
         An invitation key is marked compromised as soon as its peer has a key of its own. That does
@@ -424,12 +430,24 @@ class Mailbox:
         return "admitted" if state == "active" else state
 
 
+def _select_known_fields(kind: str, body: object) -> Row:
+    """Return the fields of a body that its kind defines. Any others were never validated."""
+    if not isinstance(body, dict):
+        return {}
+    names = _COMMON_KIND_FIELDS.get(kind)
+    if names is None:
+        from soma_protocol.messages import BODY_TYPES_BY_KIND
+
+        names = field_names(BODY_TYPES_BY_KIND[kind]) if kind in BODY_TYPES_BY_KIND else ()
+    return {name: body[name] for name in names if name in body}
+
+
 def _extract_text(body: Row) -> str:
     if "value" in body:
-        setting = f"{body['key']} = {body['value']}"
+        setting = f"{body.get('key')} = {body['value']}"
         if "yes" in body:
             return f"{'yes' if body['yes'] else 'no'} to {setting}"
-        return "\n".join(filter(None, (setting, body.get("because"))))
+        return "\n".join(filter(None, (setting, str(body.get("because") or ""))))
     return str(body.get("text") or body.get("because") or "")
 
 
@@ -441,7 +459,11 @@ def _extract_optional_fields(body: Row) -> Row:
     """Return a body's optional fields, such as topics, severity and confidence (0 to 1)."""
     fields = {name: body[name] for name in _OPTIONAL_BODY_FIELDS if body.get(name)}
     if "over" in body:
-        fields |= {"level": body["level"], "over": body["over"], "times": body["times"]}
+        fields |= {
+            "level": body.get("level", "human"),
+            "over": body["over"],
+            "times": body.get("times", 1),
+        }
     if "until" in body:
         fields |= {"audience": body["audience"], "until": format_timestamp(body["until"])}
     if "confidence" in body:

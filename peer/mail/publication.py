@@ -60,17 +60,17 @@ def queue_publication(
 def withdraw_insight(peer: Context, insight_id: str, reason: str, *, is_automatic: bool) -> None:
     """Retract one of the local peer's insights, or cancel it if it still awaits approval.
 
-    An insight that is already retracted, erased or denied is left alone.
+    An insight that is already retracted, cancelled, erased or denied is left alone.
 
     Raises:
         SomaError: The retraction cannot be published now; see `queue_publication`.
     """
     home = peer.home
     with suppress(NotFoundError):
-        state = home.messages.get(insight_id).state
+        state = home.messages.get(insight_id, cancelled=True).state
         if state == "asked" and home.retention.cancel_item(insight_id, peer.clock.wall_ms()):
             home.approvals.withdraw(insight_id, peer.clock.wall_ms())
-        if state in ("asked", "dropped", "erased"):
+        if state in ("asked", "cancelled", "dropped", "erased"):
             return
     retractions = home.knowledge.get_incoming_links([insight_id], ("retracts",))
     if all(link.author != peer.address for link in retractions.get(insight_id, ())):

@@ -16,7 +16,6 @@ from peer.stewards.signing import SigningSession
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError, ShareError, UsageError
 from soma_protocol.governance.documents import (
-    GOVERNANCE_VERSION,
     STEWARD_ROLE,
     DocumentHead,
     Roster,
@@ -98,23 +97,21 @@ def read_member_heads(
     return heads_by_name
 
 
-def check_reset_support(signing: SigningSession, roster: Roster) -> dict[str, bool | None]:
-    """Return whether each active member enforces resets, or None if it has no valid heartbeat."""
+def read_latest_heartbeats(signing: SigningSession, roster: Roster) -> dict[str, Heartbeat | None]:
+    """Return each active member's newest valid heartbeat in any of the cluster's folders."""
     names = [member.name for member in roster.members if member.active]
-    support: dict[str, bool | None] = dict.fromkeys(names)
+    heartbeats: list[tuple[str, Heartbeat]] = []
 
-    def read_support(share: Share) -> dict[str, bool]:
-        return {
-            name: (heartbeat.governance or 1) >= GOVERNANCE_VERSION
-            for name, heartbeat in _iter_heartbeats(share, roster, names)
-        }
+    def read_heartbeats(share: Share) -> list[tuple[str, Heartbeat]]:
+        return list(_iter_heartbeats(share, roster, names))
 
     for location, cluster in signing.list_locations().items():
         if cluster == roster.cluster:
             with suppress(ShareError, UsageError):
                 share = open_share(location, signing.identity.name, home=signing.home)
-                support |= call_with_timeout(partial(read_support, share), share=share)
-    return support
+                heartbeats += call_with_timeout(partial(read_heartbeats, share), share=share)
+    latest = dict(sorted(heartbeats, key=lambda entry: entry[1].at))
+    return {name: latest.get(name) for name in names}
 
 
 def _iter_heartbeats(

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
+from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated
 from peer.core.text import format_duration
 from peer.governance.authorization import apply_revocations
 from peer.stewards.admission import add_role, change_roles, remove_role
@@ -23,7 +24,7 @@ from soma_protocol.governance.documents import (
     Member,
     Roster,
 )
-from soma_protocol.peer_documents import verify_heartbeat
+from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_registry import peer_folder
 
 # Ten minutes, plus the minute by which the default `schedule.spread_s` may delay a tick.
@@ -149,20 +150,22 @@ def enrol_invited_member(
     return changed
 
 
-def describe_slow_coordinator(signing: SigningSession, name: str) -> str | None:
-    """Return a warning unless a peer's heartbeat announces a tick at least every ten minutes."""
+def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str | None:
+    """Return a warning unless a peer is up to date and ticks at least every ten minutes."""
     remedy = 'on its machine, run `peer schedule install --cron "*/5 * * * *"`'
-    interval_ms = _read_tick_interval_ms(signing, name)
-    if interval_ms is None:
+    heartbeat = _read_heartbeat(signing, name)
+    if heartbeat is None:
         return f"{name} has no valid heartbeat, so it may not be running; {remedy}"
-    if interval_ms > _MAX_COORDINATOR_INTERVAL_MS:
-        interval = format_duration(interval_ms / 1000)
+    if heartbeat.is_outdated:
+        return f"{describe_outdated([name])}, which cannot coordinate; {UPGRADE_REMEDY}"
+    if heartbeat.next_beat_ms > _MAX_COORDINATOR_INTERVAL_MS:
+        interval = format_duration(heartbeat.next_beat_ms / 1000)
         return f"{name} ticks only every {interval}, which delays every step of a task; {remedy}"
     return None
 
 
-def _read_tick_interval_ms(signing: SigningSession, name: str) -> int | None:
-    """Return the tick interval that a member announces, or None without a valid heartbeat."""
+def _read_heartbeat(signing: SigningSession, name: str) -> Heartbeat | None:
+    """Return a member's heartbeat, or None if it has no valid one."""
     roster = load_draft_roster(signing)
     member = roster.get_member(name)
     [data] = peer_folder.fetch_heartbeats(signing.share, [name], [None])
@@ -174,7 +177,7 @@ def _read_tick_interval_ms(signing: SigningSession, name: str) -> int | None:
         return None
     # A peer signs with its invitation key until its first tick after that key was replaced.
     is_known_key = member.get_key_state(heartbeat.key) is not None
-    return heartbeat.next_beat_ms if is_known_key else None
+    return heartbeat if is_known_key else None
 
 
 def _assign_coordinator_role(member: Member, squad: str, coordinator: str) -> Member:

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import lru_cache
-from typing import Any
+from typing import Any, TypeVar
 
 from peer.storage.paths import diagnose_unwritable_disk, make_private_file
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
@@ -34,6 +34,9 @@ _PROGRAMMING_ERRORS = (
 # transient or need the disk fixed. Python has no names for them with an old SQLite.
 _UNREADABLE_CODES = tuple(sqlite3.SQLITE_IOERR | kind << 8 for kind in (1, 2, 32, 33))
 
+_MAX_BOUND_VALUES = 500  # Per query.
+
+T = TypeVar("T")
 Row = tuple[Any, ...]  # Column values, in the order of the SELECT.
 ChangeStamp = tuple[int, int, int]
 
@@ -397,6 +400,17 @@ class Database:
                 # Another process may have applied it during the wait for the lock.
                 if self._connection.execute("PRAGMA user_version").fetchone()[0] < number:
                     _run_migration(self._connection, number, path)
+
+
+def split_batches(values: Sequence[T]) -> Iterator[Sequence[T]]:
+    """Yield slices that are short enough to be bound to one query."""
+    for start in range(0, len(values), _MAX_BOUND_VALUES):
+        yield values[start : start + _MAX_BOUND_VALUES]
+
+
+def make_placeholders(values: Sequence[object]) -> str:
+    """Return one SQL parameter for each value, separated by commas."""
+    return ", ".join("?" * len(values))
 
 
 def _get_inode(path: str) -> int | None:

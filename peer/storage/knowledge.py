@@ -12,12 +12,12 @@ others. The rules for belief are in `soma_protocol.knowledge`, and full-text sea
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import field
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.storage import knowledge_index, vectors
-from peer.storage.database import Database
+from peer.storage.database import Database, make_placeholders, split_batches
 from peer.storage.lasting_sql import LASTING_NODE_SQL
 from soma_protocol import canonical
 from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
@@ -33,11 +33,8 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
-T = TypeVar("T")
-
 MAX_NODES = 1_000_000
 _OPINION_KINDS = (Dispute.kind, Endorsement.kind, Retraction.kind)
-_BATCH = 500  # Bound values per query.
 
 
 _NODE_COLUMNS = (
@@ -188,16 +185,16 @@ class KnowledgeStore:
         """Return the nodes for those item ids that are known, by id."""
         return {
             node.id: node
-            for batch in _split_batches(sorted(ids))
-            for node in self._select_nodes(f"id IN ({_make_placeholders(batch)})", *batch)
+            for batch in split_batches(sorted(ids))
+            for node in self._select_nodes(f"id IN ({make_placeholders(batch)})", *batch)
         }
 
     def get_by_row_ids(self, row_ids: Sequence[int]) -> dict[int, KnowledgeNode]:
         """Return the nodes for those row ids that exist, by row id."""
         return {
             node.row_id: node
-            for batch in _split_batches(sorted(row_ids))
-            for node in self._select_nodes(f"n IN ({_make_placeholders(batch)})", *batch)
+            for batch in split_batches(sorted(row_ids))
+            for node in self._select_nodes(f"n IN ({make_placeholders(batch)})", *batch)
         }
 
     def list_by_topics(
@@ -217,7 +214,7 @@ class KnowledgeStore:
             kinds: The item kinds to include.
         """
         condition = (
-            f"n IN (SELECT node FROM about WHERE topic IN ({_make_placeholders(topics)}))"
+            f"n IN (SELECT node FROM about WHERE topic IN ({make_placeholders(topics)}))"
             f" AND kind IN ({', '.join(map(repr, kinds))})"
         )
         values: list[object] = [*topics]
@@ -311,9 +308,9 @@ class KnowledgeStore:
     def get_topics(self, row_ids: Sequence[int]) -> dict[int, list[str]]:
         """Return the sorted topics of each node, by row id."""
         topics: dict[int, list[str]] = defaultdict(list)
-        for batch in _split_batches(row_ids):
+        for batch in split_batches(row_ids):
             for topic, row_id in self._db.read(
-                f"SELECT topic, node FROM about WHERE node IN ({_make_placeholders(batch)})"
+                f"SELECT topic, node FROM about WHERE node IN ({make_placeholders(batch)})"
                 " ORDER BY node, topic",
                 *batch,
             ):
@@ -345,10 +342,10 @@ class KnowledgeStore:
     def find_squads(self, ids: Collection[str]) -> dict[str, set[str]]:
         """Return the squads of items and of all that they link to at any depth, by item id."""
         squads: dict[str, set[str]] = defaultdict(set)
-        for batch in _split_batches(sorted(ids)) if self.has_squad_items() else ():
+        for batch in split_batches(sorted(ids)) if self.has_squad_items() else ():
             for item_id, squad in self._db.read(
                 "WITH RECURSIVE reached (origin, n) AS ("
-                f" SELECT id, n FROM node WHERE id IN ({_make_placeholders(batch)})"
+                f" SELECT id, n FROM node WHERE id IN ({make_placeholders(batch)})"
                 " UNION SELECT origin, node.n FROM reached JOIN edge ON edge.source = reached.n"
                 " JOIN node ON node.id = edge.target"
                 ") SELECT origin, json_extract(CAST(data AS TEXT), '$.body.squad') AS squad"
@@ -367,12 +364,12 @@ class KnowledgeStore:
         If one author repeats an opinion about an item, only the latest by its own clock counts.
         """
         edges: dict[str, list[IncomingEdge]] = defaultdict(list)
-        for batch in _split_batches(sorted(ids)):
+        for batch in split_batches(sorted(ids)):
             for target, link, author, source, _ in self._db.read(
                 "SELECT edge.target, edge.link, node.author, node.id,"
                 " max(printf('%020d', node.at) || node.id) FROM edge"
                 " JOIN node ON node.n = edge.source"
-                f" WHERE edge.target IN ({_make_placeholders(batch)})"
+                f" WHERE edge.target IN ({make_placeholders(batch)})"
                 f" AND edge.link IN ({', '.join(map(repr, link_types))})"
                 f" AND {_NOT_RETRACTED.format('node')} GROUP BY edge.target, edge.link,"
                 " CASE WHEN edge.link IN ('supports', 'refutes', 'retracts', 'supersedes')"
@@ -389,10 +386,10 @@ class KnowledgeStore:
         """
         bridges: dict[str, list[str]] = defaultdict(list)
         is_linked = self._db.read_cached("SELECT 1 FROM carried LIMIT 1")
-        for batch in _split_batches(sorted(ids)) if is_linked else ():
+        for batch in split_batches(sorted(ids)) if is_linked else ():
             for item_id, bridge in self._db.read(
                 "SELECT carried.id, by FROM carried JOIN item ON item.id = carried.relay"
-                f" WHERE carried.id IN ({_make_placeholders(batch)}) GROUP BY carried.id, by"
+                f" WHERE carried.id IN ({make_placeholders(batch)}) GROUP BY carried.id, by"
                 " ORDER BY carried.id, min(item.n)",
                 *batch,
             ):
@@ -403,10 +400,10 @@ class KnowledgeStore:
         """Return the ids of forwarded items not signed with their author's first known key."""
         return {
             row[0]
-            for batch in _split_batches(sorted(ids))
+            for batch in split_batches(sorted(ids))
             for row in self._db.read(
                 "SELECT carried.id FROM carried JOIN node ON node.id = carried.id"
-                f" WHERE carried.id IN ({_make_placeholders(batch)})"
+                f" WHERE carried.id IN ({make_placeholders(batch)})"
                 " AND carried.key <> (SELECT first.key"
                 " FROM node AS earliest JOIN carried AS first ON first.id = earliest.id"
                 " WHERE earliest.author = node.author ORDER BY earliest.n LIMIT 1)",
@@ -437,9 +434,9 @@ class KnowledgeStore:
         """Return the unretracted endorsements and disputes of some items, oldest first for each."""
         return [
             opinion
-            for batch in _split_batches(sorted(ids))
+            for batch in split_batches(sorted(ids))
             for opinion in self._select_opinions(
-                f"target.id IN ({_make_placeholders(batch)})", *batch
+                f"target.id IN ({make_placeholders(batch)})", *batch
             )
         ]
 
@@ -461,8 +458,8 @@ class KnowledgeStore:
     def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, set[str]]:
         """Return the keys that signed the copies of each item that bridges forwarded, by id."""
         keys: dict[str, set[str]] = {}
-        for batch in _split_batches(sorted(ids)):
-            sql = f"SELECT id, key FROM carried WHERE id IN ({_make_placeholders(batch)})"
+        for batch in split_batches(sorted(ids)):
+            sql = f"SELECT id, key FROM carried WHERE id IN ({make_placeholders(batch)})"
             for item_id, key in self._db.read(sql, *batch):
                 keys.setdefault(item_id, set()).add(key)
         return keys
@@ -495,10 +492,10 @@ class KnowledgeStore:
         """Return the key that signed each received item, by id, where that is still known."""
         return {
             row[0]: row[1]
-            for batch in _split_batches(sorted(ids))
+            for batch in split_batches(sorted(ids))
             for row in self._db.read(
                 "SELECT item.id, stream.key FROM item JOIN stream ON stream.n = item.stream"
-                f" WHERE item.id IN ({_make_placeholders(batch)})",
+                f" WHERE item.id IN ({make_placeholders(batch)})",
                 *batch,
             )
         }
@@ -561,10 +558,10 @@ class KnowledgeStore:
         """Return the outgoing edges of these nodes, sorted by node, link type and target."""
         return [
             KnowledgeEdge(*row)
-            for batch in _split_batches(row_ids)
+            for batch in split_batches(row_ids)
             for row in self._db.read(
                 "SELECT source, link, target FROM edge"
-                f" WHERE source IN ({_make_placeholders(batch)})"
+                f" WHERE source IN ({make_placeholders(batch)})"
                 " ORDER BY source, link, target",
                 *batch,
             )
@@ -584,11 +581,11 @@ class KnowledgeStore:
         """
         edges = [
             KnowledgeEdge(*row)
-            for batch in _split_batches(targets)
+            for batch in split_batches(targets)
             for row in self._db.read(
                 "SELECT max(edge.source), edge.link, edge.target FROM edge"
                 " JOIN node ON node.n = edge.source"
-                f" WHERE edge.target IN ({_make_placeholders(batch)})"
+                f" WHERE edge.target IN ({make_placeholders(batch)})"
                 " AND edge.link IN ('refutes', 'supersedes', 'retracts')"
                 " AND edge.source > ? AND edge.source <= ?"
                 " GROUP BY edge.target, edge.link, node.author",
@@ -794,12 +791,3 @@ def _change_supporters(db: Database, target: str, author: str, delta: int) -> No
 def _is_addressed_to(node: KnowledgeNode, address: str) -> bool:
     body = node.item.body
     return isinstance(body, Question) and address in body.first
-
-
-def _make_placeholders(values: Sequence[object]) -> str:
-    return ", ".join("?" * len(values))
-
-
-def _split_batches(values: Sequence[T]) -> Iterator[Sequence[T]]:
-    for start in range(0, len(values), _BATCH):
-        yield values[start : start + _BATCH]

@@ -98,7 +98,8 @@ class MailIndex:
             [(row_id, item_id) for row_id, item_id, _, _ in rows],
         )
         self._db.write_many(
-            "INSERT INTO words (rowid, text) VALUES (?, ?)",
+            # A concurrent search may have indexed the same items.
+            "INSERT OR REPLACE INTO words (rowid, text) VALUES (?, ?)",
             [
                 (row_id, separate_cjk(text))
                 for row_id, _, data, understood in rows

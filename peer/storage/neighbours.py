@@ -17,7 +17,7 @@ class Neighbour(NamedTuple):
 
     Attributes:
         name: Its short name.
-        digest: The digest of the heartbeat file, to detect changes.
+        digest: The digest of the heartbeat file, to detect changes. It is empty after an upgrade.
         epoch: Its current epoch.
         seq: The heartbeat's sequence number.
         tick: Its tick counter.
@@ -31,6 +31,7 @@ class Neighbour(NamedTuple):
         mail: 1 if its outbox has messages for the local peer.
         state: Its liveness, such as `alive`, `suspect` or `dead`.
         work: Its advertised task capacity as JSON, or "".
+        outdated: 1 if it runs version 0.2.
     """
 
     name: str
@@ -48,6 +49,7 @@ class Neighbour(NamedTuple):
     mail: int
     state: str
     work: str = ""
+    outdated: int = 0
 
 
 # Unlike REPLACE, which deletes and reinserts, an upsert updates the row in place.

@@ -10,11 +10,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Database, make_placeholders, split_batches
 from soma_protocol.messages import Item, load_stored_item
 from soma_protocol.page import ALL
 
-_BATCH = 500  # Bound values per query.
 WITHDRAWN_RELAY = "gone"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
 _COPY_WITH_RELAY = "INSERT OR IGNORE INTO carried SELECT id, ?, by, source, key, day FROM carried"
 ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
@@ -128,10 +127,10 @@ class RelayStore:
         """
         relay_ids = {
             row[0]
-            for batch in _split_batches(sorted(ids))
+            for batch in split_batches(sorted(ids))
             for row in self._db.read(
                 f"SELECT relay FROM carried WHERE by = ? AND {ACTIVE_RELAY_SQL} AND id IN "
-                f"({_make_placeholders(batch)})",
+                f"({make_placeholders(batch)})",
                 bridge,
                 *batch,
             )
@@ -234,9 +233,9 @@ class RelayStore:
         """Return those of the item ids that were ever forwarded here, even if withdrawn since."""
         return {
             row[0]
-            for batch in _split_batches(sorted(ids))
+            for batch in split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT id FROM carried WHERE id IN ({_make_placeholders(batch)})", *batch
+                f"SELECT id FROM carried WHERE id IN ({make_placeholders(batch)})", *batch
             )
         }
 
@@ -279,8 +278,8 @@ class RelayStore:
     def get_source_clusters(self, ids: Collection[str]) -> dict[str, set[str]]:
         """Return the linked clusters from which each forwarded item arrived, by item id."""
         sources: dict[str, set[str]] = {}
-        for batch in _split_batches(sorted(ids)):
-            sql = f"SELECT id, source FROM carried WHERE id IN ({_make_placeholders(batch)})"
+        for batch in split_batches(sorted(ids)):
+            sql = f"SELECT id, source FROM carried WHERE id IN ({make_placeholders(batch)})"
             for item_id, source in self._db.read(sql, *batch):
                 sources.setdefault(item_id, set()).add(source)
         return sources
@@ -403,7 +402,7 @@ class RelayStore:
         """
         rows = self._db.read(
             "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ?"
-            f" AND (due_ms <= ? OR why IN ({_make_placeholders(reasons)})) ORDER BY due_ms, id",
+            f" AND (due_ms <= ? OR why IN ({make_placeholders(reasons)})) ORDER BY due_ms, id",
             source,
             age_ms,
             *reasons,
@@ -420,9 +419,9 @@ class RelayStore:
         """Return those of the item ids that are waiting to be forwarded from a cluster."""
         return [
             row[0]
-            for batch in _split_batches(sorted(ids))
+            for batch in split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT id FROM crossing WHERE source = ? AND id IN ({_make_placeholders(batch)})",
+                f"SELECT id FROM crossing WHERE source = ? AND id IN ({make_placeholders(batch)})",
                 source,
                 *batch,
             )
@@ -465,11 +464,3 @@ def withdraw_relay(db: Database, relay_id: str) -> None:
     """
     db.write(f"{_COPY_WITH_RELAY} WHERE relay = ?", "", relay_id)
     db.write("DELETE FROM carried WHERE relay = ?", relay_id)
-
-
-def _split_batches(values: Sequence[str]) -> list[Sequence[str]]:
-    return [values[start : start + _BATCH] for start in range(0, len(values), _BATCH)]
-
-
-def _make_placeholders(values: Sequence[str]) -> str:
-    return ", ".join("?" * len(values))

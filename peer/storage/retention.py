@@ -14,6 +14,7 @@ from typing import NamedTuple
 from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, Database
 from peer.storage.erasures import strip_content
 from peer.storage.lasting_sql import LASTING_ITEM_SQL
+from peer.storage.messages import IN_INBOX_SQL
 from peer.storage.sent import WITHDRAWN
 
 
@@ -289,7 +290,7 @@ class RetentionStore:
             f" 'set-aside', 'erased', 'internal') AND NOT {LASTING_ITEM_SQL}"
         )
         row = self._db.read_one(
-            f"SELECT count(*) FROM item WHERE {condition} AND mine = 0 AND read_at IS NULL"
+            f"SELECT count(*) FROM item WHERE {condition} AND {IN_INBOX_SQL} AND read_at IS NULL"
             " AND audience <> 'all'",
             cutoff.item,
         )

@@ -325,13 +325,11 @@ class TaskStore(TaskHistory):
             row = self._db.read_one(f"{sql} ORDER BY priority, n LIMIT 1")
         if row is None:
             return None
-        self._db.write(
-            "UPDATE task SET state = 'running', attempt = attempt + (coordinator = ''), slot = ?,"
-            " since = ? WHERE n = ?",
-            slot,
-            now_ms,
-            *row,
-        )
+        # The trigger `task_claimed_by_old_worker` requires two statements.
+        sql = "UPDATE task SET attempt = attempt + 1 WHERE n = ? AND coordinator = ''"
+        self._db.write(sql, *row)
+        sql = "UPDATE task SET state = 'running', slot = ?, since = ? WHERE n = ?"
+        self._db.write(sql, slot, now_ms, *row)
         task = self.get_by_row_id(*row)
         self.record_attempt(task, TaskAttempt(task.attempt, "", None))
         return task
@@ -830,6 +828,7 @@ class TaskStore(TaskHistory):
             "DELETE FROM lesson WHERE task = ?",
             "DELETE FROM task_reservation WHERE task = ?",
             "DELETE FROM task_subscriber WHERE task = ?",
+            "UPDATE session SET task = 0 WHERE task = ?",  # A new task may get the same row id.
             "DELETE FROM task WHERE n = ?",
         ):
             self._db.write_many(sql, row_ids)

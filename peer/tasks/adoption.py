@@ -1,9 +1,8 @@
 """Add the repository tasks that have no merge queue to one, without losing their work.
 
 These are the occurrences of recurring tasks, which start from the user's commit at that time, and
-the tasks of earlier versions. Those versions gave each task the branch `peer/ID` in the user's
-repository, which is left as it is. Some also kept a mirror, in which `tasks/` lists the tasks, and
-described the task's checkout in `branch.json`.
+the tasks of version 0.2. That version gave each task a worktree and the branch `peer/ID` in the
+user's repository. The branch is left as it is.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ from __future__ import annotations
 import json
 import os
 from contextlib import suppress
-from typing import Any
 
 from peer.core.context import Context
 from peer.storage.merge_queues import MergeQueue
@@ -20,12 +18,11 @@ from peer.tasks import integration
 from peer.tasks.mirror import Mirror
 from peer.tasks.paths import WORKSPACE, get_task_dir
 from peer.tasks.repositories import open_mirror, prepare_submission
-from peer.tasks.user_repository import UserRepository
-from peer.tasks.workspace import WorkspaceState, store_state
-from soma_protocol.errors import SomaError, UsageError
+from peer.tasks.user_repository import UserRepository, name_branch
+from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
-_STATE_FILE = "branch.json"
+_OLD_WORKTREE = f"{WORKSPACE}-0.2"
 
 
 def lacks_merge_queue(task: Task) -> bool:
@@ -44,29 +41,15 @@ def adopt_task(peer: Context, task: Task) -> Task:
         SomaError: Git failed.
     """
     if task.submitter or task.coordinator:
-        raise UsageError("an older version received this task; its submitter must retry it")
-    folder = get_task_dir(peer, task.id)
-    old_state = _load_old_state(folder)
+        raise UsageError("version 0.2 received this task; its submitter must retry it")
+    _move_old_worktree(peer, task)
     state = prepare_submission(peer, task.options.repo, "")
     mirror = open_mirror(peer, MergeQueue("", "", task.options.repo, state))
-    base, tip = _fetch_old_commits(peer, task, old_state, mirror)
+    base, tip = _fetch_old_commits(task, mirror)
     saved = None
     if tip:
         saved = mirror.git.create_commit(f"{tip}^{{tree}}", [base], peer.address, "Adopt old work")
         mirror.keep_commits(task.id, saved)
-    directory = os.path.join(folder, WORKSPACE)
-    if saved and old_state.get("workspace") == tip:
-        workspace = WorkspaceState(
-            mirror=mirror.name,
-            source=saved,
-            base=base,
-            commit=saved,
-            has_directory=True,
-            has_unsaved_work=old_state["has_unsaved_work"],
-        )
-        store_state(folder, workspace)
-    elif old_state.get("has_unsaved_work") and os.path.lexists(directory):
-        raise _build_leftover_error(directory)
     with peer.home.transaction():
         current = peer.home.tasks.get_by_row_id(task.row_id)
         if lacks_merge_queue(current):
@@ -76,65 +59,40 @@ def adopt_task(peer: Context, task: Task) -> Task:
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 
+def describe_old_branch(task: Task) -> str | None:
+    """Tell the user where version 0.2 left a task's commits, or return None for any other task."""
+    if task.submitter or not lacks_merge_queue(task):
+        return None
+    if not json.loads(task.metadata_json).get("changed"):
+        return None
+    return f"version 0.2 put this task on the branch {name_branch(task.id)}; use git for it"
+
+
 def check_old_folder(peer: Context, task: Task) -> None:
-    """Verify that the folder of a finished task without a merge queue can be deleted.
-
-    Raises:
-        SomaError: The folder or the old mirror holds work that the user's repository lacks.
-    """
-    folder = get_task_dir(peer, task.id)
-    state = _load_old_state(folder)
-    if not state:
-        return
-    if state["tip"] not in (state["base"], state["published"]):
-        raise SomaError(
-            f"the task has commits that never reached your repository; retry it, or delete {folder}"
+    """Raise UsageError if a task without a merge queue has a worktree, which may hold work."""
+    directory = os.path.join(get_task_dir(peer, task.id), WORKSPACE)
+    if os.path.lexists(directory):
+        raise UsageError(
+            f"version 0.2 left this task's files in {directory}; copy what you need, delete that"
+            " directory and run `git worktree prune` in the repository"
         )
-    directory = os.path.join(folder, WORKSPACE)
-    if (state["has_unsaved_work"] or state["omitted_paths"]) and os.path.lexists(directory):
-        raise SomaError(f"{directory} may hold work that never reached your repository")
 
 
-def has_old_tasks(peer: Context, mirror: Mirror) -> bool:
-    """Return whether a mirror is from an earlier version and one of its tasks still has files."""
-    with suppress(FileNotFoundError):
-        task_ids = os.listdir(os.path.join(mirror.path, "tasks"))
-        return any(os.path.isdir(get_task_dir(peer, task_id)) for task_id in task_ids)
-    return False
+def _move_old_worktree(peer: Context, task: Task) -> None:
+    """Make room for a clone. Only a session that ended normally had its work committed."""
+    folder = get_task_dir(peer, task.id)
+    sessions = peer.home.tasks.list_sessions(task)
+    if sessions and sessions[-1].ended_ms is not None and not sessions[-1].reason:
+        with suppress(OSError):  # There is no worktree, or the check below reports it.
+            os.rename(os.path.join(folder, WORKSPACE), os.path.join(folder, _OLD_WORKTREE))
+    check_old_folder(peer, task)
 
 
-def _fetch_old_commits(
-    peer: Context, task: Task, old_state: dict[str, Any], mirror: Mirror
-) -> tuple[str, str]:
+def _fetch_old_commits(task: Task, mirror: Mirror) -> tuple[str, str]:
     """Copy a task's commits into its new mirror, and return its base and tip, or empty strings."""
     repository = UserRepository(task.options.repo)
-    user_tip = repository.resolve_branch(f"peer/{task.id[:8]}")
-    is_published = not old_state or old_state["tip"] == old_state["published"]
-    if user_tip and is_published:  # The user may have added commits.
-        mirror.fetch_from_user(repository, user_tip)
-        return repository.git.query("merge-base", repository.head, user_tip) or user_tip, user_tip
-    if not old_state:
+    tip = repository.resolve_branch(name_branch(task.id))
+    if not tip:
         return "", ""
-    old_mirror = Mirror(peer.folder or "", old_state["mirror"])
-    for commit in (old_state["base"], old_state["tip"]):
-        mirror.git.fetch(old_mirror.path, commit, "--update-shallow")
-    return old_state["base"], old_state["tip"]
-
-
-def _load_old_state(task_folder: str) -> dict[str, Any]:
-    """Return the content of `branch.json`, which is empty if the task has no such file."""
-    with (
-        suppress(FileNotFoundError, ValueError),
-        open(os.path.join(task_folder, _STATE_FILE), encoding="utf-8") as file,
-    ):
-        return dict(json.load(file))
-    if os.path.lexists(directory := os.path.join(task_folder, WORKSPACE)):
-        raise _build_leftover_error(directory)
-    return {}
-
-
-def _build_leftover_error(directory: str) -> UsageError:
-    return UsageError(
-        f"an older version left this task's files in {directory}; copy what you need, delete that"
-        " directory and run `git worktree prune` in the repository"
-    )
+    mirror.fetch_from_user(repository, tip)
+    return repository.git.query("merge-base", repository.head, tip) or tip, tip

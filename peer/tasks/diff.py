@@ -17,6 +17,7 @@ from itertools import islice
 from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.storage.tasks import Task
+from peer.tasks.adoption import describe_old_branch
 from peer.tasks.artifacts import unpack_received
 from peer.tasks.git import Git, GitError, split_paths
 from peer.tasks.merge_trees import merge_trees
@@ -118,7 +119,8 @@ def read_task_diff(
     short_id = task.id[:8]
     if task.code.queue is None:
         raise NotFoundError(
-            f"task {short_id} has no repository; see its result with `peer task show {short_id}`"
+            describe_old_branch(task)
+            or f"task {short_id} has no repository; see its result with `peer task show {short_id}`"
         )
     task = unpack_received(peer, task)
     code = task.code

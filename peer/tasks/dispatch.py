@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
 from peer.core.context import Context
 from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
 from peer.core.validation import validate_topics
@@ -47,7 +48,6 @@ from soma_protocol.task_messages import TaskSubmission
 from soma_protocol.tasks import (
     BUILTIN_METHODS,
     LOCAL_ONLY_METHODS,
-    MIN_WORK_VERSION,
     is_method_name,
 )
 
@@ -64,15 +64,7 @@ def _check_pinned_worker(peer: Context, options: TaskOptions) -> None:
             f"{options.on} is not in squad {options.squad}; name a member, or remove the squad"
         )
     if is_outdated(peer, options.on):
-        raise UsageError(f"{options.on} runs an older version that gets no tasks; update it first")
-
-
-def is_outdated(peer: Context, name: str) -> bool:
-    """Return whether a peer's heartbeat shows a version that is too old to get tasks."""
-    neighbour = peer.home.neighbours.all().get(peer.short_name(name))
-    if neighbour is None or not neighbour.work:
-        return False
-    return get_advertised_capacity(neighbour).version < MIN_WORK_VERSION
+        raise UsageError(f"{describe_outdated([options.on])}, which gets no tasks", UPGRADE_REMEDY)
 
 
 def select_coordinator(peer: Context, options: TaskOptions) -> str:
@@ -86,7 +78,7 @@ def select_coordinator(peer: Context, options: TaskOptions) -> str:
         address = find_squad_coordinator(peer, options.squad)
     else:
         address = peer.full_address(options.on) if options.on else ""
-    is_usable = address not in ("", peer.address) and not is_outdated(peer, address)
+    is_usable = address not in ("", peer.address)
     is_usable = is_usable and engine_offers.can_coordinate(peer, address, options)
     return address if is_usable and can_assign_to(peer, address) else ""
 
@@ -179,7 +171,7 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
             peer.home.tasks.promote_due(now_ms)
     if get_authorization(peer).may_act:
         reviews.advance_reviews(peer)
-    _explain_missing_engines(peer)
+    _explain_missing_workers(peer)
     for pending in _list_pending_tasks(peer):
         if select_assignee(peer, pending) is None:
             continue
@@ -201,11 +193,12 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
     ]
 
 
-def _explain_missing_engines(peer: Context) -> None:
-    """Set or clear the reason of each pending task whose engine no eligible peer offers."""
+def _explain_missing_workers(peer: Context) -> None:
+    """Set or clear the reason of each pending task that waits for an upgrade or an engine."""
     for task in _list_pending_tasks(peer):
-        reason = engine_offers.describe_missing_engine(peer, task.options, task.submitter)
-        was_missing = task.reason.startswith(engine_offers.MISSING_ENGINE_REASON)
+        reason = engine_offers.describe_outdated_workers(peer, task.options, task.submitter)
+        reason = reason or engine_offers.describe_missing_engine(peer, task.options, task.submitter)
+        was_missing = task.reason.startswith(engine_offers.MISSING_WORKER_REASONS)
         if reason != task.reason and (reason or was_missing):
             with peer.home.transaction():
                 if peer.home.tasks.get_by_row_id(task.row_id) == task:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.core.compatibility import describe_outdated, is_outdated
 from peer.core.context import Context
 from peer.core.providers import list_providers
 from peer.governance.squads import list_squad_members
@@ -18,9 +19,11 @@ from peer.tasks.home_peers import open_home_peer
 from peer.tasks.leases import get_advertised_capacity
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import ENGINE_WORK_VERSION
+from soma_protocol.tasks import WORK_VERSION
 
-MISSING_ENGINE_REASON = "no eligible peer offers"  # The start of a waiting task's reason.
+_MISSING_ENGINE_REASON = "no eligible peer offers"
+_UPGRADE_REASON = "waiting for an upgrade"
+MISSING_WORKER_REASONS = (_MISSING_ENGINE_REASON, _UPGRADE_REASON)  # A task's reason starts so.
 
 
 def list_peer_engines(peer: Context, name: str, *, is_own_task: bool = False) -> list[str] | None:
@@ -34,7 +37,7 @@ def list_peer_engines(peer: Context, name: str, *, is_own_task: bool = False) ->
     if name == peer.name:
         return engine_choice.list_offered_engines(peer, is_own_task=is_own_task)
     capacity = get_advertised_capacity(peer.home.neighbours.all().get(name))
-    return list(capacity.engines or ()) if capacity.version >= ENGINE_WORK_VERSION else None
+    return list(capacity.engines or ()) if capacity.version >= WORK_VERSION else None
 
 
 def can_coordinate(peer: Context, address: str, options: TaskOptions) -> bool:
@@ -99,21 +102,33 @@ def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str 
     if not (options.engine or options.model):
         return ""
     options = split_engine_option(options)
-    names = [
-        name
-        for name in _list_possible_workers(peer, options)
-        if options.on or options.on_submitter or peer.full_address(name) != submitter
-    ]
+    names = _list_eligible_workers(peer, options, submitter)
     if any(offers_engine(peer, name, options, submitter) for name in names):
         return ""
     offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
     need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"
-    return f"{MISSING_ENGINE_REASON} {need} now ({'; '.join(offers) or 'there is none'})"
+    return f"{_MISSING_ENGINE_REASON} {need} now ({'; '.join(offers) or 'there is none'})"
+
+
+def describe_outdated_workers(peer: Context, options: TaskOptions, submitter: str) -> str:
+    """Explain that every possible worker of a remote task runs version 0.2, or return ""."""
+    names = _list_eligible_workers(peer, options, submitter)
+    if names and all(is_outdated(peer, name) for name in names):
+        return f"{_UPGRADE_REASON}: {describe_outdated(names)}"
+    return ""
+
+
+def _list_eligible_workers(peer: Context, options: TaskOptions, submitter: str) -> list[str]:
+    return [
+        name
+        for name in _list_possible_workers(peer, options)
+        if options.on or options.on_submitter or peer.full_address(name) != submitter
+    ]
 
 
 def _describe_offer(name: str, engines: Sequence[str] | None) -> str:
     if engines is None:
-        return f"{name} has announced no engine, or runs an older version"
+        return f"{name} has announced no engine"
     return f"{name} offers {', '.join(engines) or 'none'}"
 
 
@@ -133,8 +148,8 @@ def validate_remote_engine(peer: Context, options: TaskOptions) -> None:
     """Check the engine and model of a task for another peer, after `split_engine_option`.
 
     Raises:
-        UsageError: A name is malformed, no peer knows the engine, or the peer of `on` is known to
-            ignore the choice.
+        UsageError: A name is malformed, no peer knows the engine, or the peer of `on` is in
+            another cluster.
     """
     engine = options.engine
     _validate_names(options)
@@ -142,18 +157,11 @@ def validate_remote_engine(peer: Context, options: TaskOptions) -> None:
         return
     names = _list_possible_workers(peer, options)
     offers = [list_peer_engines(peer, name) for name in names]
-    if options.on and offers == [None]:
-        neighbour = peer.home.neighbours.all().get(names[0])
-        if "@" in names[0]:
-            raise UsageError(
-                f"the engines of {names[0]} are not known in this cluster; use --level instead of "
-                "--engine and --model"
-            )
-        if neighbour is not None and neighbour.work:
-            raise UsageError(
-                f"{names[0]} runs an older version that would ignore --engine and --model; update "
-                "it, or use --level"
-            )
+    if options.on and "@" in names[0]:
+        raise UsageError(
+            f"the engines of {names[0]} are not known in this cluster; use --level instead of "
+            "--engine and --model"
+        )
     offered = list(dict.fromkeys(name for engines in offers for name in engines or ()))
     known = [*offered, *list_engine_programs(peer), *list_providers(peer.settings)]
     if engine and engine not in known and None not in offers:

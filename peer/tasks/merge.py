@@ -26,6 +26,7 @@ from peer.core.text import JsonModel, Row, one_line
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.tasks import Task
 from peer.tasks import permissions
+from peer.tasks.adoption import describe_old_branch
 from peer.tasks.artifacts import unpack_queue
 from peer.tasks.checks import CheckBlockedError, CheckResult, run_checks
 from peer.tasks.commands import stage_command, submit_command
@@ -186,7 +187,8 @@ def select_tasks(peer: Context, ids: Sequence[str]) -> tuple[list[Task], list[Ta
     for task in requested:
         if task.submitter or task.code.queue is None:
             raise UsageError(
-                f"task {task.id[:8]} did not work in a repository of yours; see its result with "
+                describe_old_branch(task)
+                or f"task {task.id[:8]} did not work in a repository of yours; see its result with "
                 f"`peer task show {task.id[:8]}`"
             )
     candidates = requested or [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.core.compatibility import describe_outdated
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
@@ -16,9 +17,10 @@ from peer.tasks import (
     replica,
     stolen_keys,
     takeover,
+    updates,
     usage,
 )
-from soma_protocol.messages import Item, TaskCommits
+from soma_protocol.messages import Item, TaskCommits, TaskRequest, TaskStep
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 
 
@@ -41,7 +43,18 @@ def receive_task_message(peer: Context, item: Item) -> str | None:
         return commit_transfer.handle_commits_message(peer, item)
     if isinstance(body, TaskEvent):
         return _receive_event(peer, item, body)
-    return f"{item.head.author} runs an older version, whose tasks are not accepted"
+    assert isinstance(body, TaskRequest)
+    return _refuse_outdated_task(peer, item.head.author, body)
+
+
+def _refuse_outdated_task(peer: Context, author: str, request: TaskRequest) -> str:
+    """Tell a peer with version 0.2 why its task will not run here, and return the reason."""
+    name = peer.short_name(author)
+    if request.attempt is not None:
+        text = f"{peer.name} takes no tasks from version 0.2; upgrade soma-network for {name}"
+        refusal = TaskStep(task=request.task, attempt=request.attempt, step="refused", text=text)
+        updates.send_update(peer, author, refusal)
+    return f"{describe_outdated([name])}, whose tasks are not accepted"
 
 
 def _check_signer(peer: Context, item: Item) -> str | None:

@@ -11,6 +11,7 @@ import shutil
 from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.storage.paths import expand_user_path
+from peer.tasks.adoption import describe_old_branch
 from peer.tasks.artifacts import unpack_received
 from peer.tasks.paths import RESULT_DIR, get_task_dir
 from peer.tasks.repositories import open_mirror
@@ -61,8 +62,8 @@ def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | Non
     commit = task.code.saved or next(reversed(task.code.landed), None)
     if commit is None and not names and "changed" not in metadata:
         raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
-    if not names and task.code.queue is None and metadata.get("changed"):
-        raise NotFoundError(f"an older version put this task on the branch {name_branch(task.id)}")
+    if not names and (old_branch := describe_old_branch(task)):
+        raise NotFoundError(old_branch)
     if not names and (commit is None or metadata.get("changed") == []):
         raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
     copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)

@@ -13,7 +13,7 @@ from peer.core.context import Context
 from peer.platform.deletion import delete_tree
 from peer.storage.tasks import Task
 from peer.tasks import workspace
-from peer.tasks.adoption import check_old_folder, has_old_tasks, lacks_merge_queue
+from peer.tasks.adoption import check_old_folder, lacks_merge_queue
 from peer.tasks.integration import has_unmerged_commits
 from peer.tasks.launcher import name_merge_lock
 from peer.tasks.mirror import list_mirrors
@@ -127,7 +127,7 @@ def _delete_unused_mirrors(peer: Context, folder: str, deleted_queue_ids: list[s
     # A failure must not fail the tick; the next call tries again.
     for mirror in list_mirrors(folder):
         with suppress(OSError, SomaError):
-            if mirror.name not in names and not has_old_tasks(peer, mirror):
+            if mirror.name not in names:
                 mirror.delete()
     for queue_id in deleted_queue_ids:
         with suppress(OSError):

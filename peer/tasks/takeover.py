@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Sequence
 
+from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
@@ -70,8 +71,10 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
         resolve_recipient(peer, get_authorization(peer), destination)
     if old == new:
         raise UsageError("--from and --to name the same peer; choose another coordinator")
+    if is_outdated(peer, new):
+        raise UsageError(f"{describe_outdated([destination])}, which gets no tasks", UPGRADE_REMEDY)
     if new != peer.address and not dispatch.can_assign_to(peer, new):
-        raise UsageError(f"{destination} cannot be sent tasks; update it, or check the charter")
+        raise UsageError(f"{destination} cannot be sent tasks; check the charter")
     check_own_epoch(peer)
     if peer.folder is not None:
         artifacts.unpack_all(peer)  # A result of the old term is dropped unless it is unpacked.
@@ -88,8 +91,8 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
             raise NotFoundError(f"{source} has none of your unmerged tasks; see `peer tasks`")
         if not all(can_coordinate(peer, new, task.options) for task in tasks):
             raise UsageError(
-                f"{destination} is not known to support --engine and --model, which a task uses; "
-                "update it and run `peer tick`"
+                f"{destination} has not announced its engines, and a task names one; run "
+                "`peer tick` there and here"
             )
         for task in tasks:
             if _get_sole_worker(peer, task) == old:
@@ -245,7 +248,8 @@ def _list_informed_peers(peer: Context, task: Task) -> set[str]:
 
 
 def _send_announcement(peer: Context, to: str, task: Task, new: str, term: int) -> None:
-    if "@" in peer.short_name(to) or get_authorization(peer).admits(to):
+    is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(to)
+    if is_member and not is_outdated(peer, to):
         event = TaskEvent(task=task.id, term=term, action="move", data={"coordinator": new})
         # The highest priority lets it precede the new coordinator's first assignment.
         updates.send_update(peer, to, event, priority=0)
@@ -338,7 +342,9 @@ def supervise_coordinators(peer: Context) -> list[str]:
     reports = []
     renewals = {}
     for address, tasks in by_coordinator.items():
-        if report := _resubmit_if_lost(peer, address, tasks):
+        if is_outdated(peer, address):
+            reports += _take_over_from_outdated(peer, address, tasks)
+        elif report := _resubmit_if_lost(peer, address, tasks):
             reports.append(report)
         elif any(_needs_coordinator(task) and task.options.squad for task in tasks):
             neighbour = neighbours.get(peer.short_name(address))
@@ -357,6 +363,15 @@ def supervise_coordinators(peer: Context) -> list[str]:
         with peer.home.transaction(durable=False):
             peer.home.state.delete(_SILENCE_KEY)
     return reports
+
+
+def _take_over_from_outdated(peer: Context, address: str, tasks: Sequence[Task]) -> list[str]:
+    """Take back the tasks that were sent before their coordinator's version was known (TEAM-79)."""
+    if not (movable := _select_movable(peer, tasks)):
+        return []
+    with peer.home.transaction():
+        hand_over(peer, movable, peer.address)
+    return [f"{describe_outdated([peer.short_name(address)])}; this peer took over your tasks"]
 
 
 def _needs_coordinator(task: Task) -> bool:

@@ -4,9 +4,8 @@
 2. Read heartbeats and receive pages.
 3. Run handlers, tally votes and run the self-checks.
 4. Update the neighbours' liveness, follow up on open questions and expire task leases.
-5. Gossip, deliver, write receipts, apply retention and publish the heartbeat.
-6. On a bridge, tick the linked identities; gossip then follows them (`peer.tick.bridge`).
 5. Gossip, exchange summaries, deliver, write receipts, apply retention and publish the heartbeat.
+6. On a bridge, tick the linked identities; gossip then follows them (`peer.tick.bridge`).
 
 The process may be killed at any point; the next tick works out the remaining steps from the home
 and the shared folder. A halted peer still receives and writes receipts and heartbeats, but neither
@@ -268,7 +267,7 @@ def _run_preflight_checks(peer: Context, report: TickReport) -> None:
     authorization = get_authorization(peer)
     cache_roster_digest(peer)
     cache_halt_status(peer)
-    _update_lost_key_notice(peer, authorization)
+    _update_lost_key_notice(peer)
     if authorization.member is None:
         raise HumanNeededError(_explain_non_membership(peer))
     if authorization.withheld_orders:
@@ -310,7 +309,7 @@ def _explain_non_membership(peer: Context) -> str:
     )
 
 
-def _update_lost_key_notice(peer: Context, authorization: Authorization) -> None:
+def _update_lost_key_notice(peer: Context) -> None:
     """Open a notice while the peer's key is revoked, and resolve it once a key is valid again."""
     revocation = key_state.describe_revoked_key(peer)
     now_ms = peer.clock.wall_ms()

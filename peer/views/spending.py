@@ -23,9 +23,7 @@ from peer.governance.authorization import get_authorization
 from peer.storage.paths import get_home_root, list_identities
 from peer.storage.spending import Usage
 from peer.tasks.cluster_budget import list_cluster_budgets
-from peer.tasks.leases import get_advertised_capacity
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.tasks import ENGINE_WORK_VERSION
 
 GROUPINGS: Final = ("peer", "project", "model", "label", *DIMENSIONS)
 _NO_NAME = "(none)"
@@ -109,9 +107,7 @@ def _read_neighbour(
         return MemberUsage(address, "removed", None, entries)
     if neighbour is None:
         return MemberUsage(address, "silent", None, entries)
-    # Reports were introduced together with this version of the task protocol.
-    is_outdated = get_advertised_capacity(neighbour).version < ENGINE_WORK_VERSION
-    if not has_report and neighbour.work and is_outdated:
+    if not has_report and neighbour.outdated:
         return MemberUsage(address, "outdated", None, entries)
     reported_ms = min(neighbour.seen_wall, neighbour.at + spending.get_clock_shift_ms(peer, name))
     is_overdue = peer.clock.wall_ms() - reported_ms > 2 * neighbour.next_ms + 60_000

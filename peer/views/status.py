@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
+from peer.core.compatibility import UPGRADE_NOTICE_KEY, describe_upgrade_need, list_outdated_members
 from peer.core.context import Context
 from peer.core.notice import Notice
 from peer.core.shared_folder import call_with_timeout
@@ -239,8 +240,17 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
         *list_direct_questions(peer, summarize=summarize),
         *tasks.list_attention_items(peer, summarize=summarize),
         *list_notices(peer),
+        *_list_upgrade_notices(peer),
         *list_skill_notices(peer),
     ]
+
+
+def _list_upgrade_notices(peer: Context) -> list[Notice]:
+    """Return a notice that names the members with version 0.2, if there are any."""
+    if not (names := list_outdated_members(peer.home, get_authorization(peer).roster)):
+        return []
+    since = format_timestamp(peer.clock.wall_ms())
+    return [Notice(UPGRADE_NOTICE_KEY, "warn", *describe_upgrade_need(names), since, peer.name)]
 
 
 def list_signature_notices(

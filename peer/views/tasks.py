@@ -16,7 +16,7 @@ from peer.storage.task_options import decode_options
 from peer.storage.tasks import Session, Task, TaskAttempt
 from peer.tasks.cluster_budget import find_exhausted_reason
 from peer.tasks.engine_choice import Candidate, get_session_engine
-from peer.tasks.engine_offers import MISSING_ENGINE_REASON
+from peer.tasks.engine_offers import MISSING_WORKER_REASONS
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.methods import uses_agent
@@ -157,7 +157,7 @@ def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
     if peer.home.tasks.is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
         return "waiting", task.reason or f"has not started: {name} held it for an approval"
-    if task.state == "open" and task.reason.startswith(MISSING_ENGINE_REASON):
+    if task.state == "open" and task.reason.startswith(MISSING_WORKER_REASONS):
         return "waiting", task.reason
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:

@@ -6,6 +6,7 @@ import os
 from collections.abc import Sequence
 from functools import cache, partial
 
+from peer.core.compatibility import describe_outdated, is_outdated
 from peer.core.context import Context
 from peer.governance.squads import list_squad_members
 from peer.sessions.repository import find_repository
@@ -16,7 +17,6 @@ from peer.tasks.checkout_warnings import list_checkout_warnings
 from peer.tasks.config_warnings import list_access_warnings, list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
-from peer.tasks.dispatch import is_outdated
 from peer.tasks.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.home_peers import open_home_peer
 from peer.tasks.methods import list_methods, uses_agent
@@ -173,7 +173,7 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
         if outdated := [
             name for name in list_squad_members(peer, squad) if is_outdated(peer, name)
         ]:
-            notes.append(f"these peers get no tasks until you upgrade them: {', '.join(outdated)}")
+            notes.append(f"{describe_outdated(outdated)}, which gets no tasks until it is upgraded")
     return notes
 
 

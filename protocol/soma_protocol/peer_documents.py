@@ -19,6 +19,7 @@ from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
+from soma_protocol.governance.documents import GOVERNANCE_VERSION
 from soma_protocol.records import record
 from soma_protocol.signing import (
     Signer,
@@ -27,6 +28,7 @@ from soma_protocol.signing import (
     sign_envelope,
     verify_signature,
 )
+from soma_protocol.tasks import WORK_VERSION
 from soma_protocol.wire import (
     AddressText,
     AtMost,
@@ -237,7 +239,7 @@ class Capacity:
         methods: The methods that it can start now, besides the built-in ones.
         labels: The task labels that it accepts. If empty, it accepts all.
         holds: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
-        version: The version of the task protocol. Only peers with version 2 or later get tasks.
+        version: The version of the task protocol. Peers with an earlier one get no tasks.
         answers: True if it lets an agent research the questions that are assigned to it.
         results: The recent outcomes of the tasks that its planner has proposed.
         engines: The engines that can start another peer's task now, most preferred first.
@@ -404,6 +406,12 @@ class Heartbeat:
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
     spending: Spending | None = None
     summaries: BundleHead | None = None
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the author follows the rules of version 0.2 for steward documents or tasks."""
+        has_old_tasks = self.work is not None and self.work.version < WORK_VERSION
+        return has_old_tasks or (self.governance or 1) < GOVERNANCE_VERSION
 
 
 @memoized

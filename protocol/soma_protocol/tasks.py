@@ -150,8 +150,6 @@ THINK = "think"
 # These methods reveal the home's private data, so they never run for other peers.
 LOCAL_ONLY_METHODS: Final = ("aggregate", "report", THINK)
 WORK_VERSION = 3  # The version of the task protocol that heartbeats announce.
-MIN_WORK_VERSION = 2  # Older peers get no tasks.
-ENGINE_WORK_VERSION = 3  # Older peers ignore a task's engine and model.
 MAX_ATTEMPTS = 3
 MAX_QUESTION_CHARS = 4_000
 RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.

@@ -55,6 +55,7 @@ from soma_protocol.messages import (
     Retraction,
     TaskCommits,
     TaskRequest,
+    TaskStep,
     Vote,
     build_item,
 )
@@ -159,6 +160,7 @@ BODIES: tuple[Body, ...] = (
     Mentoring(step="offer", text="read this first", topics=("nfs",), claims=("a" * 26,)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
     TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
+    TaskStep(task=SALT, attempt=1, step="refused", text="upgrade"),
     TaskSubmission(task=TASK_RECORD, batch=SALT),
     TaskState(task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease=1, context={"a": "b"})),
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from peer.core.compatibility import is_outdated
 from peer.core.context import Context
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import (
     commands,
-    dispatch,
     publish,
     queue,
     repositories,
@@ -394,7 +394,7 @@ def test_peer_with_the_earlier_protocol_gets_no_task(night: Night) -> None:
         patch.setattr("peer.tasks.assignee.WORK_VERSION", 1)
         night.tick("librarian")
     night.tick("core", "scout")
-    assert dispatch.is_outdated(night["core"], "librarian")
+    assert is_outdated(night["core"], "librarian")
     with pytest.raises(UsageError):
         night.submit("paint it", options=TaskOptions(on="librarian"))
     night.submit("paint it")

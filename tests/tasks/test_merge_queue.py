@@ -487,25 +487,11 @@ def add_old_task(shop: RepositoryPeer, **options: object) -> Task:
     return task
 
 
-@pytest.mark.parametrize("is_published", [False, True])
-def test_task_of_an_older_version_continues_with_its_committed_and_unsaved_work(
-    shop: RepositoryPeer, is_published: bool
-) -> None:
+def test_task_of_an_older_version_continues_with_its_committed_work(shop: RepositoryPeer) -> None:
     task = add_old_task(shop)
-    branch = f"peer/{task.id[:8]}"
-    base, tip = run_git(shop.repo, "rev-parse", "main", branch).split()
-    folder = shop.get_task_dir(task)
-    run_git(shop.repo, "clone", "-q", "--bare", ".", str(shop.list_mirrors()[0].parent / "old.git"))
-    run_git(shop.repo, "clone", "-qb", branch, ".", str(folder / "repo"))
-    (folder / "repo/unsaved").touch()
-    state = {"mirror": "old.git", "base": base, "tip": tip, "workspace": tip}
-    state["published"] = tip if is_published else ""
-    (folder / "branch.json").write_text(json.dumps(state | {"has_unsaved_work": True}))
-    if not is_published:
-        run_git(shop.repo, "branch", "-D", branch)
     shop.commit_files({"users": "1"})
     shop.run_until_idle(OBEY)
-    assert shop.get_metadata(task)["changed"] == ["committed", "new", "unsaved"]
+    assert shop.get_metadata(task)["changed"] == ["committed", "new"]
     assert list_branch_tasks(shop) == [task.id]
 
 

@@ -91,6 +91,8 @@ def command(
         details = describe_squads(load_draft_roster(signing))[squad]
         value |= {"squad": squad, "coordinator": details["coordinator"]}
         output.print_note(_format_squad(squad, details, name))
+    if signing.load_catalog().trust.root.version > 1:
+        output.print_note("this code needs soma-network 0.3 or newer")
     location = "" if needs_location else ", in the shared folder"
     output.print_note(f"on the other machine{location}, within {time or '1d'}:")
     output.print_committed(invocation, value, lambda: [join_command])

@@ -193,7 +193,7 @@ def _format_schedule(value: dict[str, Any]) -> Iterator[str]:
     state = "" if value["running"] else output.style_error("  but is not active")
     yield f"{name}  is installed with {value['scheduler']} as {value['label']}{state}"
     if not value["current"]:
-        yield "  ! the settings changed after installation; `peer schedule install` applies them"
+        yield "  ! the settings or the installation have changed; run `peer schedule install`"
     label = "times  " if value["current"] else "wanted "
     yield f"  {label}  {output.sanitize_line(value['cron'] or 'keeps running')}"
     if value["next_run"]:

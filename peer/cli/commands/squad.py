@@ -14,7 +14,7 @@ from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
 from peer.formatting import output
 from peer.stewards.squads import (
-    describe_slow_coordinator,
+    describe_unsuitable_coordinator,
     load_draft_roster,
     set_coordinator,
     update_squad,
@@ -111,7 +111,7 @@ def name_coordinator(
     signing = open_signing(invocation, passphrase_file)
     previous = load_draft_roster(signing).get_squad_coordinator(squad)
     changed, _ = signing.retry_on_conflict(lambda: set_coordinator(signing, squad, name))
-    warning = describe_slow_coordinator(signing, name)
+    warning = describe_unsuitable_coordinator(signing, name)
     value = {"squad": squad, "coordinator": name, "changed": changed, "warning": warning}
     lines = [f"{name} coordinates new tasks for {squad}; peers see it at their next tick"]
     if previous == name:

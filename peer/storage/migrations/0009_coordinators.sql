@@ -17,7 +17,7 @@ ALTER TABLE task ADD COLUMN context TEXT NOT NULL DEFAULT '{}';
 
 -- Attempts of the earlier protocol cannot continue. Its received tasks have local ids.
 UPDATE task SET state = 'failed', slot = NULL, held = 0, question = NULL, worker = '',
-    why = 'the upgrade interrupted it; update the other peers before you retry it'
+    why = 'the upgrade interrupted it; upgrade the other peers before you retry it'
 WHERE state IN ('waiting', 'open', 'running') AND json_extract(options, '$.keeper') IS NULL
     AND coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS NOT NULL;
 UPDATE task SET state = 'cancelled', why = 'the upgrade interrupted it; its submitter can retry it'

@@ -15,9 +15,6 @@ CREATE TABLE shown_insight (
 ) WITHOUT ROWID;
 
 
--- Questions and answers.
-
-
 -- Retained insights.
 
 -- Local items that were taken back from feed pages of a lost epoch, and the key that signed those.
@@ -118,9 +115,6 @@ CREATE TABLE task_insight (
     verdict TEXT,
     PRIMARY KEY (task, insight)
 ) WITHOUT ROWID;
-
-
--- Autonomy.
 
 
 -- Squads and announcements.
