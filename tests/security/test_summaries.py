@@ -17,7 +17,7 @@ from peer.delivery.summaries import fetch_summaries, list_advertised_topics, loa
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.stewards.halts import sign_halt
 from peer.stewards.reset import ResetPlan, sign_reset
-from peer.stewards.reset_evidence import Evidence
+from peer.stewards.reset_evidence import ResetEvidence
 from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
 from peer.views.clusters import ClusterStatus, build_cluster_report
 from peer.voting.electorate import get_electors
@@ -350,15 +350,17 @@ def test_reset_counts_a_result_again_without_the_thiefs_members(
     theft_ms = lab.clock.wall_ms()
     lab.signing.first_seen.record(lab.signing.archive, theft_ms - 1)
     invented = [f"mallory{number}" for number in range(6)]
-    members = {name: {lab.add_peer(name).signer.key: "active"} for name in invented}
-    lab.signing.first_seen.record([lab.sign_roster(lab.members() | members)], theft_ms + 1)
+    members = lab.members()
+    for name in invented:
+        members[name] = {lab.add_peer(name).signer.key: "active"}
+    lab.signing.first_seen.record([lab.sign_roster(members)], theft_ms + 1)
     region.sync()
     cast_votes(lab, [*invented, *honest_voters], proposal_id)
     cast_votes(region.plant, MEMBERS, proposal_id)
     region.sync()
     assert region.get_proposal().state == "agreed"
 
-    plan = ResetPlan(lab.signing, Evidence(lab.signing), {lab.steward.key}, theft_ms)
+    plan = ResetPlan(lab.signing, ResetEvidence(lab.signing), {lab.steward.key}, theft_ms)
     assert plan.changes
     sign_reset(lab.signing, plan, (), new_signer=STRANGER)
     for name in invented:
