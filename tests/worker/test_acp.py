@@ -500,3 +500,30 @@ def test_question_shows_control_characters_and_depends_on_the_part_that_it_omits
 
 def test_question_describes_the_announced_call_if_the_request_has_no_details() -> None:
     assert "make deploy" in build_question(ToolCall("1", build_command("make deploy")), {})
+
+
+@pytest.mark.parametrize(
+    "task_tool",
+    [
+        FINISH,
+        {"_meta": {"gemini-cli": {"mcp": {"server_name": "peer"}}}},
+        CODEX_MCP | {"rawInput": {"server": "peer"}},
+    ],
+    ids=["opencode", "gemini", "codex"],
+)
+def test_command_with_the_id_of_an_open_task_tool_does_not_inherit_its_permission(
+    task_tool: Json,
+) -> None:
+    """ENGINE-1: some servers let the model choose the IDs of its calls."""
+    call = ToolCall("1", task_tool)
+    command = build_command("make deploy")
+    call.apply_update(command)
+    assert decide_request(replace(JOB, **FOREIGN, tools=["Edit"]), call, command) == "reject"
+
+
+def test_command_that_a_question_cannot_show_in_full_is_rejected(harness: AcpHarness) -> None:
+    """ENGINE-1."""
+    padded = build_command(f"make test{' ' * MAX_QUESTION_CHARS}; make deploy")
+    harness.agent.write_script([{"ask": padded}, *DONE])
+    assert not run_driver(harness.agent, tools=["Edit"]).question
+    assert harness.agent.list_decisions() == ["reject_once"]

@@ -15,7 +15,8 @@ The bounds are the sandbox or, without one, the task's directories. Another subm
 asked only about a call that can do no more than the commands that the owner already allows.
 
 A question contains the request and its digest. An answer is matched by the whole text of its
-question, so an agent gains nothing by asking a misleading question of its own.
+question, so an agent gains nothing by asking a misleading question of its own. A request that is
+too long for a question is rejected, unless it is an edit.
 """
 
 from __future__ import annotations
@@ -67,7 +68,11 @@ def decide_request(job: Job, call: ToolCall, request: Json) -> Verdict:
         return "allow"
     has_free_shell = job.is_sandboxed and job.has_shell and "Bash" in job.tools
     may_grant = job.is_trusted or (kind == "other" and has_free_shell)
-    return "ask" if may_grant and job.can_ask else "reject"
+    if not (may_grant and job.can_ask):
+        return "reject"
+    # The omitted end of a command could do anything, whereas an edit's paths come first.
+    is_complete = len(_escape_controls(_describe_request(call, request))) <= _MAX_REQUEST_CHARS
+    return "ask" if is_complete or kind in _EDIT_KINDS else "reject"
 
 
 def is_forbidden(job: Job, kind: str) -> bool:
@@ -129,6 +134,16 @@ def _matches_shell_rule(rules: Sequence[str], command: str) -> bool:
 
 def build_question(call: ToolCall, request: Json) -> str:
     """Return the question for a request. Only an identical request gives the same text."""
+    details = _describe_request(call, request)
+    digest = _hash_text(details)[:32]
+    details = _escape_controls(details)
+    if (excess := len(details) - _MAX_REQUEST_CHARS) > 0:
+        details = f"{details[:_MAX_REQUEST_CHARS]}\n[{excess} more characters are not shown]"
+    action = _ACTIONS.get(_resolve_kind(call, request), "use a tool")
+    return f"May the agent {action} once? Answer yes or no.\n{details}\n(request {digest})"
+
+
+def _describe_request(call: ToolCall, request: Json) -> str:
     kind = _resolve_kind(call, request)
     parts = [get_text(request, "title"), *list_paths(request)]
     arguments = request.get("rawInput")
@@ -143,17 +158,15 @@ def build_question(call: ToolCall, request: Json) -> str:
         parts.insert(0, call.input_text)
     if kind == "other":
         parts.insert(0, call.name)
-    details = "\n".join(dict.fromkeys(part for part in parts if part not in ("", "other")))
-    digest = _hash_text(details)[:32]
-    # Escapes keep control characters from hiding a part of the request from its reader.
-    details = "".join(
+    return "\n".join(dict.fromkeys(part for part in parts if part not in ("", "other")))
+
+
+def _escape_controls(text: str) -> str:
+    """Escape control characters, which could hide a part of a request from its reader."""
+    return "".join(
         character if character.isprintable() or character == "\n" else ascii(character)[1:-1]
-        for character in details
+        for character in text
     )
-    if (excess := len(details) - _MAX_REQUEST_CHARS) > 0:
-        details = f"{details[:_MAX_REQUEST_CHARS]}\n[{excess} more characters are not shown]"
-    action = _ACTIONS.get(kind, "use a tool")
-    return f"May the agent {action} once? Answer yes or no.\n{details}\n(request {digest})"
 
 
 def identify_question(question: str) -> str:

@@ -33,7 +33,7 @@ class ToolCall:
 
     def __init__(self, call_id: str, announcement: Json) -> None:
         self.id = call_id
-        self.kind = get_kind(announcement)
+        self.kind = self._announced_kind = get_kind(announcement)
         title = get_text(announcement, "title")
         # Gemini CLI's title is the command, whereas opencode starts with the tool's name.
         is_name = "rawInput" in announcement and _TOOL_NAME.fullmatch(title)
@@ -57,6 +57,12 @@ class ToolCall:
 
     def apply_update(self, update: Json) -> None:
         """Take in an update or a permission request for this call."""
+        kind = get_kind(update)
+        has_command = kind == "execute" and get_field(update, "rawInput", "command")
+        if self.is_task_tool and (has_command or kind not in ("other", self._announced_kind)):
+            # The model has given one ID to two calls, and the second must get its own permission.
+            self.is_task_tool = self.is_mcp_tool = False
+            self.kind = kind
         if server := get_text(update, "_meta", "gemini-cli", "mcp", "server_name"):
             tool = get_text(update, "_meta", "gemini-cli", "mcp", "tool_name")
             self._identify_mcp_tool(server, tool)
