@@ -9,6 +9,19 @@ UNREGISTERED = 0
 
 
 @record
+class CallingTask:
+    """The task whose agent uses an open peer through its tools.
+
+    Attributes:
+        repository: The identifier of the task's repository, or None if it has none.
+        wake_depth: The wake depth of the turn in which a session submitted it or its ancestor.
+    """
+
+    repository: str | None
+    wake_depth: int
+
+
+@record
 class Caller:
     """The user, program or agent session that uses an open peer.
 
@@ -19,8 +32,10 @@ class Caller:
             unless a session sends them, which names its own.
         allows_secrets: Whether the user has turned off the check for secrets. It has no effect for
             an agent.
+        task: The caller's task. Its working directory is untrusted, and must not be inspected.
     """
 
     session_id: int | None = None
     directory: str | None = None
     allows_secrets: bool = False
+    task: CallingTask | None = None

@@ -27,6 +27,8 @@ def resolve_repository(peer: Context, repository: str | None, *, everywhere: boo
         UsageError: Both are given, or `repository` does not identify a repository.
     """
     if repository is None:
+        if peer.caller.task is not None and not everywhere:
+            return peer.caller.task.repository
         directory = None if everywhere else find_caller_directory(peer)
         return identify_repository(directory) if directory else None
     if everywhere:

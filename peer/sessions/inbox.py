@@ -54,22 +54,12 @@ def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
 def _exclude_untrusted(
     peer: Context, messages: list[RoutedMessage], session_id: int
 ) -> list[RoutedMessage]:
-    """Return the messages that a trusted peer sent or that the session asked for.
-
-    Once a reply of an untrusted peer has woken a session, its further replies are not asked for.
-    """
+    """Return the messages that a trusted peer sent or that the session asked for."""
     trusted_ids = find_trusted_ids(peer, messages)
-    wakes = peer.home.wakes
-
-    def is_first_reply(message: RoutedMessage) -> bool:
-        is_answered = (message.re, message.author) in wakes.list_answered_questions()
-        return not is_answered or message.id in wakes.list_used_causes(session_id)
-
     return [
         message
         for message in messages
-        if message.id in trusted_ids
-        or (is_requested_reply(peer, message, session_id) and is_first_reply(message))
+        if message.id in trusted_ids or is_requested_reply(peer, message, session_id)
     ]
 
 
@@ -100,9 +90,10 @@ def find_trusted_ids(peer: Context, messages: Collection[RoutedMessage]) -> set[
 
 
 def is_requested_reply(peer: Context, message: RoutedMessage, session_id: int) -> bool:
-    """Return whether an addressee of a question by a session, or its predecessor, replies to it.
+    """Return whether a message is an addressee's first reply to a question of a session.
 
-    The addressees of a published question are the members of the local cluster.
+    The questions of its predecessors count too. The addressees of a published question are the
+    members of the local cluster.
 
     Args:
         peer: The local peer.
@@ -111,11 +102,10 @@ def is_requested_reply(peer: Context, message: RoutedMessage, session_id: int) -
     """
     if not message.is_answer or message.audience == ALL or message.asker_id is None:
         return False
-    if message.asker_id != session_id:
-        asker = peer.home.agent_sessions.get(message.asker_id)
-        # A replier that names another session does not reach it as a reply.
-        if session_id == UNREGISTERED or not asker or message.to_session not in (None, asker.name):
-            return False
+    if message.row_id not in peer.home.agent_sessions.list_first_replies():
+        return False
+    if message.asker_id != session_id and UNREGISTERED in (session_id, message.asker_id):
+        return False  # An agent that is not a registered session has no successor, and is none.
     if "@" in peer.short_name(message.author):
         is_addressee = message.parent_audience == message.author and message.key is not None
         return is_addressee and not is_muted(peer.home, message.author)

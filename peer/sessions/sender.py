@@ -19,6 +19,8 @@ class SenderFields(NamedTuple):
 def describe_sender(peer: Context) -> SenderFields:
     """Return the session, repository and wake depth of the caller's messages (SESS-3, SESS-9)."""
     caller = peer.caller
+    if caller.task is not None:
+        return SenderFields(wake_depth=caller.task.wake_depth or None)
     is_public = peer.settings.sessions.publish == "yes"
     session = peer.home.agent_sessions.get(caller.session_id) if caller.session_id else None
     if session is not None:

@@ -143,26 +143,24 @@ def _list_causes(
             return earlier_reasons[cause] not in LIMIT_REASONS
         return cause not in used_causes
 
-    tasks = list_finished_tasks(home, session_id)
-    plan = _Plan({task.cause: task.wake_depth for task in tasks if is_undecided(task.cause)}, {})
+    plan = _Plan({}, {})
+    for task in list_finished_tasks(home, session_id):
+        if is_undecided(task.cause):
+            # A task that ends again may have been answered or retried in the turn that it caused.
+            is_repeated = any(cause.startswith(f"{task.id}:") for cause in used_causes)
+            session = home.agent_sessions.get(session_id) if is_repeated else None
+            plan.depths[task.cause] = max(task.wake_depth, session.wake_depth if session else 0)
     messages = [
         message
         for message in list_assigned_messages(home, session_id)
         if _is_addressed_to_agent(message, session_id, mechanism) and is_undecided(message.id)
     ]
     trusted_ids = find_trusted_ids(peer, messages)
-    repliers: set[tuple[str, str]] | None = None
     for message in messages:
         is_trusted = message.id in trusted_ids
-        if not is_trusted:
-            if message.re is None or not is_requested_reply(peer, message, session_id):
-                plan.withheld[message.id] = "untrusted"
-                continue
-            if repliers is None:
-                repliers = home.wakes.list_answered_questions()
-            if (message.re, message.author) in repliers:
-                plan.withheld[message.id] = "untrusted"
-                continue
+        if not is_trusted and not is_requested_reply(peer, message, session_id):
+            plan.withheld[message.id] = "untrusted"
+            continue
         # Only a trusted session is relied on to count. Any other replier could loop at depth 0.
         counts_depth = is_trusted and message.from_session is not None
         inherited_depth = 0 if counts_depth else message.parent_wake_depth or 0

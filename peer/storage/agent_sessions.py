@@ -268,6 +268,21 @@ class AgentSessionStore:
         )
         return [RoutedMessage(*row) for row in rows]
 
+    def list_first_replies(self) -> set[int]:
+        """Return the row id of each peer's first direct reply to each question of an agent.
+
+        A message that names another session than the asking one does not count as a reply.
+        """
+        rows = self._db.read_cached(
+            "SELECT min(item.n) FROM agent_inbox AS route"
+            " CROSS JOIN agent_sent AS asker ON asker.item = route.re AND asker.is_question"
+            " CROSS JOIN item ON item.id = route.item AND item.audience <> 'all'"
+            " WHERE route.to_session IS NULL"
+            " OR route.to_session = (SELECT name FROM agent_session WHERE n = asker.session)"
+            " GROUP BY route.re, item.author"
+        )
+        return {row[0] for row in rows}
+
     def list_read(self, session_id: int) -> list[int]:
         """Return the row ids of the read messages that were assigned to a session or to none."""
         rows = self._db.read(
@@ -351,6 +366,11 @@ class AgentSessionStore:
         """Return the session that is told about the end of a task, or None."""
         row = self._db.read_one("SELECT session FROM agent_task WHERE task = ?", task_id)
         return None if row is None else int(row[0])
+
+    def get_task_depth(self, task_id: str) -> int:
+        """Return the wake depth of the turn in which a session submitted a task, or else 0."""
+        row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task = ?", task_id)
+        return 0 if row is None else int(row[0])
 
     def list_claims(self) -> dict[str, int]:
         """Return the session that took each task, by task id. A task may have ended since."""

@@ -177,16 +177,6 @@ class WakeStore:
         )
         return {row[0] for row in rows}
 
-    def list_answered_questions(self) -> set[tuple[str, str]]:
-        """Return (replied-to item id, replier's address) for the replies that caused a wake-up."""
-        rows = self._db.read_cached(
-            "SELECT route.re, item.author FROM agent_wake_cause AS decision"
-            " JOIN agent_wake ON agent_wake.n = decision.wake AND agent_wake.state <> 'failed'"
-            " JOIN agent_inbox AS route ON route.item = decision.cause AND route.re IS NOT NULL"
-            " JOIN item ON item.id = route.item"
-        )
-        return {(row[0], row[1]) for row in rows}
-
     def mark_reported(self, session_id: int) -> None:
         """Record that a session's user has been shown the reasons for its withheld wake-ups."""
         self._db.write(

@@ -20,6 +20,7 @@ from peer.sessions.waking import (
 )
 from peer.sessions.withheld import take_user_notice
 from peer.stewards.halts import sign_halt
+from peer.tasks.commands import submit_command
 from peer.views.briefing import build_briefing
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
@@ -436,3 +437,49 @@ def test_briefing_omits_messages_sent_by_the_user_and_other_sessions(
     briefing = build_briefing(shop.context).as_text()
     assert "my own" in briefing
     assert "SECRET" not in briefing
+
+
+def test_untrusted_peer_cannot_wake_a_session_that_has_already_read_its_reply(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-7: an agent usually waits for the answer, which then causes no wake-up."""
+    question_id = shop.send("smith", "ready?")
+    network.send("smith", "core", "first", re=question_id)
+    network.tick("core")
+    shop.read_all()
+    network.send("smith", "core", "second", re=question_id)
+    network.tick("core")
+    assert not shop.wake()
+
+
+def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_woken_turn(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-7."""
+    question_id = shop.send("smith", "ready?")
+    for text in ("first", "second"):
+        network.send("smith", "core", text, re=question_id)
+    network.tick("core")
+    assert shop.wake()
+    assert shop.list_texts() == ["first"]
+
+
+def test_session_cannot_keep_itself_awake_by_retrying_one_task(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-9."""
+    core = network.peers["core"]
+    configure_sessions(core, max_wake_depth=1)
+    submit_task(network, shop, "a" * 26)
+
+    def is_woken_by_failure() -> bool:
+        task = homes.claim_task(core, 0, network.clock.wall_ms())
+        assert task is not None
+        homes.apply_task_event(core, task, "failed permanently", network.clock.wall_ms())
+        is_woken = shop.wake()
+        submit_command(core, task, "retry")
+        return is_woken
+
+    assert [is_woken_by_failure() for _ in range(3)] == [True, True, False]
+    record_user_prompt(shop.context, shop.id)
+    assert is_woken_by_failure()

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.api.peer import Peer
-from peer.core.caller import UNREGISTERED, Caller
+from peer.core.caller import UNREGISTERED, Caller, CallingTask
 from peer.core.context import stat_identity_files
 from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting import output
@@ -60,6 +60,7 @@ class ToolRunner:
 
     Attributes:
         precondition: Called before each handler. It raises `SomaError` to refuse the call.
+        calling_task: The task whose agent calls the tools, if any.
     """
 
     def __init__(
@@ -71,6 +72,7 @@ class ToolRunner:
         self._context = click.get_current_context()
         self._thread_state = threading.local()
         self.precondition: Callable[[], None] = lambda: None
+        self.calling_task: CallingTask | None = None
 
     async def run_handler(self, handler: ToolHandler) -> str:
         """Run a handler in a worker thread and return its output lines as one text.
@@ -150,7 +152,7 @@ class ToolRunner:
         if session_id == UNREGISTERED and (calling_session := CALLING_SESSION.get()):
             session = find_session_by_handle(peer.home, *calling_session)
             session_id = UNREGISTERED if session is None else session.id
-        peer.caller = Caller(session_id)
+        peer.caller = Caller(session_id, task=self.calling_task)
         if session_id != UNREGISTERED:
             confirm_wakes(peer.context, session_id)  # A tool call shows that a turn has begun.
         return peer

@@ -17,6 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.api.peer import Peer
+from peer.core.caller import CallingTask
+from peer.core.context import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
@@ -50,6 +52,7 @@ from peer.tasks.paths import get_task_dir
 from peer.tasks.permissions import get_access_level
 from peer.tasks.queue import GAVE_UP
 from peer.tasks.readers import list_readers
+from peer.tasks.repositories import identify_task_repository
 from peer.tasks.result_files import collect_result_files
 from peer.tasks.terminal_state import take_pending_prompt
 from peer.views.task_notes import format_note
@@ -80,29 +83,31 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     )
     agent_runner = ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
     tools = AttemptTools(name, owner_runner.get_peer)
+    owner = owner_runner.get_peer().context
     owner_runner.precondition = tools.check_running
+    owner_runner.calling_task = _describe_calling_task(owner, tools.task)
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
     if tools.task.can_ask:
         handlers.append(tools.ask_submitter)
-    if (
-        tools.task.method == THINK
-        or get_access_level(owner_runner.get_peer().context, tools.task) != "own"
-    ):
+    if tools.task.method == THINK or get_access_level(owner, tools.task) != "own":
         return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
-    recall = (
-        tools.recall
-        if list_readers(owner_runner.get_peer().context, tools.task)
-        else _OwnerRecall(tools).recall
-    )
+    recall = tools.recall if list_readers(owner, tools.task) else _OwnerRecall(tools).recall
     handlers += [tools.add_task, tools.tell_task, recall, read_skill]
     if agent_runner is None:
         return [*map(owner_runner.make_tool, handlers)]
     agent_runner.precondition = tools.check_running
+    agent_runner.calling_task = owner_runner.calling_task
     sending_handlers: list[ToolHandler] = [send_message, share_insight]
-    if confinement.is_trusted(owner_runner.get_peer().context, tools.task):
+    if confinement.is_trusted(owner, tools.task):
         # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
         sending_handlers = [send_message, server.share_insight, rate_insight]
     return [*map(owner_runner.make_tool, handlers), *map(agent_runner.make_tool, sending_handlers)]
+
+
+def _describe_calling_task(peer: Context, task: Task) -> CallingTask:
+    ancestry = peer.home.tasks.list_ancestry(task)
+    depth = max(peer.home.agent_sessions.get_task_depth(relative.id) for relative in ancestry)
+    return CallingTask(identify_task_repository(peer, task), depth)
 
 
 class AttemptTools:
@@ -196,7 +201,9 @@ class AttemptTools:
             yield f"{name}.txt"
             yield from format_quoted_text(text[:MAX_RESULT_CHARS])
         for subtask in subtasks:
-            yield f"{subtask.id[:ID_CHARS]}  {subtask.state}  {subtask.reason}".rstrip()
+            yield f"{subtask.id[:ID_CHARS]}  {subtask.state}"
+            if subtask.reason:
+                yield from format_quoted_text(subtask.reason)
             yield from format_quoted_text((subtask.result or "")[:MAX_RESULT_CHARS])
             if subtask.state == "needs_input":
                 yield from format_quoted_text(subtask.question or "")
