@@ -5,6 +5,8 @@ Code and Codex enforce it with their own sandboxes, so that their logins stay ou
 command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 
 - `policy` builds the policy for one run from `toolchains`, `indexes` and `environment`.
+- `account_paths` lists the relocated logins that the policy hides.
+- `kernel_settings` keeps `/proc/sys` read-only for the user root.
 - `ports` connects a sandbox to the approved ports of this machine.
 - `endpoints` adds the model of an agent that runs inside the sandbox.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.

@@ -17,6 +17,7 @@ from typing import Any
 from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_posix, quote_posix
 from peer.sandbox.environment import PROXY_VARIABLES
+from peer.sandbox.kernel_settings import READ_ONLY_MOUNT
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.ports import LOOPBACK_HOSTS, build_listener_script
 from peer.sandbox.toolchains import program_paths, system_directories
@@ -233,4 +234,4 @@ def _bubblewrap_prefix(
         prefix += ["--ro-bind", path, path]
     for path in writable:
         prefix += ["--bind", path, path]
-    return [*prefix, "--chdir", directory, "--"]
+    return [*prefix, *READ_ONLY_MOUNT, "--chdir", directory, "--"]

@@ -5,8 +5,8 @@ directory. It can read the system's programs, the user's toolchains and its task
 connect only to the allowed hosts, through a proxy, and to approved ports, through `ports`.
 
 Private directories stay hidden even if they are on PATH or lie inside a readable directory, such as
-a shared folder under `/opt`. The peer's home and the shared folder stay hidden whatever the
-settings say.
+a shared folder under `/opt`. The peer's home, the shared folder and the temporary directories of
+other runs stay hidden whatever the settings say.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from functools import cache
 
 from peer.core.context import Context
 from peer.core.providers import list_key_sources
-from peer.platform.deletion import delete_tree
 from peer.platform.shell import split_command
-from peer.platform.system import get_user_id
+from peer.platform.temporary import open_temporary_directory
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.environment import allowed_environment
+from peer.sandbox.kernel_settings import protect_kernel_settings
 from peer.sandbox.ports import relay_ports
 from peer.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
@@ -46,8 +46,20 @@ _CREDENTIAL_PATHS = (
     ".ssh",
     ".gnupg",
     ".aws",
+    ".netrc",
+    ".git-credentials",
+    ".git-credential-cache",
+    ".cache/git/credential",
+    ".config/git/credentials",
+    ".config/gh",
+    ".config/glab-cli",
     ".pgpass",
+    ".pg_service.conf",
+    ".postgresql",
+    ".cache/huggingface/token",
+    ".cache/huggingface/stored_tokens",
     ".claude",
+    ".claude.json",
     ".codex",
     ".gemini",
     ".config/gcloud",
@@ -126,8 +138,7 @@ def open_sandbox(
 
     Args:
         peer: The local peer, whose settings can add readable paths, hosts and variables.
-        name: A short name that no concurrent run has. Temporary directories that a killed run
-            of the same name left behind are deleted.
+        name: A short label for its temporary directory.
         directory: The working directory.
         git_directory: The git directory that belongs to `directory`, if it is a private clone.
         inputs: Read-only paths of this task. Unlike other paths, they may be in the peer's home.
@@ -152,13 +163,16 @@ def open_sandbox(
     git_files = [os.path.join(directory, ".git")] if git_directory else []
 
     with (
-        _temporary_directory(f"{SANDBOX_FOLDER_PREFIX}{name}-") as temporary,
+        open_temporary_directory(
+            f"{SANDBOX_FOLDER_PREFIX}{name}-", _locate_temporary_root()
+        ) as temporary,
         ExitStack() as relays,
     ):
         scratch = os.path.join(temporary, "t")
         control = os.path.join(temporary, "s")
         os.mkdir(scratch)
         os.mkdir(control)
+        environment |= protect_kernel_settings(os.path.join(temporary, "b"))
         forward_port = cache(lambda port: relays.enter_context(relay_ports(control, [port])))
         for port in additions.ports:
             forward_port(port)
@@ -203,11 +217,14 @@ def _select_readable_paths(
         if not _is_below(path, [*peer_paths, *credential_paths])
         and not _has_prefix(user_home, [os.path.realpath(path)])
     ]
-    resolved = [os.path.realpath(path) for path in (*derived, *configured)]
+    # The other runs keep their logins and the sockets of their tools there.
+    temporary_root = _locate_temporary_root()
+    paths = [path for path in (*derived, *configured) if os.path.realpath(path) != temporary_root]
+    resolved = [os.path.realpath(path) for path in paths]
     # A user's home can lie inside a system directory, as service accounts under /opt do.
-    private = [*peer_paths, *credential_paths, user_home]
+    private = [*peer_paths, *credential_paths, user_home, temporary_root]
     visible = [*map(os.path.realpath, system), *resolved]
-    named_by_owner = {os.path.realpath(path) for path in configured}
+    named_by_owner = {os.path.realpath(path) for path in configured} - {temporary_root}
     hidden = [
         path
         for path in dict.fromkeys(private)
@@ -218,7 +235,7 @@ def _select_readable_paths(
         if _find_innermost(path, [*readable, *hidden]) not in readable:
             readable.append(path)
     # A link on the way to a path is hidden unless the sandbox is given that spelling too.
-    readable += [path for path in (*derived, *configured) if not _has_prefix(path, readable)]
+    readable += [path for path in paths if not _has_prefix(path, readable)]
     return readable, hidden
 
 
@@ -280,16 +297,5 @@ def _find_innermost(path: str, directories: Iterable[str]) -> str | None:
     return max(matches, key=len, default=None)
 
 
-@contextmanager
-def _temporary_directory(prefix: str) -> Iterator[str]:
-    root = os.path.realpath(_TEMPORARY_ROOT or tempfile.gettempdir())
-    for stale in glob.glob(os.path.join(glob.escape(root), f"{prefix}*")):
-        with suppress(OSError):
-            if get_user_id() in (None, os.lstat(stale).st_uid):
-                delete_tree(stale)
-    path = tempfile.mkdtemp(prefix=prefix, dir=root)
-    try:
-        yield path
-    finally:
-        with suppress(OSError):
-            delete_tree(path)
+def _locate_temporary_root() -> str:
+    return os.path.realpath(_TEMPORARY_ROOT or tempfile.gettempdir())

@@ -1,7 +1,7 @@
 """Test whether the sandbox works on this machine, and install what is missing.
 
 The probe runs a command under the real policy. The command must be able to write its working
-directory and must not be able to read a marker file in the peer's home.
+directory, but neither see a marker file in the peer's home nor change the kernel's settings.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ import hashlib
 import os
 import subprocess
 import sys
-import tempfile
 
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_command
+from peer.platform.temporary import open_temporary_directory
+from peer.sandbox.kernel_settings import CORE_PATTERN
 from peer.sandbox.launch import SRT_PACKAGE, find_srt, launch_in_sandbox, tools_directory
 from peer.sandbox.policy import open_sandbox
 from soma_protocol import HOUR_MS
@@ -114,7 +115,7 @@ def find_missing_programs() -> list[SandboxProblem]:
 def run_probe(peer: Context) -> SandboxProblem | None:
     """Run a command under the real policy. Return None if the policy was enforced."""
     try:
-        with tempfile.TemporaryDirectory(prefix="probe-", dir=peer.folder) as root:
+        with open_temporary_directory("probe-", peer.folder) as root:
             failure = _probe_in(peer, root)
     except (OSError, subprocess.TimeoutExpired) as error:
         failure = str(error)
@@ -138,9 +139,15 @@ def _probe_in(peer: Context, root: str) -> str | None:
     os.mkdir(directory)
     with open(marker, "xb"):
         pass
-    script = '[ -e "$1" ] && { echo "the home is visible"; exit 1; }; : > written'
-    with open_sandbox(peer, os.path.basename(root), directory) as sandbox:
-        launch = launch_in_sandbox(sandbox, ["/bin/sh", "-c", script, "sh", marker], {})
+    script = (
+        '[ -e "$1" ] && { echo "the home is visible"; exit 1; }; '
+        '[ -w "$2" ] && { echo "$2 is writable, so do not run tasks as root"; exit 1; }; '
+        ": > written"
+    )
+    with open_sandbox(peer, "probe", directory) as sandbox:
+        launch = launch_in_sandbox(
+            sandbox, ["/bin/sh", "-c", script, "sh", marker, CORE_PATTERN], {}
+        )
         finished = subprocess.run(
             launch.command,
             cwd=launch.directory,

@@ -17,7 +17,9 @@ from peer.tasks.opencode_login import load_opencode_login
 from soma_protocol.errors import UsageError
 
 
-def find_login_refusal(peer: Context, engine: str, model: str, *, is_own_task: bool) -> str:
+def find_login_refusal(
+    peer: Context, engine: str, model: str, *, is_own_task: bool, is_confined: bool = False
+) -> str:
     """Return why an engine must not run a task, or "" if it may.
 
     The reason may go to another peer, so it has no details about the login.
@@ -27,11 +29,13 @@ def find_login_refusal(peer: Context, engine: str, model: str, *, is_own_task: b
         engine: The engine's name.
         model: The model, or empty for the engine's default.
         is_own_task: The result of `confinement.is_own_task`.
+        is_confined: Whether the task stays in the sandbox even if `work.sandbox` is `off`.
     """
     work = peer.settings.work
     accepted = work.expose_login.split()
-    # An owner who turns the sandbox off has accepted that tasks can read every login.
-    is_accepted = work.sandbox == "off" or engine in accepted or f"{engine}:{model}" in accepted
+    # An owner who turns the sandbox off has accepted that unconfined tasks can read every login.
+    is_unconfined = work.sandbox == "off" and not is_confined
+    is_accepted = is_unconfined or engine in accepted or f"{engine}:{model}" in accepted
     if is_own_task or is_accepted or not exposes_login(peer, engine, model):
         return ""
     return (

@@ -17,12 +17,12 @@ import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from peer.core import lock
 from peer.core.context import Context
 from peer.core.text import JsonModel, Row, one_line
+from peer.platform.temporary import open_temporary_directory
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.tasks import Task
 from peer.tasks import permissions
@@ -329,7 +329,7 @@ def _open_staging(peer: Context, branch: UserBranch) -> Iterator[StagingReposito
     rules = read_rules(repository.git, repository.git_directory, branch.worktree or repository.path)
     object_format = repository.git.read_object_format()
     with (
-        TemporaryDirectory(prefix="peer-merge-") as folder,
+        open_temporary_directory("peer-merge-") as folder,
         open_staging_repository(folder, object_format, rules, branch.mirror) as staging,
     ):
         yield staging

@@ -15,6 +15,7 @@ from pathlib import Path
 from peer.core import lock
 from peer.core.context import Context
 from peer.platform.deletion import delete_tree
+from peer.platform.temporary import delete_temporary_directory
 from peer.storage.paths import make_private_folder
 from peer.tasks.environment import ATTEMPT_LOCK, OPEN_ATTEMPTS, list_open_attempts
 from peer.tasks.paths import AGENT_LOGIN, get_task_dir
@@ -64,9 +65,10 @@ def _clear_orphans(peer: Context, task_id: str) -> None:
 
 
 def _delete_files(peer: Context, task_id: str, directories: list[str]) -> None:
-    for directory in (*directories, os.path.join(get_task_dir(peer, task_id), AGENT_LOGIN)):
-        with suppress(OSError):
-            delete_tree(directory)
+    for directory in directories:
+        delete_temporary_directory(directory)
+    with suppress(OSError):
+        delete_tree(os.path.join(get_task_dir(peer, task_id), AGENT_LOGIN))
     with suppress(OSError):
         _locate_record(peer, task_id).unlink()
 

@@ -16,10 +16,10 @@ from __future__ import annotations
 import codecs
 import os
 import re
-import tempfile
 from collections.abc import Collection, Sequence
 
 from peer.platform.encoding import encode_losslessly
+from peer.platform.temporary import open_temporary_directory
 from peer.tasks.git import NO_FILTER, SUBMODULE_MODE, Git, join_paths, split_paths
 from peer.tasks.mirror import StagingRepository
 from peer.tasks.user_repository import UserRepository
@@ -134,7 +134,7 @@ def read_filters(git: Git, source: str, paths: Sequence[str]) -> dict[str, str]:
         source: The tree or commit whose `.gitattributes` files apply.
         paths: The paths, which need not exist.
     """
-    with tempfile.TemporaryDirectory(prefix="peer-attributes-") as folder:
+    with open_temporary_directory("peer-attributes-") as folder:
         index = os.path.join(folder, "index")
         # A split index would leave its shared part in the git directory.
         git.run("-c", "core.splitIndex=false", "read-tree", source, GIT_INDEX_FILE=index)

@@ -189,7 +189,7 @@ def _list_missing_resources(peer: Context) -> Iterator[MissingRequirement]:
             remedy="see `peer engines` for instructions",
         )
     elif all(
-        find_login_refusal(peer, name, model, is_own_task=False)
+        find_login_refusal(peer, name, model, is_own_task=False, is_confined=True)
         for name, model in candidates
         if name in installed
     ):

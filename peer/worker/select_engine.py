@@ -87,7 +87,9 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
             return f"{name} cannot run without a shell; use another engine to answer or plan"
         if is_answer and name in ACP_PROFILES:
             return ""  # The agent has only the task's tools, and none of them reaches its login.
-        return find_login_refusal(peer, name, model, is_own_task=is_own or name in own_engines)
+        return find_login_refusal(
+            peer, name, model, is_own_task=is_own or name in own_engines, is_confined=mode != "off"
+        )
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
     is_resumable = (

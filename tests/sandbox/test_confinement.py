@@ -15,6 +15,7 @@ import pytest
 from peer.core.context import open_peer
 from peer.platform.programs import find_program, require_program
 from peer.sandbox import launch, probe
+from peer.sandbox.policy import open_sandbox
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
@@ -390,3 +391,45 @@ def test_no_unsandboxed_process_starts_in_the_agents_directory(account: PeerCli)
     subprocess.run(["/bin/sh", "-c", key_helper], cwd=agent_directory, check=True)
     assert agent_directory.endswith("/work")
     assert agent_directory not in (home / "directories").read_text()
+
+
+def test_task_with_the_same_id_prefix_leaves_a_running_sandbox_alone(unconfined: PeerCli) -> None:
+    """Another peer chooses the ID of its task."""
+    peer = open_peer(*select_identity(str(unconfined.home), "peers", "core", None))
+    directory = str(unconfined.base)
+    with (
+        closing(peer.home),
+        open_sandbox(peer, "samename", directory) as first,
+        open_sandbox(peer, "samename", directory),
+    ):
+        assert os.path.isdir(first.scratch)
+
+
+@pytest.mark.parametrize("variable", ["PEER_WORK_READ", "PIP_FIND_LINKS"])
+def test_other_tasks_stay_hidden_if_the_temporary_directory_is_named_as_readable(
+    account: PeerCli, variable: str
+) -> None:
+    """SANDBOX-1: their directories hold logins and the sockets of their tools."""
+    account.env[variable] = "/tmp"
+    peer = open_peer(*select_identity(str(account.home), "peers", "scout", None))
+    with closing(peer.home), open_sandbox(peer, "other", str(account.base)) as other:
+        Path(other.scratch, "login").write_text(SECRET)
+        assert SECRET not in run_shell(account, f"cat {other.scratch}/login")
+
+
+def test_readable_home_hides_the_logins_of_git_remotes_and_databases(account: PeerCli) -> None:
+    """SANDBOX-1: the login of a git remote gives access to the shared folder."""
+    names = (".git-credentials", ".netrc", ".config/gh/hosts.yml", ".pg_service.conf", "public")
+    for name in names:
+        (user_home(account) / name).parent.mkdir(parents=True, exist_ok=True)
+        (user_home(account) / name).write_text(name)
+    account("config", "set", "work.read", "~")
+    command = f"cd {user_home(account)}; cat {' '.join(names)} 2>/dev/null"
+    assert run_shell(account, command) == "public"
+
+
+def test_task_of_root_cannot_change_the_kernels_settings(account: PeerCli) -> None:
+    """SANDBOX-1: the kernel runs the program in `core_pattern` outside every sandbox."""
+    check = "test -w /proc/sys/kernel/core_pattern && echo writable"
+    command = f"{check}; unshare -Upf --mount-proc sh -c '{check}' 2>/dev/null; echo checked"
+    assert run_shell(account, command) == "checked"

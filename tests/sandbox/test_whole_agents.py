@@ -175,3 +175,21 @@ def test_other_peers_task_reaches_an_engine_with_a_secret_only_after_the_opt_in(
         until=lambda task: task["result"] or "work.expose_login" in str(task),
     )
     assert (SECRET in str(task)) == is_accepted
+
+
+def test_turning_the_sandbox_off_exposes_no_login_to_a_task_that_stays_confined(
+    account: PeerCli,
+) -> None:
+    """SANDBOX-8: the tasks of an A2A client arrive in this way."""
+    account.env["MODEL_KEY"] = SECRET
+    settings = {"engines.echo": "sh -c 'echo $MODEL_KEY'", "work.secrets": "MODEL_KEY"}
+    for name, value in (settings | {"work.normal": "echo", "work.sandbox": "off"}).items():
+        account("config", "set", name, value, "--as", "scout")
+    join_squad(account)
+    task = run_task(
+        account,
+        *("--on", "scout", "Print the key."),
+        env={"PEER_AGENT": "core@lab"},
+        until=lambda task: task["result"] or "work.expose_login" in str(task),
+    )
+    assert SECRET not in str(task)

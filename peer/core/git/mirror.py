@@ -14,11 +14,10 @@ from __future__ import annotations
 import math
 import os
 import re
-import tempfile
 import threading
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import lru_cache
 from hashlib import sha256
 from pathlib import Path
@@ -35,6 +34,7 @@ from peer.core.git.repository import (
     converting_local_errors,
 )
 from peer.platform.deletion import delete_tree
+from peer.platform.temporary import open_temporary_directory
 from peer.storage.paths import make_private_folder
 from soma_registry.git.objects import MAX_OBJECT_BYTES, read_commit
 from soma_registry.git.remote import (
@@ -68,21 +68,22 @@ def open_mirror(location: str, home: str | None) -> Mirror:
     if home is not None:
         name = sha256(location.encode()).hexdigest()[:16]
         return Mirror(location, Path(os.path.abspath(home), "git", name))
+    cleanup = ExitStack()
     with converting_local_errors():
-        folder = tempfile.mkdtemp(prefix="peer-git-")
-    return Mirror(location, Path(folder), is_temporary=True)
+        folder = cleanup.enter_context(open_temporary_directory("peer-git-"))
+    return Mirror(location, Path(folder), cleanup=cleanup)
 
 
-def _delete_mirror(folder: Path, readers: dict[bool, ObjectReader]) -> None:
+def _delete_mirror(cleanup: ExitStack, readers: dict[bool, ObjectReader]) -> None:
     for reader in readers.values():  # Windows cannot delete the files that they have open.
         reader.close()
-    delete_tree(str(folder))
+    cleanup.close()
 
 
 class Mirror:
     """The `Remote` that runs git; see that interface for the methods."""
 
-    def __init__(self, location: str, folder: Path, *, is_temporary: bool = False) -> None:
+    def __init__(self, location: str, folder: Path, *, cleanup: ExitStack | None = None) -> None:
         self._folder = folder
         self._clock = SystemClock()
         self._synced_ms = -math.inf  # The monotonic time of this process's last fetch or push.
@@ -94,8 +95,8 @@ class Mirror:
         self.location = parse_git_location(location)
         self.repository = Repository(folder / "mirror", self.location)
         self.large_files = LargeFiles(folder, self.repository, self._clock)
-        if is_temporary:
-            weakref.finalize(self, _delete_mirror, folder, self._readers)
+        if cleanup is not None:
+            weakref.finalize(self, _delete_mirror, cleanup, self._readers)
 
     @property
     def on_progress(self) -> Callable[[], object]:

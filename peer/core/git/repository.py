@@ -25,6 +25,7 @@ from peer.platform.files import replace_file
 from peer.platform.process_trees import signal_process_tree, start_process_tree
 from peer.platform.processes import KILL
 from peer.platform.programs import find_program, restrict_search_path
+from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import HomeError
 from soma_registry.git.remote import (
     GitError,
@@ -108,14 +109,10 @@ def open_temporary_repository(
     location: GitLocation, parent: Path | None = None
 ) -> Iterator[Repository]:
     """Yield an empty repository in `parent` or the system's temporary directory."""
-    path = Path(tempfile.mkdtemp(prefix="peer-git-", dir=parent))
-    try:
-        repository = Repository(path, location)
+    with open_temporary_directory("peer-git-", str(parent) if parent else None) as path:
+        repository = Repository(Path(path), location)
         repository.initialize()
         yield repository
-    finally:
-        with suppress(OSError):
-            delete_tree(str(path))
 
 
 class Repository:
