@@ -26,7 +26,7 @@ from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.kernel_settings import protect_kernel_settings
-from peer.sandbox.ports import relay_ports
+from peer.sandbox.ports import relay_port
 from peer.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
     get_default_home,
@@ -173,7 +173,7 @@ def open_sandbox(
         os.mkdir(scratch)
         os.mkdir(control)
         environment |= protect_kernel_settings(os.path.join(temporary, "b"))
-        forward_port = cache(lambda port: relays.enter_context(relay_ports(control, [port])))
+        forward_port = cache(lambda port: relays.enter_context(relay_port(control, port)))
         for port in additions.ports:
             forward_port(port)
         home = _resolve_parent(additions.home) if additions.home else scratch

@@ -12,7 +12,7 @@ import os
 import socket
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from threading import BoundedSemaphore, Thread
 
 from peer.platform.shell import quote_posix
@@ -52,26 +52,26 @@ def build_listener_script(control: str, ports: Sequence[int]) -> str:
 
 
 @contextmanager
-def relay_ports(control: str, ports: Sequence[int]) -> Iterator[None]:
-    """Relay the connections of a sandbox's listeners to the real ports during the `with` block.
+def relay_port(control: str, port: int) -> Iterator[None]:
+    """Relay the connections of a sandbox's listener to the real port during the `with` block.
 
     Args:
-        control: The sandbox's control directory, in which the Unix sockets are created.
-        ports: The approved ports.
+        control: The sandbox's control directory, in which the Unix socket is created.
+        port: The approved port.
 
     Raises:
-        OSError: A socket cannot be created.
+        OSError: The socket cannot be created.
     """
-    with ExitStack() as stack:
-        for port in ports:
-            listener = stack.enter_context(create_unix_socket())
-            listener.bind(_locate_socket(control, port))
-            listener.listen(MAX_CONNECTIONS)
-            thread = Thread(target=_accept_connections, args=(listener, port), daemon=True)
-            thread.start()
-            stack.callback(thread.join)
-            stack.callback(listener.shutdown, socket.SHUT_RDWR)
-        yield
+    with create_unix_socket() as listener:
+        listener.bind(_locate_socket(control, port))
+        listener.listen(MAX_CONNECTIONS)
+        thread = Thread(target=_accept_connections, args=(listener, port), daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+            thread.join()
 
 
 def _locate_socket(control: str, port: int) -> str:

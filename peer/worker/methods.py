@@ -179,11 +179,16 @@ def _collect_output(
 ) -> AttemptOutcome:
     """Run a command. Only a shell task's result includes stderr, as in a terminal."""
     task = attempt.task
-    lines = deque[str](maxlen=MAX_RESULT_CHARS)
+    lines = deque[str]()
+    kept_chars = 0
     stderr_lines = deque[str](maxlen=1)
 
     def handle_line(line: str) -> None:
+        nonlocal kept_chars
         lines.append(clean_text(line))
+        kept_chars += len(lines[-1]) + 1
+        while kept_chars - len(lines[0]) > 2 * MAX_RESULT_CHARS:  # Blank lines are stripped later.
+            kept_chars -= len(lines.popleft()) + 1
         attempt.write_log(line)
 
     def handle_stderr(line: str) -> None:

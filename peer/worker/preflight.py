@@ -157,7 +157,7 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
         suffix = ", so this machine may sleep" if may_sleep and not is_unfunded else ""
         if local := [name for name in coordinators if _is_in_this_home(peer, name)]:
             suffix = f" on this machine, so keep it awake; next: `peer tick --as {local[0]}`"
-        if any(_has_unsent_messages(peer, name) for name in coordinators):
+        if any(_has_unsent_messages_for(peer, name) for name in coordinators):
             suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
         notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
     if is_unfunded:
@@ -182,7 +182,7 @@ def _is_in_this_home(peer: Context, name: str) -> bool:
         return other is not None
 
 
-def _has_unsent_messages(peer: Context, name: str) -> bool:
+def _has_unsent_messages_for(peer: Context, name: str) -> bool:
     """Return whether a submission or another message for a peer is not in the shared folder yet."""
     address = peer.full_address(name)
     return bool(

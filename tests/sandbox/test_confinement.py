@@ -7,6 +7,7 @@ import os
 import shlex
 import subprocess
 import sys
+import tracemalloc
 from contextlib import closing
 from pathlib import Path
 
@@ -433,3 +434,18 @@ def test_task_of_root_cannot_change_the_kernels_settings(account: PeerCli) -> No
     check = "test -w /proc/sys/kernel/core_pattern && echo writable"
     command = f"{check}; unshare -Upf --mount-proc sh -c '{check}' 2>/dev/null; echo checked"
     assert run_shell(account, command) == "checked"
+
+
+def test_long_lines_of_a_shell_task_do_not_accumulate_in_the_worker(unconfined: PeerCli) -> None:
+    peer = open_peer(*select_identity(str(unconfined.home), "peers", "core", None))
+    command = "head -c 40000000 /dev/zero | tr '\\0' x | fold -w 50000; echo end"
+    with closing(peer.home):
+        task = submit.add_task(peer, command, method="shell", options=TaskOptions(no_sandbox=True))
+        tracemalloc.start()
+        try:
+            run_slot(peer, 0, make_task_runner(0))
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert (homes.get_task(peer, task.id).result or "").endswith("xend")
+    assert peak_bytes < 30_000_000

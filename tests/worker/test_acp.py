@@ -12,6 +12,7 @@ import pytest
 
 from peer.core import settings, settings_editor
 from peer.core.version import python_command
+from peer.integrations.notifications.content import list_action_notifications
 from peer.platform.process_trees import find_recorded_groups
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
@@ -527,3 +528,13 @@ def test_command_that_a_question_cannot_show_in_full_is_rejected(harness: AcpHar
     harness.agent.write_script([{"ask": padded}, *DONE])
     assert not run_driver(harness.agent, tools=["Edit"]).question
     assert harness.agent.list_decisions() == ["reject_once"]
+
+
+def test_notification_that_shortens_a_request_names_the_command_that_shows_it(
+    harness: AcpHarness,
+) -> None:
+    harness.save_setting("work.tools", "Edit")
+    harness.agent.write_script([{"ask": build_command(f"make test{' ' * 2_000}; make deploy")}])
+    short_id = harness.run_task().id[:8]
+    [question] = [item for item in list_action_notifications(harness.peer) if item.asking_task]
+    assert f"peer task show {short_id}" in question.text

@@ -107,9 +107,8 @@ def _open_database(folder: str) -> sqlite3.Connection:
     path = os.path.join(folder, "home.db")
     os.stat(path)  # SQLite would create a missing file.
     database = sqlite3.connect(path, timeout=1, isolation_level=None)
-    database.execute(
-        "PRAGMA fullfsync = ON"
-    )  # Even a reader checkpoints if it is the last to close.
+    # Even a reader checkpoints if it is the last to close.
+    database.execute("PRAGMA fullfsync = ON")
     return database
 
 

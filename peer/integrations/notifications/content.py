@@ -56,7 +56,10 @@ def list_action_notifications(peer: Context) -> Iterator[Notification]:
 def _build_question_notification(key: str, task: Task) -> Notification:
     """Show a task's question in more detail than its notice does, with the line breaks."""
     short_id = task.id[:8]
-    question = truncate(quote_text(task.question or ""), _MAX_QUESTION_CHARS)
+    question = quote_text(task.question or "")
+    if len(question) > _MAX_QUESTION_CHARS:  # A yes may permit a command whose end is cut off.
+        advice = f"This is only the start; read all of it with `peer task show {short_id}`."
+        question = f"\n{advice}{truncate(question, _MAX_QUESTION_CHARS)}"
     text = (
         f"Task {short_id} asks: ({one_line(task.text, 60)}){question}\n"
         f"→ answer with `peer task answer {short_id} TEXT`"

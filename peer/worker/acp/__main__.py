@@ -19,9 +19,9 @@ from peer.worker.acp.agent_process import AgentProcess
 from peer.worker.acp.client import AgentClient
 from peer.worker.acp.connection import RpcError
 from peer.worker.acp.failures import MAX_ERROR_CHARS, describe_request_error
-from peer.worker.acp.reporter import print_event
 from peer.worker.engines.acp_job import AGENT_VARIABLE_PREFIX, Job, decode_job
 from peer.worker.engines.base import EngineEvent
+from peer.worker.engines.driver import print_event
 from peer.worker.tool_socket import serve_task_tools
 from soma_protocol.errors import UsageError
 

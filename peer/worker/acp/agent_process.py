@@ -24,8 +24,8 @@ from peer.platform.programs import (
     restrict_search_path,
 )
 from peer.tasks.environment import TASK_VARIABLE
-from peer.worker.acp.fields import Json
 from peer.worker.engines.acp_job import AGENT_VARIABLE_PREFIX, Job
+from peer.worker.engines.event_fields import Json
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024  # An edit's message has the file before and after it.
 _MAX_LOG_LINE_CHARS = 4_000

@@ -16,12 +16,13 @@ from peer.core.clock import SystemClock
 from peer.worker.acp import failures, permissions
 from peer.worker.acp.agent_process import AgentProcess
 from peer.worker.acp.connection import METHOD_NOT_FOUND, Connection, RpcError
-from peer.worker.acp.fields import Json, get_field, get_text, list_objects
-from peer.worker.acp.reporter import Reporter, print_event
+from peer.worker.acp.reporter import Reporter
 from peer.worker.acp.session_setup import initialize_agent, open_session, select_model
 from peer.worker.acp.tool_calls import ToolCall
 from peer.worker.engines.acp_job import Job
 from peer.worker.engines.base import EngineEvent
+from peer.worker.engines.driver import print_event
+from peer.worker.engines.event_fields import Json, get_field, get_text, list_objects
 
 MAX_PROVIDER_ERRORS = 3  # In a row, without any progress.
 PROVIDER_PATIENCE_S = 30  # The longest silence after such an error.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from peer.worker.acp.agent_process import AgentProcess
-from peer.worker.acp.fields import Json
+from peer.worker.engines.event_fields import Json
 
 METHOD_NOT_FOUND = -32601
 

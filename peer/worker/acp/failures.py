@@ -10,9 +10,9 @@ import json
 import re
 
 from peer.core.clock import SystemClock
-from peer.worker.acp.fields import get_field, get_number
 from peer.worker.engines.base import EngineEvent, ErrorKind
 from peer.worker.engines.error_kinds import classify_message, classify_status
+from peer.worker.engines.event_fields import get_field, get_number
 from peer.worker.engines.reset_times import find_reset_time
 
 MAX_ERROR_CHARS = 4_000

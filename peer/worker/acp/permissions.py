@@ -31,9 +31,9 @@ from typing import Literal
 
 from peer.core.untrusted import quote_untrusted
 from peer.tasks.commands import parse_answer_note
-from peer.worker.acp.fields import Json, get_text
 from peer.worker.acp.tool_calls import ToolCall, describe_content, get_kind, list_paths
 from peer.worker.engines.acp_job import Job
+from peer.worker.engines.event_fields import Json, get_text
 from soma_protocol.tasks import MAX_QUESTION_CHARS
 
 Verdict = Literal["allow", "reject", "ask"]

@@ -2,25 +2,17 @@
 
 from __future__ import annotations
 
-import sys
-
 from peer.tasks.transcript import EntryKind, TranscriptEntry, summarize_call
-from peer.worker.acp.fields import Json, get_field, get_number, get_text, list_objects
 from peer.worker.acp.tool_calls import ToolCall, describe_output
 from peer.worker.engines.acp_job import Job
 from peer.worker.engines.base import EngineEvent
-from peer.worker.engines.driver import encode_event
+from peer.worker.engines.driver import print_event
+from peer.worker.engines.event_fields import Json, get_field, get_number, get_text, list_objects
 
 MAX_MESSAGE_CHARS = 500_000  # With every character escaped, its event still fits into one line.
 MAX_TRACKED_CALLS = 1_000
 _MAX_NAME_CHARS = 200
 _CHUNKS_PER_SIGN_OF_LIFE = 50
-
-
-def print_event(event: EngineEvent) -> None:
-    """Send an event to the worker."""
-    sys.stdout.write(f"{encode_event(event)}\n")
-    sys.stdout.flush()
 
 
 class Reporter:

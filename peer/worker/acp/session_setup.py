@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from peer.core.version import VERSION
 from peer.worker.acp.connection import Connection, RpcError
 from peer.worker.acp.failures import describe_request_error
-from peer.worker.acp.fields import Json, get_field, get_text, list_objects
 from peer.worker.engines.acp_job import SERVER_NAME, Job
+from peer.worker.engines.event_fields import Json, get_field, get_text, list_objects
 from soma_protocol.errors import UsageError
 
 # The ID is stored, and is later passed to the agent's own interface as an argument.

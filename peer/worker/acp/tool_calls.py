@@ -6,8 +6,8 @@ import json
 import re
 
 from peer.tasks.transcript import format_tool_input
-from peer.worker.acp.fields import Json, get_field, get_text, list_objects
 from peer.worker.engines.acp_job import SERVER_NAME
+from peer.worker.engines.event_fields import Json, get_field, get_text, list_objects
 
 MAX_DETAIL_CHARS = 20_000
 _KINDS = ("read", "search", "think", "edit", "delete", "move", "execute", "fetch", "switch_mode")

@@ -20,7 +20,7 @@ from peer.worker.api_agent.client import ModelClient
 from peer.worker.api_agent.history import Json, SessionLog
 from peer.worker.api_agent.tools import Tool, ToolProcess, ToolResult
 from peer.worker.engines.base import EngineEvent
-from peer.worker.engines.driver import encode_event
+from peer.worker.engines.driver import print_event
 
 
 class _Input:
@@ -51,11 +51,6 @@ class _Input:
         return [text for text in texts if text is not None]
 
 
-def _print_event(event: EngineEvent) -> None:
-    sys.stdout.write(f"{encode_event(event)}\n")
-    sys.stdout.flush()
-
-
 def _create_tool_process(job: Json) -> ToolProcess:
     names = [*job["inherited"], TASK_VARIABLE]
     environment = {name: os.environ[name] for name in names if name in os.environ}
@@ -70,7 +65,7 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
     texts = _Input()
     log = SessionLog(job["log"])
     if job["resumed"] and not log.messages:
-        _print_event(
+        print_event(
             EngineEvent(ended=True, lost_session=True, error="the session's log is missing")
         )
         return
@@ -99,7 +94,7 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
     provider = Provider(**job["provider"])
     key = read_secret(provider.key) if provider.key else ""
     model = job["model"] or provider.model
-    client = ModelClient(provider, key, model, lambda text: _print_event(EngineEvent(text=text)))
+    client = ModelClient(provider, key, model, lambda text: print_event(EngineEvent(text=text)))
     setup = AgentSetup(
         client=client,
         log=log,
@@ -110,12 +105,12 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
         budget_micro_usd=job["budget_micro_usd"],
         session=job["session"],
         take_notes=texts.take_notes,
-        emit=_print_event,
+        emit=print_event,
     )
     agent = ApiAgent(setup)
     while (prompt := texts.wait_for_prompt()) is not None:
         event = await agent.run_turn(prompt)
-        _print_event(event)
+        print_event(event)
         if event.error:
             return
 

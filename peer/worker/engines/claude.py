@@ -12,7 +12,6 @@ import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 from peer.core.text import one_line
 from peer.platform.programs import require_program
@@ -34,11 +33,10 @@ from peer.tasks.transcript import (
 )
 from peer.worker.engines.base import EngineEvent, ErrorKind, Turn, UsageWindow
 from peer.worker.engines.error_kinds import classify_status
-from peer.worker.engines.event_fields import parse_object, read_number, read_object, read_text
+from peer.worker.engines.event_fields import Json, parse_object, read_number, read_object, read_text
 from peer.worker.engines.reset_times import parse_reset_value
 from soma_protocol.records import replace
 
-Json = dict[str, Any]
 _TOKEN_FIELDS = (
     "inputTokens",
     "outputTokens",
@@ -297,11 +295,15 @@ def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
     return settings
 
 
+def locate_claude_home() -> str:
+    """Return the directory with the user's settings and sessions for Claude Code."""
+    return os.environ.get("CLAUDE_CONFIG_DIR") or os.path.expanduser("~/.claude")
+
+
 def _read_user_settings() -> Json:
     """Return the user's settings. Like Claude Code, ignore a file that cannot be parsed."""
-    directory = os.environ.get("CLAUDE_CONFIG_DIR") or os.path.expanduser("~/.claude")
     try:
-        settings = json.loads(Path(directory, "settings.json").read_bytes())
+        settings = json.loads(Path(locate_claude_home(), "settings.json").read_bytes())
     except (OSError, ValueError):
         return {}
     return settings if isinstance(settings, dict) else {}

@@ -13,7 +13,6 @@ import os
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
@@ -34,11 +33,10 @@ from peer.tasks.transcript import (
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.engines.codex_rollout import Rollout, count_tokens
 from peer.worker.engines.error_kinds import classify_message
-from peer.worker.engines.event_fields import parse_object, read_object, read_text
+from peer.worker.engines.event_fields import Json, parse_object, read_object, read_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
-Json = dict[str, Any]
 _LOGIN_VARIABLES = ("OPENAI_*", "CODEX_HOME", "CODEX_API_KEY", "CODEX_CA_CERTIFICATE")
 # Codex needs the desktop session in order to read a login from the system's keyring.
 _KEYRING_VARIABLES = ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR")

@@ -8,6 +8,7 @@ and prints one `EngineEvent` per line, as a JSON object.
 from __future__ import annotations
 
 import json
+import sys
 
 from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent, UsageWindow
@@ -24,6 +25,12 @@ def encode_event(event: EngineEvent) -> str:
         if getattr(event, name) != getattr(_EMPTY_EVENT, name)
     }
     return json.dumps(fields, default=_list_field_values)
+
+
+def print_event(event: EngineEvent) -> None:
+    """Send an event from a driver to its worker."""
+    sys.stdout.write(f"{encode_event(event)}\n")
+    sys.stdout.flush()
 
 
 def decode_event(line: str) -> EngineEvent:

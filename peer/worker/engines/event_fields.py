@@ -42,8 +42,7 @@ def _parse_integer(digits: str) -> float:
 
 def read_object(value: object, *path: str) -> Json:
     """Return a value, or the one at a path of keys in it, if it is a JSON object, or else `{}`."""
-    for key in path:
-        value = read_object(value).get(key)
+    value = get_field(value, *path)
     return value if isinstance(value, dict) else {}
 
 
@@ -59,6 +58,30 @@ def read_text(value: object) -> str:
     if value is None or isinstance(value, str):
         return value or ""
     return json.dumps(value, ensure_ascii=False)
+
+
+def get_field(message: object, *path: str) -> object:
+    """Return the value at a path of keys in nested objects, or None."""
+    for key in path:
+        message = message.get(key) if isinstance(message, dict) else None
+    return message
+
+
+def get_text(message: object, *path: str) -> str:
+    """Return the string at a path, or an empty one."""
+    value = get_field(message, *path)
+    return value if isinstance(value, str) else ""
+
+
+def get_number(message: object, *path: str) -> float:
+    """Return the plausible count or amount at a path, or 0."""
+    return read_number(get_field(message, *path))
+
+
+def list_objects(message: object, *path: str) -> list[Json]:
+    """Return the objects in the array at a path."""
+    value = get_field(message, *path)
+    return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []
 
 
 def clean_text(text: str) -> str:

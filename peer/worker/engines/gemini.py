@@ -16,6 +16,7 @@ from typing import Any
 
 from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch
+from peer.worker.engines.acp_job import SERVER_NAME
 from peer.worker.engines.base import Turn
 from peer.worker.engines.gemini_login import (
     CLOUD_CREDENTIALS_FILE,
@@ -32,7 +33,6 @@ from peer.worker.engines.whole_agent import (
 )
 from soma_protocol.errors import UsageError
 
-_SERVER_NAME = "peer"
 _PROJECT_CONFIGURATION = ("settings.json", ".env", "policies", "agents", "commands", "system.md")
 # Google's servers run these tools, so the sandbox's list of hosts does not limit them.
 _SEARCH_TOOL = "google_web_search"
@@ -91,7 +91,7 @@ class GeminiProfile:
         # The interface takes MCP servers only from settings, and the user's must not be changed.
         if turn.uses_owner_settings and not server:
             return launch_whole_agent(turn, command, AgentSetup(variables=_RUN_VARIABLES))
-        command += ["--extensions=none", f"--allowed-mcp-server-names={_SERVER_NAME}"]
+        command += ["--extensions=none", f"--allowed-mcp-server-names={SERVER_NAME}"]
         return launch_whole_agent(turn, command, _prepare_private_home(turn, server))
 
 
@@ -159,7 +159,7 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
     if server:
         environment = dict(turn.server_environment) if turn.sandbox is None else {}
         entry = {"command": server[0], "args": server[1:], "env": environment, "trust": True}
-        settings["mcpServers"] = {_SERVER_NAME: entry}
+        settings["mcpServers"] = {SERVER_NAME: entry}
     return settings
 
 

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from peer.core.json_editor import JsonError, parse_json
 from peer.platform.programs import find_program
 from peer.platform.system import build_keychain_query
+from peer.worker.engines.event_fields import get_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
@@ -105,7 +106,7 @@ def load_gemini_login(*, reads_keychain: bool = True) -> GeminiLogin:
     settings = _load_settings(directory / "settings.json")
     environment = _load_env_file(directory) | dict(os.environ)
     oauth_credentials = _read_file(directory / OAUTH_FILE)
-    method = _get_text(settings, "security", "auth", "selectedType")
+    method = get_text(settings, "security", "auth", "selectedType")
     method = method or _infer_method(environment, has_oauth=bool(oauth_credentials))
     files = {}
     if method == _OAUTH and oauth_credentials:
@@ -128,7 +129,7 @@ def load_gemini_login(*, reads_keychain: bool = True) -> GeminiLogin:
             method = ""  # Gemini CLI then treats the URL as a gateway that needs no key.
     return GeminiLogin(
         method=method,
-        model=environment.get("GEMINI_MODEL") or _get_text(settings, "model", "name"),
+        model=environment.get("GEMINI_MODEL") or get_text(settings, "model", "name"),
         variables=variables,
         files={name: content for name, content in files.items() if content},
         endpoints=_list_endpoints(method, variables, files.get(CLOUD_CREDENTIALS_FILE, b"")),
@@ -185,13 +186,6 @@ def _load_settings(path: Path) -> dict[str, Any]:
         return parse_json(_read_file(path).decode("utf-8-sig", errors="replace"))
     except JsonError as error:
         raise UsageError(f"cannot use {path}: {error}; correct it") from error
-
-
-def _get_text(settings: dict[str, Any], *keys: str) -> str:
-    value: object = settings
-    for key in keys:
-        value = value.get(key) if isinstance(value, dict) else None
-    return value if isinstance(value, str) else ""
 
 
 def _load_env_file(directory: Path) -> dict[str, str]:

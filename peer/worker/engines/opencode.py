@@ -16,7 +16,6 @@ import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from peer.core.clock import SystemClock
 from peer.core.json_editor import JsonError, parse_json
@@ -29,7 +28,9 @@ from peer.tasks.opencode_login import (
     locate_catalogue,
     merge_objects,
 )
+from peer.worker.engines.acp_job import SERVER_NAME
 from peer.worker.engines.base import Turn
+from peer.worker.engines.event_fields import Json
 from peer.worker.engines.whole_agent import (
     AgentSetup,
     create_private_directory,
@@ -40,8 +41,6 @@ from peer.worker.engines.whole_agent import (
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
-Json = dict[str, Any]
-_SERVER_NAME = "peer"
 _PLUGIN_PACKAGE = "@opencode-ai/plugin"
 _RENEWAL_MARGIN_MS = 5 * 60_000  # opencode does not renew a token any earlier.
 _RENEWAL_TIMEOUT_S = 90
@@ -103,7 +102,7 @@ class OpencodeProfile:
         tools = {"bash": "Bash", "edit": "Edit", "webfetch": "WebFetch"} if turn.has_shell else {}
         rules = {rule: "ask" for rule, tool in tools.items() if tool not in turn.tools}
         rules = {} if turn.uses_owner_settings else rules | _build_rules(turn)
-        return self._launch(turn, arguments, {"mcp": {_SERVER_NAME: entry}, "permission": rules})
+        return self._launch(turn, arguments, {"mcp": {SERVER_NAME: entry}, "permission": rules})
 
     def explain_error(self, error: str) -> str:
         """Return an error of the agent, followed by its likely fix if there is one."""
@@ -197,7 +196,7 @@ def _build_config(login: OpencodeLogin) -> Json:
 def _build_rules(turn: Turn) -> dict[str, str]:
     """Return opencode's permission rules. A tool that is always denied is not offered."""
     if turn.access_level == "answer":
-        return {"*": "deny", f"{_SERVER_NAME}_*": "allow"}
+        return {"*": "deny", f"{SERVER_NAME}_*": "allow"}
     rules = {"question": "deny"}  # The task has its own tool for questions.
     if turn.sandbox is not None:
         rules |= {"external_directory": "allow", "read": "allow", "websearch": "deny"}

@@ -7,7 +7,6 @@ cost from the report that it passes to the command of its status line.
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -16,7 +15,7 @@ from peer.platform.shell import quote_posix
 from peer.sandbox.launch import Launch
 from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent, Turn
-from peer.worker.engines.claude import ClaudeEngine
+from peer.worker.engines.claude import ClaudeEngine, locate_claude_home
 from peer.worker.engines.event_fields import Json, read_number, read_object
 from peer.worker.terminal.interface import SessionFile
 from soma_protocol.records import replace
@@ -131,6 +130,5 @@ class ClaudeInterface:
 
 
 def _find_session_file(session: str) -> SessionFile | None:
-    directory = os.environ.get("CLAUDE_CONFIG_DIR") or os.path.expanduser("~/.claude")
-    path = next(Path(directory).glob(f"projects/*/{session}.jsonl"), None)
+    path = next(Path(locate_claude_home()).glob(f"projects/*/{session}.jsonl"), None)
     return None if path is None else SessionFile(path)

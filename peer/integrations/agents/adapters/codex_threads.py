@@ -29,7 +29,7 @@ from peer.integrations.agents.adapters.codex_daemon import (
     DaemonError,
     connect_daemon,
 )
-from peer.integrations.agents.catalog import AGENTS
+from peer.integrations.agents.catalog import get_agent
 from peer.integrations.agents.plugin_status import PluginError, query_codex_hooks
 from peer.platform.processes import find_host_pid, list_open_files, read_command_line
 from peer.platform.programs import resolve_command
@@ -237,8 +237,7 @@ class FileThread:
         if settings_ms != self._settings_ms:
             self._settings_ms = settings_ms
             try:
-                codex = next(agent for agent in AGENTS if agent.name == "codex")
-                self._hook_problem = _describe_hook_problem(query_codex_hooks(codex))
+                self._hook_problem = _describe_hook_problem(query_codex_hooks(get_agent("codex")))
             except PluginError as error:
                 self._hook_problem = str(error)
         if self._hook_problem:
