@@ -210,7 +210,7 @@ def test_submitter_with_an_unknown_key_gets_a_reason_and_later_the_commits(
 
 
 def _is_idle(peer: Context) -> bool:
-    return not homes.has_task_work(peer)
+    return set(homes.count_tasks(peer)) <= {"done"}
 
 
 @pytest.mark.parametrize("destination", ["core", "librarian"])
