@@ -1,11 +1,12 @@
-"""Collect the notices for the steward whose key is in the same home as the selected peer.
+"""Bring the selected peer's notices up to date, and collect those for the steward in its home.
 
-`peer status`, `peer attention` and `peer report` show them together with the peer's own notices.
+`peer status`, `peer attention` and `peer report` show both kinds together.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
@@ -13,9 +14,21 @@ from peer.core.clock import SystemClock
 from peer.core.notice import Notice
 from peer.core.shared_folder import open_share
 from peer.core.text import format_count
+from peer.tick.presence import fetch_presence
 from peer.views.status import SIGNATURES_NOTICE_KEY, list_signature_notices
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.records import replace
+
+
+def fetch_updates(peer: Peer) -> None:
+    """Read the changes since the last tick, which is hours ago on a machine that has just woken.
+
+    A failure leaves the stored state, and sets `peer.warning` if tasks may be out of date.
+    """
+    peer.sync_tasks()
+    if not peer.warning:
+        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
+            fetch_presence(peer.context)
 
 
 def add_steward_notices(invocation: Invocation, notices: Iterable[Notice]) -> list[Notice]:

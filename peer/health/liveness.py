@@ -239,8 +239,8 @@ def _snapshot_liveness(
             state = None if row is None else evaluate_liveness(peer, authorization, row, now)
             if row is not None and state not in ("halted", "revoked", "unknown"):
                 phi = compute_phi(measure_heartbeat_age_ms(row, now), row.next_ms, row.mean_ms)
-            if row is not None and state == "alive":
-                # A heartbeat that was read between ticks is newer than the stored state.
+            if row is not None and state in ("alive", "halted", "revoked"):
+                # A heartbeat or order that was read between ticks is newer than the stored state.
                 row = row._replace(state=state)
             table.append(_liveness_row(name, row, phi, now, is_complete))
         return table

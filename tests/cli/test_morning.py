@@ -6,6 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from tests.support.cli_tasks import open_peer_context
 from tests.support.git_repositories import repo, run_git
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
@@ -73,3 +76,21 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     assert (repo / "colour").read_text() == "navy\n"
     assert call("task", "show", task_id)["merged"] is True
     tick_until(lambda task: task["merged"], name="scout")
+
+
+@pytest.mark.parametrize("command", ["status", "attention", "task show {id}", "task diff"])
+def test_first_command_after_waking_receives_the_results(tmp_path: Path, command: str) -> None:
+    peer = make_network(tmp_path)
+    peer("squad", "add", "dev", "core", "scout")
+    peer.tick_all()
+    task_id = peer("do", "--on", "scout", "noop", "--as", "core", "--json").json["id"]
+
+    def is_done() -> bool:
+        peer("tick", "--as", "scout")
+        return bool(peer("status", "--as", "scout", "--json").json["tasks"].get("done"))
+
+    wait_until(is_done)
+    peer("tick", "--as", "scout")
+    peer.run([*command.format(id=task_id).split(), "--as", "core"])
+    with open_peer_context(peer, "core") as core:
+        assert core.home.tasks.get(task_id).state == "done"

@@ -9,6 +9,7 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.notices import (
     add_steward_notices,
+    fetch_updates,
 )
 from peer.cli.options import common_options
 from peer.core.notice import Notice
@@ -20,7 +21,10 @@ from peer.formatting import output
 @common_options
 def command(invocation: Invocation) -> None:
     """List the issues that need you (!), then informational ones (-), each with its fix."""
-    notices = add_steward_notices(invocation, invocation.open_peer().notices())
+    peer = invocation.open_peer()
+    fetch_updates(peer)
+    output.print_warning(peer.warning)
+    notices = add_steward_notices(invocation, peer.notices())
     output.print_result(invocation, notices, lambda: _format_notices(notices))
 
 

@@ -8,7 +8,7 @@ import click
 
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
-from peer.cli.notices import add_steward_notices
+from peer.cli.notices import add_steward_notices, fetch_updates
 from peer.cli.options import common_options
 from peer.core.clock import sleep_ms
 from peer.formatting import output
@@ -32,10 +32,10 @@ WATCH_INTERVAL_MS = 2_000
 def command(invocation: Invocation, watch: bool) -> None:
     """Show a peer's state on one screen; the first line names any problem.
 
-    The data is as of the last tick, except that the shared folder's availability is checked now,
-    and so are the heartbeats if another peer had open sessions.
+    New halts, heartbeats, messages and results of your tasks are read from the shared folder first.
     """
     peer = invocation.open_peer()
+    fetch_updates(peer)
     if watch:
         _watch_status(invocation, peer)
         return
@@ -47,8 +47,6 @@ def command(invocation: Invocation, watch: bool) -> None:
 
 def _load_status(invocation: Invocation, peer: Peer) -> Status:
     """Return the peer's status, including the notices for this home's steward."""
-    if peer.home.presence.list_remote_peers():
-        peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
     status = peer.status()
     return replace(status, concerns=tuple(add_steward_notices(invocation, status.concerns)))
 
@@ -67,6 +65,8 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
     unscheduled = _is_unscheduled(invocation)
     with suppress(KeyboardInterrupt), open_screen() as screen:
         while True:
+            if peer.home.presence.list_remote_peers():
+                peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
             lines = format_status(_load_status(invocation, peer), unscheduled=unscheduled)
             screen.draw([line if has_colour else click.unstyle(line) for line in lines])
             sleep_ms(WATCH_INTERVAL_MS)

@@ -7,6 +7,7 @@ from copy import copy
 
 import click
 
+from peer.api.peer import Peer
 from peer.cli import task_access
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.invocation import Invocation
@@ -61,7 +62,7 @@ def show_task(invocation: Invocation, id: str) -> None:
 
     These include its state, attempts, cost, notes, files and result.
     """
-    task = invocation.open_peer().review_task(id)
+    task = _open_synced_peer(invocation).review_task(id)
     output.print_result(invocation, task, lambda: format_task_details(task))
 
 
@@ -77,7 +78,7 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
     Changed tests and build files are named at the end. Control characters appear as codes such as
     <1b>, so the output is for reading, not for `git apply`.
     """
-    diff = invocation.open_peer().task_diff(id.lower())
+    diff = _open_synced_peer(invocation).task_diff(id.lower())
     document = diff.to_json()
     for file in document["files"] if stat else ():
         del file["patch"]
@@ -462,3 +463,11 @@ def _format_change(task: Task, summary: str) -> str:
         coordinator = output.sanitize_line(task.coordinator)
         summary = f'"{task.pending_action}" takes effect when {coordinator} receives it'
     return f"{output.bold(task.id[: output.ID_CHARS])}  {summary}"
+
+
+def _open_synced_peer(invocation: Invocation) -> Peer:
+    """Open the peer and receive its tasks' results. A merge does not, so it adds no unseen work."""
+    peer = invocation.open_peer()
+    peer.sync_tasks()
+    output.print_warning(peer.warning)
+    return peer

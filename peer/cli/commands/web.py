@@ -9,6 +9,7 @@ import click
 
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
+from peer.cli.notices import fetch_updates
 from peer.cli.options import common_options
 from peer.core import lock
 from peer.formatting import output
@@ -92,6 +93,8 @@ def command(
     folder, identity = invocation.find_approval_identity()
     with lock.try_acquire(folder, lock.WEB_LOCK) as is_server:
         with Peer(folder, identity) as peer:
+            if not kept:
+                fetch_updates(peer)
             clock = peer.context.clock
             entropy = peer.context.entropy
             host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)
