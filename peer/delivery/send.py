@@ -350,7 +350,7 @@ def write_pages(
     ]
     pulled_by_page: dict[int, bool] = {}
     try:
-        _upload_page_attachments(peer, missing)
+        missing = _upload_page_attachments(peer, missing)
         for page in missing:
             pushed = listing is not None and _push_to_inbox(peer, recipient, page)
             pulled_by_page[page.row_id] = not pushed and _write_to_outbox(peer, recipient, page)
@@ -375,13 +375,17 @@ def _queue_until_durable(peer: Context, row_ids: list[int]) -> None:
         batching.after_batch(record_outcome)
 
 
-def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> None:
-    """Upload the attachments of these pages, which must be present before the pages are."""
+def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> list[SentPage]:
+    """Upload the attachments of pages, which count as queued meanwhile, and return the pages."""
     # Inside a message's text the quotes would be escaped, so this cannot match there.
     if any(b'"attachments":' in page.data for page in pages):
         from peer.delivery import upload
 
+        with peer.home.transaction(durable=False):
+            peer.home.sent.mark_unwritten([page.row_id for page in pages])
         upload.upload_attachments(peer, {page.row_id for page in pages})
+        return [page._replace(placed_at=None) for page in pages]
+    return pages
 
 
 def _record_write_results(
