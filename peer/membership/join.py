@@ -79,7 +79,8 @@ class JoinResult:
         identity: The peer that joined.
         fingerprint: The fingerprint of the peer's key.
         root: The fingerprint of the network's root.
-        pinned: Whether the user supplied the root fingerprint instead of trusting it on first use.
+        pinned: Whether the root was given by the user or already trusted by this peer, instead of
+            being trusted on first use.
         admit: The command that a steward must run, or None if the key is already admitted.
         warning: A warning about the location of the home or the shared folder, if any.
         links: The clusters from which the invitation lets the peer forward knowledge.
@@ -211,7 +212,6 @@ def join_network(
         warning = check_home_location(home, path)
         roster = replace(_load_verified_roster(share, roots, cluster, clock), share=path)
     if by_code:
-        assert seed is not None
         _check_code_unused(
             home, share, roster, relocated.identity if relocated else requested, seed
         )
@@ -226,6 +226,7 @@ def join_network(
         keys.store_key(folder, entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE)
     _relocate_mailbox_steward(home, identity, path, roster)
     peer_home = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
+    has_ticked = peer_home.state.get_int("tick") > 0
     _store_roots(peer_home, roots, clock)
     if invited:
         with peer_home.transaction():
@@ -239,7 +240,7 @@ def join_network(
         identity,
         fingerprint,
         format_root_fingerprint(roots[-1].digest),
-        pinned=root is not None,
+        pinned=root is not None or has_ticked,
         admit=_build_admit_command(roster, name, signer.key, fingerprint),
         warning=warning,
     )
@@ -272,12 +273,29 @@ def _resolve_relocation(
     home: str, identity: Identity, roster: Roster, entropy: Entropy, warning: str | None
 ) -> tuple[NewLocation | None, str | None]:
     """Follow a move, or return a warning if the given path may be the new folder's local name."""
+    if roster.share and _differ_only_in_protocol(identity.share, roster.share):
+        return None, warning
     try:
         return find_new_location(identity, roster, entropy, home), warning
     except ShareUnavailableError as error:
         if is_url(roster.share or "") != is_url(identity.share):
             raise
         return None, f"check that {identity.share} is the current shared folder: {error}"
+
+
+def _differ_only_in_protocol(first: str, second: str) -> bool:
+    """Return whether two locations are the SSH and the HTTPS URL of the same repository and ref."""
+    if not (is_git_url(first) and is_git_url(second)):
+        return False
+    try:
+        locations = [parse_git_location(first), parse_git_location(second)]
+    except UsageError:
+        return False  # Following the move reports the invalid location.
+    targets = {
+        (location.host.lower(), location.path.strip("/").removesuffix(".git"), location.ref)
+        for location in locations
+    }
+    return len(targets) == 1 and locations[0].scheme != locations[1].scheme
 
 
 def _build_admit_command(roster: Roster, name: str, key: str, key_fingerprint: str) -> str | None:
@@ -326,13 +344,14 @@ def join_by_code(
 
 
 def _check_code_unused(
-    home: str, share: Share, roster: Roster, invitee: Identity, seed: bytes
+    home: str, share: Share, roster: Roster, invitee: Identity, seed: bytes | None
 ) -> None:
     """Check that an invitation key is active and that no other home has used it.
 
     Raises:
         HumanNeededError: The roster does not list the key, or another home has used it.
     """
+    assert seed is not None
     name = invitee.name
     key = Signer(seed).key
     folder = get_identity_dir(home, "peers", invitee.address, invitee.network)

@@ -219,3 +219,37 @@ def test_link_carries_a_message_to_a_cluster_on_git(team: GitTeam, tmp_path: Pat
         team.kay("tick", "--all")
     team.scout("tick")
     assert list_texts(team.scout) == ["from the plant"]
+
+
+def test_status_shows_a_halt_and_its_end_before_the_next_tick(team: GitTeam) -> None:
+    team.kay("halt", "scout")
+    assert team.kay("status", "--json").json["peers"] == {"halted": 1}
+    assert team.scout("status", "--json").json["halts"]
+    team.kay("resume", "scout")
+    assert not team.scout("status", "--json").json["halts"]
+
+
+def test_message_is_queued_while_its_attachment_is_uploaded(
+    team: GitTeam, https_server: HttpsGitServer, tmp_path: Path
+) -> None:
+    (tmp_path / "large").write_bytes(os.urandom(300_000))
+    states = set()
+    https_server.on_push = lambda _: states.add(team.kay("outbox", "--json").json[0]["state"])
+    sent = team.kay("send", "scout", "data", "--attach", str(tmp_path / "large"), "--json").json
+    assert (states, sent["state"]) == ({"queued"}, "delivered")
+
+
+def test_join_after_a_move_keeps_the_given_protocol_and_the_trusted_root(
+    tmp_path: Path, https_server: HttpsGitServer, ssh_server: SshGitServer
+) -> None:
+    team = GitTeam(tmp_path, str(tmp_path / "drive"))
+    ssh_url = ssh_server.create_repository()
+    path = ssh_server.get_path()
+    link = https_server.directory / path.relative_to("/")
+    link.parent.mkdir(parents=True)
+    link.symlink_to(path)
+    team.kay("network", "move", f"{https_server.base_url}{path}")
+    joined = team.scout("join", ssh_url, "--name", "scout", "--json").json
+    assert (joined["share"], joined["pinned"]) == (ssh_url, True)
+    team.scout("tick")
+    assert team.scout("status", "--json").json["share"] == ssh_url
