@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.core.clock import read_clock
 from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
 from peer.core.context import Context
 from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
@@ -20,6 +21,7 @@ from peer.core.validation import validate_topics
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
 from peer.governance.squads import list_squad_members
+from peer.health.liveness import evaluate_liveness
 from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
 from peer.storage.task_options import TaskOptions
@@ -289,7 +291,7 @@ def _find_available_members(peer: Context, task: Task) -> dict[str, int]:
     capable_names = set()
     for name in list_squad_members(peer, options.squad):
         neighbour = neighbours.get(name)
-        is_alive = neighbour is None or neighbour.state == "alive"
+        is_alive = neighbour is None or _is_alive(peer, neighbour)
         if (
             not is_alive
             or _is_halted(peer, name)
@@ -333,6 +335,14 @@ def _select_pinned_worker(peer: Context, task: Task) -> str | None:
         return None
     has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)
     return name if has_engine else None
+
+
+def _is_alive(peer: Context, neighbour: Neighbour) -> bool:
+    """Return whether a member was alive at the last tick, or has sent a heartbeat since then."""
+    return "alive" in (
+        neighbour.state,
+        evaluate_liveness(peer, get_authorization(peer), neighbour, read_clock(peer.clock)),
+    )
 
 
 def _is_halted(peer: Context, name: str) -> bool:

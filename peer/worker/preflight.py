@@ -17,6 +17,7 @@ from peer.tasks.checkout_warnings import list_checkout_warnings
 from peer.tasks.config_warnings import list_access_warnings, list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
+from peer.tasks.dispatch import select_coordinator
 from peer.tasks.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.home_peers import open_home_peer
 from peer.tasks.methods import list_methods, uses_agent
@@ -133,11 +134,11 @@ def collect_warnings(
         )
         checkout_warnings += list_config_warnings(options)
     runs_agent = engine is not None and uses_agent(peer, method)
-    if options.is_remote or not (runs_agent or method == SHELL or options.check):
+    if not _may_run_here(peer, options) or not (runs_agent or method == SHELL or options.check):
         return checkout_warnings
 
     warnings = [*checkout_warnings, describe_missing_confinement(peer, options)]
-    if engine is not None and runs_agent:
+    if engine is not None and runs_agent and not options.is_remote:
         program = select_engine.get_engine(peer, engine)
         warnings.append(billing.describe_api_keys(peer, engine, program))
     return [warning for warning in warnings if warning]
@@ -190,6 +191,16 @@ def _has_unsent_messages_for(peer: Context, name: str) -> bool:
         or peer.home.sent.list_waiting(address, 1)
         or any(page.placed_at is None for page in peer.home.sent.list_open_pages(address))
     )
+
+
+def _may_run_here(peer: Context, options: TaskOptions) -> bool:
+    """Return whether the local peer may give a new task to its own workers."""
+    if options.on and peer.full_address(options.on) != peer.address:
+        return False
+    if not options.squad:
+        return True
+    is_member = peer.name in list_squad_members(peer, options.squad)
+    return is_member and not select_coordinator(peer, options)
 
 
 def _runs_elsewhere(peer: Context, options: TaskOptions) -> bool:

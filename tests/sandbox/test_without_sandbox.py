@@ -64,6 +64,16 @@ def configure_codex(user: PeerCli, text: str) -> None:
     (user_home(user) / ".codex/config.toml").write_text(text)
 
 
+def test_squad_task_warns_only_if_it_may_run_here_without_a_sandbox(user: PeerCli) -> None:
+    """SANDBOX-4."""
+    user("squad", "add", "night", "core", "scout")
+    user("halt")
+    submit = ("do", "--no-repo", "--squad", "night")
+    assert "full permissions" in user(*submit, "Paint it.").stderr
+    user("squad", "coordinator", "night", "scout")
+    assert "full permissions" not in user(*submit, "Count the stock.").stderr
+
+
 def test_local_task_runs_with_a_warning_without_a_sandbox(user: PeerCli) -> None:
     """SANDBOX-4."""
     output = user("do", "--wait", "--json", "--method", "shell", "echo hello")
