@@ -331,7 +331,7 @@ def _settle_invitations_on_exit(signing: SigningSession, folder: str) -> None:
     if not signing.has_signed or signing.is_offline:
         return
     signing.show = partial(
-        print_signing_preview, heading="also to be signed, because of an open invitation:"
+        print_signing_preview, heading="also signing, because of an open invitation:"
     )
     try:
         settle_invitations(signing, folder)
@@ -367,7 +367,7 @@ def settle_invitations(
         output.print_warning(text)
 
 
-def print_signing_preview(lines: list[str], heading: str = "to be signed:") -> None:
+def print_signing_preview(lines: list[str], heading: str = "signing:") -> None:
     """Print the summary of a document that is about to be signed on stderr."""
     output.print_note(heading)
     for text in lines:

@@ -73,14 +73,18 @@ def check_own_squad(peer: Context, squad: str) -> str:
     return squad
 
 
+def describe_repository(repository: str | None) -> str:
+    """Describe a repository's identifier, or the absence of one, as a noun phrase."""
+    if not repository:
+        return "every repository"
+    if re.fullmatch(_COMMIT, repository):
+        return f"the repository whose first commit is {repository[:8]}"
+    return f"the repository {repository}"
+
+
 def describe_scope(repository: str | None, squad: str | None) -> str:
     """Say in one line where an insight with this scope is added to prompts."""
-    if repository is None:
-        place = "every repository"
-    elif re.fullmatch(_COMMIT, repository):
-        place = f"the repository whose first commit is {repository[:8]}"
-    else:
-        place = f"the repository {repository}"
+    place = describe_repository(repository)
     if squad is None:
         return f"applies to {place}"
     return (

@@ -29,6 +29,11 @@ CRONTAB_LOCATION = "crontab"
 PID_FILES = ("/run/crond.pid", "/var/run/crond.pid", "/run/cron.pid", "/var/run/cron.pid")
 
 
+def is_cron_running() -> bool:
+    """Return whether a cron daemon has a PID file in one of the usual places."""
+    return any(map(os.path.exists, PID_FILES))
+
+
 class _CrontabSections(NamedTuple):
     before: str
     block: str
@@ -91,7 +96,7 @@ class Crontab:
         # With hourly runs, a missed one hardly matters.
         if any(len(fields.hours) < 24 for fields in plan.expand_cron()):
             notes += ["cron runs ticks only while this machine is on, and skips missed ones"]
-        if not any(map(os.path.exists, PID_FILES)):
+        if not is_cron_running():
             notes.append(
                 "the cron daemon does not seem to be running; start it with `service cron start`"
             )

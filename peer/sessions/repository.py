@@ -146,7 +146,7 @@ def _find_git_directory(root: str) -> str | None:
 def _get_base_name(location: str) -> str:
     """Return the last component of a URL or path, without `.git`, credentials or a query."""
     path = re.sub(r"[?#].*", "", location) if "://" in location else location
-    path = path.strip().strip('"').rstrip("/\\").removesuffix(".git").rstrip("/\\")
+    path = path.strip().strip('"').rstrip("/\\.").removesuffix(".git").rstrip("/\\")
     return re.split(r"[/\\:@]", path)[-1]
 
 

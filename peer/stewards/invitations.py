@@ -366,14 +366,8 @@ def list_invitation_reminders(
             remedy = f"lock out both users with `peer invite --cancel {name}`"
         else:
             level = "info"
-            text = (
-                f"{name} has joined; anyone who saw its invitation code can write as {name} until "
-                "you sign its new key into the roster"
-            )
-            remedy = (
-                f"your next signature replaces that key; for example, run `peer admit {name} "
-                "--rekey`"
-            )
+            text = f"{name} has joined; anyone who saw its code can still write as {name}"
+            remedy = f"your next signature ends that; for example, run `peer admit {name} --rekey`"
         reminders.append(InvitationReminder(name, text, remedy, level, since_ms))
     return reminders
 

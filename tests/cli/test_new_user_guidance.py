@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.scheduling.crontab import is_cron_running
 from peer.storage.task_options import TaskOptions
 from peer.tasks import dispatch, submit
 from tests.support import homes
@@ -284,3 +285,36 @@ def test_think_command_fails_and_leaves_no_task_when_its_agent_fails(peer: PeerC
     assert "clerk" in stderr
     assert "peer task tail" in stderr
     assert peer("tasks", "--json").json == [], "no leftover task blocks another cycle"
+
+
+def test_squad_without_a_coordinator_suggests_naming_one(peer: PeerCli) -> None:
+    assert "peer squad coordinator dev" in peer("squad", "add", "dev", "scout").stdout
+    peer("squad", "coordinator", "dev", "scout")
+    assert "coordinator" not in peer("squad", "add", "dev", "core").stdout
+
+
+def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop: PeerCli) -> None:
+    joined = laptop("join", str(peer.share), "--name", "server", "--json").json
+    peer("admit", "server", "--fingerprint", joined["fingerprint"])
+    peer("squad", "add", "dev", "core", "server")
+    laptop("tick")
+    peer("sessions", *CORE)
+    with open_peer_context(peer, "core") as core:
+        task = submit.add_task(core, "noop", options=TaskOptions(squad="dev"))
+        assert dispatch.select_assignee(core, task) == "server"
+
+
+def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, laptop: PeerCli) -> None:
+    laptop.env |= FakeSchedulerTools(laptop.base / "tools").environment
+    assert (
+        "peer doctor --fix" in laptop("join", str(peer.share), "--name", "core", "--rekey").stdout
+    )
+
+
+@pytest.mark.posix
+def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli) -> None:
+    peer.env |= FakeSchedulerTools(peer.base / "tools").environment
+    peer("schedule", "install", "--with", "cron", *CORE)
+    checks = [finding["check"] for finding in peer.run(["doctor", "--json"]).json["checks"]]
+    assert ("core: schedule" in checks) is not is_cron_running()
+    assert "scout: schedule" not in checks

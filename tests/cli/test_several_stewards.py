@@ -166,9 +166,7 @@ def test_halt_command_explains_that_it_also_signs_a_roster_for_an_open_invitatio
 ) -> None:
     code = peer("invite", "dora", "--json").json["code"]
     run_as(peer, "dora", "join", str(peer.share), "--code", code)
-    order, members = peer("halt", "core").stderr.split(
-        "also to be signed, because of an open invit"
-    )
+    order, members = peer("halt", "core").stderr.split("also signing, because of an open invit")
     assert "dora" not in order
     assert "dora" in members
 
@@ -308,7 +306,7 @@ def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_ve
     peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), "--role", "charter")
     run_as(peer, ANN, "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
     result = peer("revoke", ANN)
-    assert result.stderr.count("to be signed:") == 1
+    assert result.stderr.count("signing:") == 1
     assert "stay in effect" in result.stderr
     assert "charter of lab" in result.stdout
     assert "peer steward reset ann" in result.stdout

@@ -31,6 +31,7 @@ from tests.support.sessions import make_repository
         ("https://example.org/shop?token=secret/more", "shop"),
         ("https://user:secret@example.org", "example.org"),
         ("/srv/shop/.git", "shop"),
+        ("/srv/shop/.", "shop"),
         ('"C:\\\\repos\\\\my shop"', "my-shop"),
         ("", "checkout"),
     ],

@@ -196,6 +196,7 @@ def _format_join(
     else:
         if cron:
             yield f"syncs {describe_cron(cron)} once a steward admits the peer"
+            yield "to run agents here after that: `peer connect` and `peer doctor --fix`"
         yield f"next, a steward runs: {joined.admit}"
 
 

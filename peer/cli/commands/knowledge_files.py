@@ -17,6 +17,7 @@ from peer.formatting import output
 from peer.knowledge.markdown.commands import ImportSummary
 from peer.knowledge.markdown.exporting import ExportResult
 from peer.knowledge.markdown.importing import ImportResult
+from peer.knowledge.scope import describe_repository
 from peer.platform.shell import join_command
 from peer.platform.terminal import is_terminal
 from peer.storage.paths import expand_user_path
@@ -92,7 +93,7 @@ def _format_import(result: ImportResult, *, is_dry_run: bool) -> Iterator[str]:
     if is_dry_run:
         yield from _limit_lines([f"  {os.path.relpath(file, base)}" for file in result.files])
     yield from _limit_lines(
-        [f"Applies to {repository or 'all repositories'}" for repository in result.repositories]
+        [f"Applies to {describe_repository(repository)}" for repository in result.repositories]
     )
     if result.exported:
         yield f"Ignored {format_count(result.exported, 'section')} from an export"

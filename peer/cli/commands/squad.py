@@ -87,7 +87,13 @@ def _change_members(
     if changed:
         verb = "joined" if joins else "left"
         summary = f"{', '.join(changed)} {verb} {squad}; peers see it at their next tick"
-    output.print_committed(invocation, value, lambda: [summary])
+    lines = [summary]
+    if joins and coordinator is None:
+        lines.append(
+            f"to let tasks for {squad} continue while you are offline, name a member that stays "
+            f"on: `peer squad coordinator {squad} NAME`"
+        )
+    output.print_committed(invocation, value, lambda: lines)
     if not joins and coordinator in changed:
         output.print_note(
             f"peer: {squad} has no coordinator now; name one with `peer squad coordinator {squad} "

@@ -35,6 +35,8 @@ from peer.health.doctor.share_permissions import check_share_permissions
 from peer.health.doctor.sleep import check_sleep_inhibitor
 from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
+from peer.scheduling.crontab import is_cron_running
+from peer.scheduling.install import find_tick_runner
 from peer.storage import Home, open_home_in
 from peer.storage.location import (
     check_home_location,
@@ -55,6 +57,7 @@ from soma_protocol.errors import (
     ShareDeniedError,
     ShareError,
     ShareUnavailableError,
+    SomaError,
     UsageError,
 )
 from soma_registry import layout, peer_folder, steward_documents
@@ -96,6 +99,7 @@ def run_diagnostics(
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
+        findings += _check_cron_daemon(folder, identity)
         findings += fixes.check_identity_permissions(identity.name, folder, metrics_paths)
         findings += textfile.check_metrics_path(identity.name, folder)
         findings += _check_database(folder, identity, clock)
@@ -282,6 +286,16 @@ def _check_key(folder: str, identity: Identity) -> Findings:
     else:
         text = f"the key in {folder} is not the one that {identity.name} joined with"
         yield finding_bad(check, text, "restore the key from a backup")
+
+
+def _check_cron_daemon(folder: str, identity: Identity) -> Findings:
+    with suppress(SomaError):  # `peer schedule` reports a scheduler that cannot be queried.
+        if not is_cron_running() and find_tick_runner(folder, identity) == "cron":
+            yield finding_warn(
+                f"{identity.name}: schedule",
+                "the cron daemon does not seem to be running, so no sync starts by itself",
+                "start it with `service cron start`, or keep `peer run` running",
+            )
 
 
 def _check_settings(folder: str, identity: Identity) -> Findings:
