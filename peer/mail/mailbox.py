@@ -420,12 +420,12 @@ class Mailbox:
                 address = f"{member['name']}@{self.identity.cluster}"
                 if _STEWARD in member.get("roles", ()):
                     self._stewards.add(address)
-                for entry in member["keys"]:
-                    self._key_states[address, entry["key"]] = entry.get("state", "active")
-                first_key = address, member["keys"][0]["key"]
-                is_invited = _INVITED in member.get("roles", ()) and not member.get("reused")
-                if is_invited and self._key_states[first_key] == "compromised":
-                    self._key_states[first_key] = _INVITED
+                for index, entry in enumerate(member["keys"]):
+                    key_state = entry.get("state", "active")
+                    role = f"{_INVITED}/{index}" if index or member.get("reused") else _INVITED
+                    if key_state == "compromised" and role in member.get("roles", ()):
+                        key_state = _INVITED
+                    self._key_states[address, entry["key"]] = key_state
         state = self._key_states.get((author, key or ""), "unknown")
         return "admitted" if state == "active" else state
 

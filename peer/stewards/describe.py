@@ -402,6 +402,8 @@ def _iter_member_statements(member: Member) -> Iterator[Statement]:
         note = _MEMBER_ROLE_NOTES.get(role, "")
         if role.startswith(LINK_ROLE_PREFIX):
             note = f", so it forwards knowledge from {role.removeprefix(LINK_ROLE_PREFIX)}"
+        elif role.startswith(f"{INVITED_ROLE}/"):
+            note = _MEMBER_ROLE_NOTES[INVITED_ROLE]
         elif role.startswith(COORDINATOR_ROLE_PREFIX):
             note = ", so it assigns and merges that squad's tasks"
         permission = frozenset((role,)) & {STEWARD_ROLE}

@@ -52,7 +52,7 @@ from soma_protocol.errors import (
     UsageError,
     WaitingError,
 )
-from soma_protocol.governance.documents import INVITED_ROLE, Member, Roster
+from soma_protocol.governance.documents import Member, Roster
 from soma_protocol.peer_documents import Card, find_predecessor_key, verify_card
 from soma_protocol.records import record, replace
 from soma_protocol.signing import Signer
@@ -284,7 +284,7 @@ def create_invitation(
                 f"revoke {name}`"
             )
         invited = apply_card(member, card, None)
-        invited = replace(invited, roles=tuple(dict.fromkeys((*invited.roles, INVITED_ROLE))))
+        invited = add_role(invited, invited.get_invited_role(len(invited.keys) - 1))
         invited = invited if role is None else add_role(invited, role)
         changed = {name: invited}
         if squad is not None:

@@ -154,8 +154,15 @@ def test_pending_request_for_a_new_key_survives_a_network_move(kay: PeerCli) -> 
     assert get_fingerprints(kay)["ann"] == requested
 
 
-def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(kay: PeerCli) -> None:
+@pytest.mark.parametrize("is_reassigned", [False, True])
+def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(
+    kay: PeerCli, is_reassigned: bool
+) -> None:
     """JOIN-11: a feed page, a message, a receipt and a heartbeat are under way."""
+    if is_reassigned:
+        join_with_code(kay, invite_peer(kay, "ann"), "lost")("tick")
+        kay("tick")
+        kay("revoke", "ann")
     ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
     ann("tick")
     kay("tick")

@@ -363,7 +363,17 @@ class Member:
 
         Such a key is marked as compromised routinely, without any security incident.
         """
-        return INVITED_ROLE in self.roles and not self.reused and self.keys[0].key == key
+        return any(
+            entry.key == key and self.get_invited_role(index) in self.roles
+            for index, entry in enumerate(self.keys)
+        )
+
+    def get_invited_role(self, key_index: int) -> str:
+        """Return the role that marks the key at an index of `keys` as an invitation key.
+
+        A reassigned name keeps the keys of its earlier holders, so its role includes the index.
+        """
+        return f"{INVITED_ROLE}/{key_index}" if key_index or self.reused else INVITED_ROLE
 
     @property
     def active(self) -> bool:
