@@ -87,7 +87,7 @@ def update_sandbox_notice(peer: Context, *, is_restricting: bool) -> None:
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
         if is_restricting:
-            text = "no sandbox is available, so a task was declined or its agent had no shell"
+            text = "no sandbox is available, so other peers' commands and code cannot run here"
             peer.home.notices.open_or_update(_NOTICE_KEY, "warn", text, SANDBOX_REMEDY, now_ms)
         else:
             peer.home.notices.resolve(_NOTICE_KEY, now_ms)
