@@ -198,8 +198,9 @@ class Locator:
         """Return the advice to show when no identity matches."""
         if role == "stewards":
             return (
-                "ask a steward to run this command, select the steward's home with --home, or"
-                " create another steward key with `peer steward create DIR --name NAME`"
+                "ask a steward to run this command, select the steward's home with --home,"
+                " restore your key from a backup with `peer steward restore DIR`, or create"
+                " another steward key with `peer steward create DIR --name NAME`"
             )
         if name or self.network:
             return "create one with `peer join DIR --name NAME`"

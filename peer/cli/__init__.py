@@ -153,7 +153,7 @@ SUBCOMMANDS = {
     "vote": "cast list propose",
     "goal": "add list retire",
     "charter": "diff place show sign waiting",
-    "steward": "backup create delegate offline reset root rotate",
+    "steward": "backup create delegate offline reset restore root rotate",
     "squad": "add coordinator list remove skill",
     "simulate": "hierarchy levels run",
 }

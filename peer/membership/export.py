@@ -20,6 +20,7 @@ from peer.core import keys, lock
 from peer.core.clock import Clock
 from peer.storage import open_home, open_home_in
 from peer.storage.blobs import BLOB_FOLDER, CHUNK_BYTES, FolderBlobStore
+from peer.storage.location import require_outside_share
 from peer.storage.paths import (
     DATABASE_FILE,
     Identity,
@@ -55,10 +56,11 @@ def export_peer(folder: str, identity: Identity, path: str, clock: Clock) -> Non
         clock: The source of the time of the move.
 
     Raises:
-        UsageError: The file already exists.
+        UsageError: The file already exists, or is in the shared folder.
         HomeError: A tick is running, or the file cannot be written. In the latter case the peer is
             still marked as moved.
     """
+    require_outside_share(path, identity)
     if os.path.exists(path):
         raise UsageError(f"{path} already exists; choose another file name or remove it")
     with lock.try_acquire(folder) as acquired:

@@ -113,6 +113,11 @@ def sign_resume(signing: SigningSession, scope: str) -> list[StewardDocument]:
         if signing.identity.former and (orders := signing.list_documents(ORDER)):
             # Resume orders go first, so that an interrupted copy never leaves a lifted halt active.
             signing.copy_orders_to_other_locations(sorted(orders, key=_is_resume, reverse=True))
+        if any(scope_contains(halt.scope, scope) for halt in halts.values()):
+            raise NotFoundError(
+                f"{scope} is part of a wider halt, which can only be lifted as a whole",
+                "list the halts with `peer network show`, or lift them all with `peer resume`",
+            )
         raise NotFoundError(
             "nothing is halted in that scope; list the active halts with `peer network show`"
         )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection
 from dataclasses import replace
+from pathlib import Path
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
@@ -23,7 +24,7 @@ from peer.stewards.delegation import RootChange, get_offline_name, sign_next_roo
 from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
-from peer.storage.location import check_home_location
+from peer.storage.location import check_home_location, require_outside_share
 from peer.storage.paths import (
     Identity,
     get_identity_dir,
@@ -144,21 +145,68 @@ def back_up_steward(folder: str, identity: Identity, destination: str | None) ->
         The path of the copy, or None if nothing was copied.
 
     Raises:
+        UsageError: The destination is in the shared folder.
         HomeError: The copy cannot be written.
     """
     copy = None
     if destination is not None:
         copy = os.path.join(os.path.abspath(destination), os.path.basename(folder))
-        for source_dir, _, files in os.walk(folder):
-            target_dir = os.path.normpath(os.path.join(copy, os.path.relpath(source_dir, folder)))
-            make_private_folder(target_dir)
-            for name in files:
-                if not name.endswith(".lock"):
-                    write_private(
-                        os.path.join(target_dir, name), read_private(os.path.join(source_dir, name))
-                    )
+        require_outside_share(copy, identity)
+        _copy_private_folder(folder, copy)
     keys.record_backup(folder, identity.key)
     return copy
+
+
+def restore_steward(home: str, source: str, share: str | None) -> Identity:
+    """Install a steward from a copy that `back_up_steward` made, and return its identity.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        source: The copy, or a folder that contains exactly one.
+        share: The shared folder's location on this machine. The default is the location that a
+            local peer of the same cluster uses, or else the one in the copy.
+
+    Raises:
+        UsageError: The source does not identify one copy, or the home has that steward already.
+    """
+    copies = [*Path(source).glob("identity.json"), *Path(source).glob("*/identity.json")]
+    if len(copies) != 1:
+        raise UsageError(
+            f"{source} holds {'several backups' if copies else 'no backup'} of a steward's key",
+            "name the folder that `peer steward backup` printed",
+        )
+    copy = str(copies[0].parent)
+    identity = read_identity(copy)
+    if not identity.network.isalnum():  # It becomes part of a directory name.
+        raise UsageError(f"{copies[0]} is damaged", "use another backup")
+    folder = get_identity_dir(home, "stewards", identity.address, identity.network)
+    if os.path.lexists(folder):
+        raise UsageError(
+            f"this home already has a key of {identity.name}",
+            f"to replace it, first move {folder} out of the home",
+        )
+    local_shares = (
+        peer.share
+        for _, peer in list_identities(home, "peers", errors=[])
+        if (peer.network, peer.cluster) == (identity.network, identity.cluster)
+    )
+    location = normalize_share_path(share) if share else next(local_shares, identity.share)
+    identity = replace(identity, share=location)
+    require_outside_share(folder, identity)
+    _copy_private_folder(copy, folder)
+    save_identity(home, "stewards", identity)
+    return identity
+
+
+def _copy_private_folder(source: str, target: str) -> None:
+    """Copy a folder without its lock files, so that only the owner can read the copy."""
+    for source_dir, _, files in os.walk(source):
+        target_dir = os.path.normpath(os.path.join(target, os.path.relpath(source_dir, source)))
+        make_private_folder(target_dir)
+        for name in files:
+            if not name.endswith(".lock"):
+                data = read_private(os.path.join(source_dir, name))
+                write_private(os.path.join(target_dir, name), data)
 
 
 class KeyRing:

@@ -6,7 +6,7 @@ A home must be on a local disk, where SQLite's locking works.
 from __future__ import annotations
 
 from peer.platform.drives import get_filesystem_type, is_inside, is_network_filesystem
-from peer.storage.paths import is_nats_url, is_url
+from peer.storage.paths import Identity, is_nats_url, is_url
 from soma_protocol.errors import UsageError
 
 
@@ -44,3 +44,12 @@ def diagnose_network_drive(home: str) -> str | None:
     if kind is None:
         return None
     return f"the home {home} is on a network drive ({kind}), which can corrupt its database"
+
+
+def require_outside_share(path: str, identity: Identity) -> None:
+    """Raise UsageError if a private key at this path would be in an identity's shared folder."""
+    if any(is_inside(path, share) for share in (identity.share, *identity.former)):
+        raise UsageError(
+            f"{path} is in the shared folder, where others could read the private key",
+            "choose a private place, such as a removable drive",
+        )

@@ -99,7 +99,9 @@ def apply_effects(
         if reason is None and not isinstance(effect, Send | Publish):
             reason = _apply_local_effect(peer, effect, item, received.audience, encrypted=encrypted)
         if reason is not None:
-            problems.append(f"{effect.name} for item {item.id[:8]} refused: {reason}")
+            is_task = isinstance(effect, HandleTask)
+            subject = "task message" if is_task else f"{effect.name} for item"
+            problems.append(f"{subject} {item.id[:8]} refused: {reason}")
         elif isinstance(effect, Send | Publish):
             is_queued, reply_problems = _queue_reply(peer, effect, received, encrypted=encrypted)
             problems += reply_problems

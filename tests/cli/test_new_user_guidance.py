@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from peer.health.doctor.sandbox import check_sandbox
+from peer.sandbox.probe import update_sandbox_notice
 from peer.scheduling.crontab import is_cron_running
+from peer.storage.paths import list_identities
 from peer.storage.task_options import TaskOptions
 from peer.tasks import dispatch, submit
 from tests.support import homes
@@ -79,9 +82,46 @@ def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_
 
 def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop: PeerCli) -> None:
     assert "ask a steward" in laptop("halt", code=3).stderr
-    assert "stewards/" in peer("steward", "backup", "safe").stdout
-    shutil.copytree(peer.base / "safe", peer.base / "laptop" / "stewards")
+    restore = ("steward", "restore", str(peer.base / "safe"))
+    laptop(*restore, code=2)
+    assert "peer steward restore" in peer("steward", "backup", "safe").stdout
+    mount_point = peer.share.rename(peer.base / "mounted-elsewhere")
+    laptop("join", str(mount_point), "--name", "kay")
+    assert laptop(*restore, "--json").json == {"steward": "kay", "share": str(mount_point)}
     laptop("halt")
+    laptop(*restore, code=2)  # An old backup must not replace a newer key.
+
+
+def test_private_keys_are_not_copied_into_the_shared_folder(peer: PeerCli) -> None:
+    files = set(peer.share.rglob("*"))
+    peer("steward", "backup", str(peer.share), code=2)
+    peer("export", str(peer.share / "core.peer"), *CORE, code=2)
+    assert set(peer.share.rglob("*")) == files
+    peer("tick", *CORE)
+
+
+def test_resuming_one_peer_of_a_halted_network_names_the_wider_halt(peer: PeerCli) -> None:
+    peer("halt")
+    assert "wider halt" in peer("resume", "core", code=3).stderr
+
+
+def test_connecting_an_agent_whose_machine_was_lost_suggests_a_new_key(peer: PeerCli) -> None:
+    shutil.rmtree(peer.get_peer_dir("core"))
+    peer.env |= FakeSchedulerTools(peer.base / "tools").environment
+    assert "--name core --rekey" in peer("connect", "claude", *CORE, code=2).stderr
+
+
+def test_working_sandbox_clears_the_warning_of_every_local_peer(
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
+    monkeypatch.setattr("peer.health.doctor.sandbox.find_missing_programs", list)
+    monkeypatch.setattr("peer.health.doctor.sandbox.run_probe", lambda peer: None)
+    with open_peer_context(peer, "scout") as scout:
+        update_sandbox_notice(scout, is_restricting=True)
+    assert "no sandbox" in peer("attention", "--as", "scout").stdout
+    list(check_sandbox(list_identities(str(peer.home), "peers")))
+    assert "no sandbox" not in peer("attention", "--as", "scout").stdout
 
 
 @pytest.mark.usefixtures("mailbox")

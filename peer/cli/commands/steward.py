@@ -28,11 +28,13 @@ from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.formatting.stewards import format_stewards
+from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.stewards import delegation
 from peer.stewards.delegation import RootChange
 from peer.stewards.describe import describe_document
-from peer.stewards.keyring import back_up_steward, create_steward, rotate_root
+from peer.stewards.keyring import back_up_steward, create_steward, restore_steward, rotate_root
+from peer.storage.paths import list_identities
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.verify import StewardDocument
@@ -117,7 +119,7 @@ def create_steward_key(
 def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
     """Copy your steward key and the documents that you signed into DIR.
 
-    A key with a passphrase stays encrypted. To restore the copy, put it into `stewards/` in a home.
+    A key with a passphrase stays encrypted. DIR must be private, such as a removable drive.
     `peer doctor` reminds you until you have a backup.
     """
     if done == (dir is not None):
@@ -128,9 +130,34 @@ def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
     if copy is not None:
         lines = [
             f"the key of {identity.name} was copied to {copy}",
-            "keep the copy private; to restore it, put it into stewards/ in a home",
+            "keep the copy private; on a new machine, run `peer steward restore DIR`",
         ]
     output.print_committed(invocation, {"steward": identity.name, "copy": copy}, lambda: lines)
+
+
+@command.command(
+    "restore",
+    short_help="Restore your steward key from a backup.",
+    epilog=output.format_examples(
+        "peer steward restore /media/stick", "peer steward restore /media/stick --network /mnt/team"
+    ),
+)
+@click.argument("dir")
+@common_options
+def restore_key(invocation: Invocation, dir: str) -> None:
+    """Install the steward key that `peer steward backup` copied into DIR.
+
+    Use --network if the shared folder has another path on this machine.
+    """
+    identity = restore_steward(invocation.home, parse_directory(dir), invocation.network)
+    share = output.sanitize_line(quote_argument(identity.share))
+    lines = [f"the key of {identity.name} was restored for the network in {share}"]
+    if not list_identities(invocation.home, "peers", identity.name, errors=[]):
+        lines.append(
+            f"if your inbox was lost too: `peer join {share} --name {identity.name} --rekey`"
+        )
+    value = {"steward": identity.name, "share": identity.share}
+    output.print_committed(invocation, value, lambda: lines)
 
 
 @command.command(

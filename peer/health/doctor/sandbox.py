@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
-from peer.core.context import Context, open_peer
+from peer.core.context import open_peer
 from peer.health.doctor.findings import Findings, finding_ok, finding_warn
 from peer.platform.programs import find_program
 from peer.platform.shell import split_command
-from peer.sandbox.probe import find_missing_programs, install_srt, run_probe, update_sandbox_notice
+from peer.sandbox.probe import (
+    SandboxProblem,
+    find_missing_programs,
+    install_srt,
+    run_probe,
+    update_sandbox_notice,
+)
 from peer.storage.paths import Identity
 from soma_protocol.errors import SomaError
 
@@ -22,7 +28,7 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
     Args:
         identities: The local peers, each with its directory.
     """
-    is_tested = False
+    problems: list[SandboxProblem] | None = None
     for folder, identity in identities:
         try:
             peer = open_peer(folder, identity)
@@ -43,22 +49,23 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
                     "turned off: tasks, including other peers', can use your files and keys",
                     f"run `peer config set work.sandbox on --as {identity.name}`",
                 )
-            elif not is_tested:
-                is_tested = True
-                yield from _test_sandbox(peer)
+                continue
+            if problems is None:
+                problems = find_missing_programs()
+                if not problems and (problem := run_probe(peer)):
+                    problems.append(problem)
+                yield from _describe_problems(problems)
+            if not problems:
+                # Otherwise the warning would stay until the peer's next task.
+                with suppress(SomaError):
+                    update_sandbox_notice(peer, is_restricting=False)
 
 
-def _test_sandbox(peer: Context) -> Findings:
-    problems = find_missing_programs()
-    if not problems and (problem := run_probe(peer)):
-        problems.append(problem)
+def _describe_problems(problems: list[SandboxProblem]) -> Findings:
     for problem in problems:
         fix = install_srt if problem.is_installable else None
         yield finding_warn(_CHECK, f"unavailable, {problem.description}", problem.remedy, fix)
     if not problems:
-        # Otherwise the warning would stay until the next task.
-        with suppress(SomaError):
-            update_sandbox_notice(peer, is_restricting=False)
         yield finding_ok(
             _CHECK,
             "the sandbox works: a test command could write its directory and could not see the "

@@ -16,6 +16,7 @@ from peer.integrations.agents.catalog import AGENTS, AgentProgram
 from peer.integrations.agents.connections import find_connection, list_connected_addresses
 from peer.locator import Locator
 from peer.membership.join import find_name_conflict, join_network
+from peer.platform.shell import quote_argument
 from peer.stewards.admission import admit_peer
 from peer.stewards.signing import SigningSession
 from peer.storage import paths
@@ -73,7 +74,8 @@ def select_identity(locator: Locator, agent_name: str, name: str) -> tuple[Ident
     if conflict is not None:
         raise UsageError(
             f"{identity.name} {conflict}, on another machine or in another home; choose a "
-            f"different name: `peer connect {agent_name} --as OTHER`"
+            f"different name: `peer connect {agent_name} --as OTHER`. If that machine was lost, "
+            f"first run `peer join {quote_argument(identity.share)} --name {identity.name} --rekey`"
         )
     return identity, False
 
