@@ -78,7 +78,7 @@ def run_plan(
 
     Raises:
         HumanNeededError: A task needs an approval, or, after waiting, a review or an answer.
-        SomaError: The plan is invalid, or a task had failed by the end of the wait.
+        SomaError: The plan is invalid, or has ended with a failed or cancelled task.
     """
     plan = read_plan(path, options)
     peer = invocation.open_peer()
@@ -102,7 +102,8 @@ def run_plan(
             output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
         return
     output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
-    if waiting.for_result:
+    has_ended = not is_new and all(task.state in FINISHED_STATES for task in tasks)
+    if waiting.for_result or has_ended:
         _require_all_done(tasks)
     elif any(task.held and task.state not in FINISHED_STATES for task in tasks):
         raise HumanNeededError("a steward has to approve some tasks first; see `peer approvals`")

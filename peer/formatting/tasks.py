@@ -356,7 +356,8 @@ def _format_attempt(attempt: Row) -> str:
         if attempt["remote"]:
             parts[0] += f" on {attempt['worker']}"
     if attempt["started"]:
-        parts.append(f"{format_minute(attempt['started'])} UTC")
+        label = "reported " if attempt["reported"] else ""
+        parts.append(f"{label}{format_minute(attempt['started'])} UTC")
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
         parts.append(format_usd(attempt["cost"]))

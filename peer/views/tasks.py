@@ -283,6 +283,8 @@ def _summarize_attempts(peer: Context, task: Task) -> list[Row]:
     return [
         {"attempt": number, "worker": _name_peer(peer, worker), "outcome": outcome}
         | {"choice": choices.get(number), "remote": worker not in ("", peer.address)}
+        # A coordinator's records have no times, so the submitter knows only when they arrived.
+        | {"reported": _is_delegated(task) and worker not in ("", peer.address)}
         | _summarize_sessions([session for session in sessions if session.attempt == number])
         for number, worker, outcome in sorted(attempts.values())
     ]

@@ -114,6 +114,7 @@ def test_waiting_for_a_plan_ends_at_a_review_or_a_cancellation(peer: PeerCli) ->
     stopped = peer("task", "cancel", tasks[0]["id"], "--plan", "--json").json["tasks"]
     assert [task["state"] for task in stopped] == ["cancelled"] * 2
     peer(*command, code=1)
+    peer("do", "--plan", "plan.toml", "--no-repo", code=1)
     assert len(peer("task", "retry", tasks[0]["id"], "--plan", "--json").json["tasks"]) == 2
     peer(*command, code=6)
 
