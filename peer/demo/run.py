@@ -135,7 +135,9 @@ class _Demo:
         return is_working
 
     def show_conversation(self, asker: ScriptedSession, expert: ScriptedSession) -> str:
-        self._print_heading("1. Sessions that talk")
+        self._print_heading(
+            "1. Sessions that talk (both machines have an agent open in the project shop)"
+        )
         question = "Which port does the staging database use?"
         answer = "5433, since Monday's migration."
         asker.begin_turn("Ask the server about staging.")
@@ -174,7 +176,9 @@ class _Demo:
         self._print_heading("3. A night of work")
         tasks = self._type_command("do", "--plan", "plan.toml")["tasks"]
         coordinator = tasks[0]["coordinator"]
-        self._print_event("laptop", f"sleeps, while the {coordinator} runs {len(tasks)} tasks")
+        self._print_event(
+            "laptop", f"sleeps, while the {coordinator} coordinates {len(tasks)} tasks"
+        )
         self._follow_tasks([task["id"] for task in tasks], _SETTLED_STATES)
 
     def show_morning(self) -> list[str]:
