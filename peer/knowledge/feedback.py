@@ -49,7 +49,7 @@ def record_feedback(
         The full ids of the claims on which an opinion was sent.
     """
     reports: tuple[tuple[Verdict, Iterable[str]], ...] = (("wrong", wrong), ("helped", helped))
-    rated_ids = []
+    rated_ids: list[str] = []
     for verdict, prefixes in reports:
         for prefix in split_ids(prefixes):
             with suppress(SomaError):
