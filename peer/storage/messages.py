@@ -216,6 +216,15 @@ class MessageStore:
                     thread_ids.append(message.id)
         return sorted(messages.values(), key=lambda message: message.row_id)
 
+    def find_with_replies(self, ids: Collection[str]) -> set[str]:
+        """Return the ids that another item names as its thread."""
+        rows = self._db.read(
+            "SELECT value FROM json_each(?) WHERE EXISTS"
+            " (SELECT 1 FROM item WHERE thread = value AND thread <> item.id)",
+            canonical.encode(sorted(ids)).decode(),
+        )
+        return {item_id for (item_id,) in rows}
+
     def get_by_row_ids(self, row_ids: list[int]) -> list[StoredMessage]:
         """Return the items with these row ids, in the given order, skipping missing ones."""
         placeholders = ", ".join("?" * len(row_ids))

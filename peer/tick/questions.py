@@ -89,6 +89,7 @@ class _FollowUp:
         waits_ms = [
             left_ms
             for question in self.log.questions
+            if question.asker == self._peer.address or not self.log.is_untouched(question)
             if question.is_recent
             for assignment in question.assignments
             if (left_ms := history.compute_time_left(self._peer, assignment)) > 0
@@ -103,9 +104,9 @@ class _FollowUp:
                 self._advance_own_question(question)
                 self._dismiss_useless_quotations(question)
             return
-        if question.is_recent and question.node.is_public:
+        if question.is_recent and question.node.is_public and not self.log.is_untouched(question):
             self._dismiss_settled_question(question)
-        if self._may_answer(question):
+        if (self._has_agent or self._has_news) and self._may_answer(question):
             if self._has_agent:
                 self._report_answer(question)
             if question.is_recent and self._has_news:

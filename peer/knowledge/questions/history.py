@@ -301,6 +301,25 @@ class QuestionLog:
             and is_equivalent(question, other.body)
         ]
 
+    def is_untouched(self, question: QuestionHistory) -> bool:
+        """Return whether no question with these words has a researcher, a reply or a retraction.
+
+        This is true of many questions, and needs no thread to be loaded.
+        """
+        return question.words not in self._touched_words
+
+    @cached_property
+    def _touched_words(self) -> set[frozenset[str]]:
+        home = self._peer.home
+        ids = [question.id for question in self.questions]
+        touched_ids = home.messages.find_with_replies(ids)
+        touched_ids.update(home.knowledge.get_incoming_links(ids, ("retracts",)))
+        return {
+            question.words
+            for question in self.questions
+            if question.id in touched_ids or question.body.first or question.node.item.head.thread
+        }
+
     def list_related(self, question: Question) -> list[QuestionHistory]:
         """Return trusted peers' questions that share a topic, or two content words, with one."""
         words, _ = _analyze_question(question.text)
