@@ -49,4 +49,9 @@ def quote_untrusted(text: str) -> str:
     escaped = _SKILL_MENTION.sub(r"${\1}", escaped)
     lines = escaped.splitlines() or [""]
     quotation = "\n".join(f"| {_CONTROL_CHARACTER.sub(' ', line)}" for line in lines)
-    return re.sub(_FRAMING_TAG, "&lt;", quotation) if "<" in quotation else quotation
+    return escape_framing_tags(quotation)
+
+
+def escape_framing_tags(text: str) -> str:
+    """Replace the `<` of each tag by which a model recognises its program's own text."""
+    return re.sub(_FRAMING_TAG, "&lt;", text) if "<" in text else text

@@ -18,6 +18,7 @@ import click
 from peer.api.peer import Peer
 from peer.core.caller import UNREGISTERED, Caller, CallingTask
 from peer.core.context import stat_identity_files
+from peer.core.untrusted import escape_framing_tags
 from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
@@ -137,7 +138,7 @@ class ToolRunner:
                 raise ToolError(
                     output.sanitize_line(complete_hints(format_os_error(error)))
                 ) from error
-        return click.unstyle("\n".join(lines))
+        return escape_framing_tags(click.unstyle("\n".join(lines)))
 
     def get_peer(self) -> Peer:
         """Return this thread's `Peer`, reopening it if its database, key or settings changed."""
