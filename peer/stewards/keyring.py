@@ -19,6 +19,7 @@ from peer.governance.pinning import check_pinned_root
 from peer.governance.root_chain import fetch_root_chain
 from peer.governance.verify_documents import verify_network_marker
 from peer.platform.drives import is_inside
+from peer.platform.temporary import open_temporary_directory
 from peer.stewards.catalog import build_catalog
 from peer.stewards.delegation import RootChange, get_offline_name, sign_next_root
 from peer.stewards.first_seen import FirstSeenLog
@@ -37,7 +38,7 @@ from peer.storage.paths import (
     write_private,
 )
 from soma_protocol import limits
-from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Root
 from soma_protocol.records import record
 from soma_protocol.signing import Signer
@@ -168,6 +169,7 @@ def restore_steward(home: str, source: str, share: str | None) -> Identity:
 
     Raises:
         UsageError: The source does not identify one copy, or the home has that steward already.
+        HomeError: The copy is damaged or unreadable. Nothing was installed.
     """
     copies = [*Path(source).glob("identity.json"), *Path(source).glob("*/identity.json")]
     if len(copies) != 1:
@@ -175,10 +177,18 @@ def restore_steward(home: str, source: str, share: str | None) -> Identity:
             f"{source} holds {'several backups' if copies else 'no backup'} of a steward's key",
             "name the folder that `peer steward backup` printed",
         )
-    copy = str(copies[0].parent)
+    make_private_folder(home)
+    with open_temporary_directory("restore-", home) as staging:
+        copy = os.path.join(staging, "steward")
+        _copy_private_folder(str(copies[0].parent), copy)
+        return _install_steward(home, copy, share)
+
+
+def _install_steward(home: str, copy: str, share: str | None) -> Identity:
+    """Move a private copy of a backup to its place in the home; see `restore_steward`."""
     identity = read_identity(copy)
     if not identity.network.isalnum():  # It becomes part of a directory name.
-        raise UsageError(f"{copies[0]} is damaged", "use another backup")
+        raise HomeError("the backup's identity.json is damaged", "use another backup")
     folder = get_identity_dir(home, "stewards", identity.address, identity.network)
     if os.path.lexists(folder):
         raise UsageError(
@@ -193,19 +203,29 @@ def restore_steward(home: str, source: str, share: str | None) -> Identity:
     location = normalize_share_path(share) if share else next(local_shares, identity.share)
     identity = replace(identity, share=location)
     require_outside_share(folder, identity)
-    _copy_private_folder(copy, folder)
+    make_private_folder(os.path.dirname(folder))
+    os.rename(copy, folder)
     save_identity(home, "stewards", identity)
     return identity
 
 
 def _copy_private_folder(source: str, target: str) -> None:
-    """Copy a folder without its lock files, so that only the owner can read the copy."""
+    """Copy a folder without its lock files, so that only the owner can read the copy.
+
+    The source may have any permissions, because a drive with FAT or exFAT cannot store them.
+    """
     for source_dir, _, files in os.walk(source):
         target_dir = os.path.normpath(os.path.join(target, os.path.relpath(source_dir, source)))
         make_private_folder(target_dir)
         for name in files:
             if not name.endswith(".lock"):
-                data = read_private(os.path.join(source_dir, name))
+                try:
+                    data = Path(source_dir, name).read_bytes()
+                except OSError as error:
+                    raise HomeError(
+                        f"cannot read {name} in {source_dir} ({error.strerror})",
+                        "check the drive and the file's permissions",
+                    ) from error
                 write_private(os.path.join(target_dir, name), data)
 
 

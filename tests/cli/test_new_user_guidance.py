@@ -14,6 +14,7 @@ from peer.scheduling.crontab import is_cron_running
 from peer.storage.paths import list_identities
 from peer.storage.task_options import TaskOptions
 from peer.tasks import dispatch, submit
+from soma_protocol.errors import HomeError
 from tests.support import homes
 from tests.support.cli_tasks import add_script_engine, open_peer_context
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
@@ -87,6 +88,12 @@ def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop:
     assert "peer steward restore" in peer("steward", "backup", "safe").stdout
     mount_point = peer.share.rename(peer.base / "mounted-elsewhere")
     laptop("join", str(mount_point), "--name", "kay")
+    [backup] = (peer.base / "safe").iterdir()
+    (backup / "unreadable").symlink_to("missing")
+    laptop(*restore, code=HomeError.exit_code)  # This must not block the next attempt.
+    (backup / "unreadable").unlink()
+    for path in backup.rglob("*"):
+        path.chmod(0o755)  # As on a USB stick with FAT.
     assert laptop(*restore, "--json").json == {"steward": "kay", "share": str(mount_point)}
     laptop("halt")
     laptop(*restore, code=2)  # An old backup must not replace a newer key.
