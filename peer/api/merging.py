@@ -55,7 +55,7 @@ class MergingApi(TasksApi):
                 done tasks are merged.
             pull_request: Push the commits and open a pull request with `gh` instead.
             recheck: Repeat the checks that another coordinator reports as passed.
-            reviewed: The commits that the user has reviewed, by the id of every task to merge.
+            reviewed: The commits that the user has reviewed, by task id, for every task to merge.
                 By default, the latest `task_diff` of each task applies.
             log: Receives progress messages.
 

@@ -124,15 +124,16 @@ def rotate_key(peer: Context) -> None:
         peer.entropy,
         key=signer.key,
         republish_days=REPUBLISH_DAYS,
-        keeps_tasks=_is_intact_invitee(peer),
+        keeps_tasks=_can_keep_tasks(peer),
     )
     _switch_signer(peer, signer)
 
 
-def _is_intact_invitee(peer: Context) -> bool:
+def _can_keep_tasks(peer: Context) -> bool:
     """Return whether this home has its invitation key and wrote the peer's latest heartbeat.
 
-    Any signature of a steward replaces that key, typically just before the peer's first task.
+    Such a home has lost no task. The steward's next signed command replaces that key, often just
+    before the peer's first task.
     """
     if not peer.home.state.get_int("code"):
         return False

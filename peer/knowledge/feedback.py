@@ -82,7 +82,7 @@ def send_feedback(peer: Context, prefix: str, verdict: Verdict, reason: str = ""
 
 
 def _rate_claims(peer: Context, prefix: str, verdict: Verdict, reason: str) -> dict[str, Sent]:
-    """Rate the claims that a prefix stands for, and return the results by id; raise if none is."""
+    """Rate the claims with an id prefix, and return the results by id. Raise if none was rated."""
     if peer.settings.memory.feedback == "no":
         raise UsageError(
             "feedback from agents is disabled; the user can enable it with `peer config set "
@@ -144,7 +144,7 @@ def find_claim(peer: Context, prefix: str) -> KnowledgeNode:
 
 
 def _find_claims(peer: Context, prefix: str) -> list[KnowledgeNode]:
-    """Return the claims with an id prefix. Only one that is shown in prompts may be ambiguous.
+    """Return the claims with an id prefix. A prefix shorter than `ID_CHARS` must be unique.
 
     An author can make two ids agree in that many characters, which must not prevent a dispute.
     """

@@ -105,7 +105,7 @@ def is_requested_reply(peer: Context, message: RoutedMessage, session_id: int) -
     if message.row_id not in peer.home.agent_sessions.list_first_replies():
         return False
     if message.asker_id != session_id and UNREGISTERED in (session_id, message.asker_id):
-        return False  # An agent that is not a registered session has no successor, and is none.
+        return False  # Only registered sessions inherit each other's questions.
     if "@" in peer.short_name(message.author):
         is_addressee = message.parent_audience == message.author and message.key is not None
         return is_addressee and not is_muted(peer.home, message.author)

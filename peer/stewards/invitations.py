@@ -367,7 +367,7 @@ def list_invitation_reminders(
         else:
             level = "info"
             text = f"{name} has joined; anyone who saw its code can still write as {name}"
-            remedy = f"your next signature ends that; for example, run `peer admit {name} --rekey`"
+            remedy = f"to invalidate the code, run `peer admit {name} --rekey`"
         reminders.append(InvitationReminder(name, text, remedy, level, since_ms))
     return reminders
 

@@ -270,7 +270,7 @@ class KnowledgeIndex:
     def select_corpus(self, backers: Collection[str]) -> Corpus:
         """Select the insights that any of these peers wrote or endorsed.
 
-        Neither asking about a subject nor an outsider's flood can then make its words common.
+        Questions and untrusted peers' insights are excluded, so they cannot make a word common.
         """
         other_kinds = f"SELECT n FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})"
         sql = f" AND +rowid NOT IN ({other_kinds})"

@@ -26,7 +26,7 @@ _SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 
 
 def has_task_work(db: Database) -> bool:
-    """Return whether a task is active or has data to send or unpack, without the task store."""
+    """Return whether any task is active or has data to send or unpack."""
     if db.read_one(_ANY_TASK) is None:  # Compiling the next query costs more than running it.
         return False
     states = ("open", "running", "waiting", "scheduled", "merging", "reviewing", "submitted")

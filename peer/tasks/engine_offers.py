@@ -23,7 +23,7 @@ from soma_protocol.tasks import WORK_VERSION
 
 _MISSING_ENGINE_REASON = "no eligible peer offers"
 _UPGRADE_REASON = "waiting for an upgrade"
-MISSING_WORKER_REASONS = (_MISSING_ENGINE_REASON, _UPGRADE_REASON)  # A task's reason starts so.
+MISSING_WORKER_REASONS = (_MISSING_ENGINE_REASON, _UPGRADE_REASON)  # Prefixes of `Task.reason`.
 
 
 def list_peer_engines(peer: Context, name: str, *, is_own_task: bool = False) -> list[str] | None:

@@ -1,7 +1,7 @@
 """Track the keys that signed other members' task messages, to find a thief's tasks (TEAM-37).
 
 A member whose key was stolen stays a member under a new key. Its own tasks from before that cannot
-be told from the thief's, so all of them end.
+be distinguished from the thief's, so all of them end.
 """
 
 from __future__ import annotations

@@ -104,7 +104,7 @@ def repeat_researched_answer(peer: Context, equivalent: Sequence[QuestionHistory
             assert isinstance(answer.body, Answer)
             author = answer.head.author
             is_researched = author in researchers and answer.head.auto and not answer.body.claims
-            if is_researched and _is_sound(peer, answer):
+            if is_researched and _is_trustworthy(peer, answer):
                 source = f"\n({peer.short_name(author)}'s agent, in reply to {question.id[:8]})"
                 text = answer.body.text[: limits.text_chars_max // 4]
                 return Answer(text=text + source, claims=(answer.id,))
@@ -166,10 +166,10 @@ def _may_show(peer: Context, answer: Item) -> bool:
         filter_trustworthy(peer, cited)
     )
     current_count = sum(belief.state == "current" for belief in beliefs.values())
-    return _is_sound(peer, answer) and current_count == len(answer.body.claims)
+    return _is_trustworthy(peer, answer) and current_count == len(answer.body.claims)
 
 
-def _is_sound(peer: Context, answer: Item) -> bool:
+def _is_trustworthy(peer: Context, answer: Item) -> bool:
     """Return whether an answer comes from a reliable peer and is undisputed."""
     is_reliable = has_reliable_signer(peer, answer.id, answer.head.author)
     return is_reliable and not is_disputed(peer, [answer.id])
