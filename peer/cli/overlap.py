@@ -11,13 +11,13 @@ from peer.cli.invocation import Invocation
 from peer.core.context import Context
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
-from peer.tasks.plan_file import TaskRequest
+from peer.tasks.plan_file import PlannedTask
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
 from soma_protocol.errors import SomaError
 
 
 def confirm_overlaps(
-    invocation: Invocation, peer: Context, requests: Mapping[str, TaskRequest]
+    invocation: Invocation, peer: Context, requests: Mapping[str, PlannedTask]
 ) -> None:
     """Print the work that new tasks overlap. At a terminal, also ask whether to submit them.
 

@@ -72,7 +72,7 @@ class _Document(_SharedKeys):
     task: Annotated[tuple[_TaskTable, ...], AtMost(MAX_PLAN_TASKS)] = ()
 
 
-class TaskRequest(NamedTuple):
+class PlannedTask(NamedTuple):
     """The arguments of `submit.add_task` for one task. In a plan, `after` may also hold names."""
 
     text: str
@@ -94,7 +94,7 @@ class Plan(NamedTuple):
 
     path: str
     source: str
-    tasks: dict[str, TaskRequest]
+    tasks: dict[str, PlannedTask]
 
     @contextmanager
     def locate_errors(self, name: str, key: str = "") -> Iterator[None]:
@@ -195,7 +195,7 @@ def _validate_document(path: str, source: str, values: dict[str, Any]) -> _Docum
         raise UsageError(f"{path}, line {find_line(source, location)}: {reason}") from error
 
 
-def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> TaskRequest:
+def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> PlannedTask:
     options = replace(
         options,
         on=table.on,
@@ -212,7 +212,7 @@ def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> T
     files = tuple(
         os.path.abspath(os.path.join(directory, os.path.expanduser(path))) for path in table.attach
     )
-    return TaskRequest(table.text, table.method, options, table.priority, table.after, files)
+    return PlannedTask(table.text, table.method, options, table.priority, table.after, files)
 
 
 def _check_values(plan: Plan, name: str) -> None:

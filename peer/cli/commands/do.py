@@ -23,7 +23,7 @@ from peer.tasks.budgets import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.current_repository import describe_uncommitted_files
 from peer.tasks.eligibility import describe_blocker
 from peer.tasks.methods import uses_agent
-from peer.tasks.plan_file import TaskRequest
+from peer.tasks.plan_file import PlannedTask
 from peer.tasks.user_environment import record_user_environment
 from peer.views.models import Task
 from peer.worker.preflight import (
@@ -216,13 +216,13 @@ def command(
     if wait and every:
         raise UsageError("a recurring task never finishes; remove --wait")
     dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
-    request = TaskRequest(text or "", method, options, priority, dependencies, paths)
+    request = PlannedTask(text or "", method, options, priority, dependencies, paths)
     _run_task(invocation, request, key, waiting, no_repo=no_repo)
 
 
 def _run_task(
     invocation: Invocation,
-    request: TaskRequest,
+    request: PlannedTask,
     key: str | None,
     waiting: Waiting,
     *,
