@@ -129,7 +129,8 @@ def read_private(path: str) -> bytes:
     if HAS_PERMISSION_BITS and stat.S_IMODE(mode) & 0o077:
         raise HomeError(
             f"other users can read {path}",
-            f"run `chmod 600 {path}`, and replace the key if it may have been copied",
+            f"run `chmod 600 {path}` (or mount a FAT drive with umask=077), and replace the key if "
+            "it may have been copied",
         )
     return data
 
