@@ -612,7 +612,7 @@ def _send_composed(
     scans: dict[str, _FolderScan | None] = dict.fromkeys(audiences)
     if reachable:
         for address in audiences:
-            scans[address] = _scan_before_signing(peer, address, address in full_windows)
+            scans[address] = _scan_before_signing(peer, address, address in full_windows, errors)
     pages, complete, held_ids = _store_items(
         peer, composed, scans, peer.expiry_age_ms(options.ttl_ms), store_local_rows
     )
@@ -672,11 +672,13 @@ class _FolderScan:
     listing: InboxListing | None
 
 
-def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _FolderScan | None:
+def _scan_before_signing(
+    peer: Context, audience: str, is_full: bool, errors: list[ShareError]
+) -> _FolderScan | None:
     """Check for a clone and read the recipient's state, unless that was done recently.
 
     If the send window `is_full`, the receipt is always read. Returns None if the shared folder is
-    unavailable.
+    unavailable, and appends the reason to `errors`.
     """
     try:
         if not peer.should_skip_poll("heartbeat"):
@@ -688,7 +690,8 @@ def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _Folder
         if peer.should_skip_poll(audience) and not is_full:
             return _FolderScan({})  # The pages about to be built cannot be in the inbox yet.
         return _FolderScan(sync_recipient_state(peer, audience))
-    except ShareError:
+    except ShareError as error:
+        errors.append(error)
         peer.last_polled_ms.pop(audience, None)
         return None
     except HumanNeededError:

@@ -43,6 +43,7 @@ from tests.support.peer_cli import CliResult, PeerCli
 
 SHARE_FAILED = 5
 REQUEST_TOLERANCE = 10  # Or an eighth of the count if larger, since caches expire unpredictably.
+MAX_RECEIVE_TICKS = 100
 EXTRA_MESSAGES = 60
 SUCCESS = (0,)
 SUCCESS_OR_SHARE_FAILED = (0, SHARE_FAILED)  # Allowed while the drive is faulty.
@@ -289,12 +290,15 @@ class ProcessCluster:
             idle = request_counts.count_during(partial(self._run_as_peer, FIVE_PEERS[0], run_tick))
             sent = self._send(f"a message {label}, {number}")
             before = self.processed
-            received = 0
-            while self.processed == before:
+            for _ in range(MAX_RECEIVE_TICKS):
                 time.sleep(self.cache_delay_s / 8)
                 received = request_counts.count_during(
                     partial(self._run_as_peer, FIVE_PEERS[1], run_tick)
                 )
+                if self.processed > before:
+                    break
+                self._run_as_peer(FIVE_PEERS[0], run_tick)  # A send may only queue its message.
+            assert self.processed > before, self.problems
             samples.append({"idle tick": idle, "send": sent, "receiving tick": received})
         self.settle()
         return {operation: min(sample[operation] for sample in samples) for operation in samples[0]}
@@ -303,10 +307,12 @@ class ProcessCluster:
         """Send a message from the first peer to the second and return the number of requests."""
         author, recipient = FIVE_PEERS[:2]
         self.sent.append((author, [recipient], text))
-        body = Note(text=text)
-        return request_counts.count_during(
-            partial(self._run_as_peer, author, lambda peer: send_items(peer, [recipient], [body]))
-        )
+
+        def send(peer: Context) -> None:
+            if error := send_items(peer, [recipient], [Note(text=text)]).error:
+                self.problems.append(f"a message was queued: {error}")
+
+        return request_counts.count_during(partial(self._run_as_peer, author, send))
 
     def _run_as_peer(self, name: str, action: Callable[[Context], object]) -> None:
         peer = self.open_peer(name)
