@@ -44,6 +44,7 @@ _MIN_VERSION = (2, 38)  # Older versions cannot merge without a working tree.
 _SETTINGS = {
     "core.hooksPath": os.devnull,
     "core.fsmonitor": "false",
+    "core.longpaths": "true",  # The path of a task's ref can exceed Windows' 260 characters.
     "core.alternateRefsCommand": "true",
     "submodule.recurse": "false",
     "gc.auto": "0",

@@ -346,7 +346,7 @@ def test_connect_print_option_outputs_mcp_server_config(cli: PeerCli) -> None:
 
 # Plausible arguments, and the commands that run indefinitely or for long.
 ARGUMENTS: dict[str, Any] = {"dir": "share", "file": "x", "name": "core", "agent": "codex"}
-LONG_RUNNING = {"demo", "mcp", "run", "simulate"}
+LONG_RUNNING = {"demo", "mcp", "run", "simulate", "simulate hierarchy"}
 
 
 def test_no_command_lets_an_agent_sign_as_steward(

@@ -6,6 +6,7 @@ import json
 import os
 import shlex
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -95,7 +96,9 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
 
 
 def test_demo_merges_its_tasks_without_a_sandbox(prompt: CommandPrompt) -> None:
-    prompt.run_command("peer demo demo --json >summary.json")
+    # Below `tmp_path`, refs would exceed 260 characters, and the lab's git has no `core.longpaths`.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        prompt.run_command(f'peer demo "{folder}" --json >summary.json')
     summary = json.loads((prompt.directory / "summary.json").read_bytes())
     assert (summary["sandbox"], len(summary["merged"])) == (False, 4)
 
