@@ -43,7 +43,10 @@ def set_up_team(
         extra_programs: The programs to install besides Claude Code and Codex.
         share: The shared folder's location, by default a new directory.
     """
-    with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
+    # The last tick of a killed session can still write its log while the directory is deleted.
+    with tempfile.TemporaryDirectory(
+        prefix="agents-", dir="/var/tmp", ignore_cleanup_errors=True
+    ) as base:
         installed = Path(base, "programs")
         installed.mkdir()
         for program in ("claude", "codex", "srt", *extra_programs):

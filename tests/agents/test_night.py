@@ -253,6 +253,7 @@ def squad(mask_has_landed: Event) -> Iterator[Team]:
         team = Team(Path(base), stack.enter_context(run_proxy()))
         for name, by_text in conversations.items():
             model = stack.enter_context(team.machines[name].use_model(Conversations(by_text)))
+            team.machines[name].record_environment()
             team.script_errors.append(model.script_errors)
         for machine in team.machines.values():
             stack.callback(stop_workers, machine.home)

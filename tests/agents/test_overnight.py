@@ -48,6 +48,7 @@ def test_morning_report_lists_user_task_agent_planned_task_and_pending_approval(
     for name in ("core", "kay"):
         account("config", "set", "work.normal", agent, "--as", name)
     with open_core_peer(account, script) as peer:
+        account.record_environment("--as", "core")
         account("do", "--wait", "Sort the invoices of May.", "--as", "kay")
         account("tick", "--as", "core")  # The scheduler would do this.
         for label in ("think", "brain"):
