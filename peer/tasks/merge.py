@@ -401,10 +401,10 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
         )
     else:
         is_behind = branch.head != branch.queue.state.root
-        remedy = "rebase" if is_behind else f"return {task.id[:8]} REASON"
+        remedy = "`peer task rebase`" if is_behind else f"`peer task return {task.id[:8]} REASON`"
         message = (
             f"the {step} fails with task {task.id[:8]} on top of {branch.name}, so nothing was "
-            f"merged; to have its agent fix that, run `peer task {remedy}`"
+            f"merged; to have its agent fix that, run {remedy}"
         )
     if (task or branch.queue).coordinator:
         message += ". If it cannot pass on this machine, use `peer task merge --no-recheck`"

@@ -92,11 +92,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
         )
 
     previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
-    is_resumable = (
-        previous is not None
-        and previous.handle
-        and (previous.ended_ms is None or not previous.reason)
-    )
+    is_resumable = previous is not None and _is_resumable(previous)
     if (
         previous is not None
         and not find_obstacle(previous.engine, previous.requested_model)
@@ -150,6 +146,11 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
         error=f"no suitable agent is installed ({names}); see `peer engines` for instructions",
         is_permanent=True,
     )
+
+
+def _is_resumable(session: Session) -> bool:
+    """Return whether an agent's session has an id and has not ended with an error."""
+    return bool(session.handle) and (session.ended_ms is None or not session.reason)
 
 
 def _find_refusal(

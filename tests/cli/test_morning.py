@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.support import homes
 from tests.support.cli_tasks import open_peer_context
 from tests.support.git_repositories import repo, run_git
 from tests.support.peer_cli import make_network
@@ -93,4 +94,4 @@ def test_first_command_after_waking_receives_the_results(tmp_path: Path, command
     peer("tick", "--as", "scout")
     peer.run([*command.format(id=task_id).split(), "--as", "core"])
     with open_peer_context(peer, "core") as core:
-        assert core.home.tasks.get(task_id).state == "done"
+        assert homes.get_task(core, task_id).state == "done"

@@ -136,7 +136,7 @@ def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
     stderr = laptop(*peer("invite", "guest").stdout.split()[1:], code=5).stderr
-    assert "use the shared folder" in stderr
+    assert "peer join DIR --code CODE" in stderr
     assert "create" not in stderr
     peer("tick", *CORE)
     listed = peer("peers", *CORE).stdout

@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -23,23 +24,30 @@ from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 
 
+@pytest.fixture
+def base() -> Iterator[Path]:
+    """Yield a directory outside /dev/shm, which a sandbox replaces with its own."""
+    with tempfile.TemporaryDirectory(prefix="demo-", dir="/var/tmp") as directory:
+        yield Path(directory)
+
+
 def wait_for_processes_to_end(folder: Path) -> None:
     homes = [str(home) for home in folder.glob("*/home")]
     wait_until(lambda: not any(find_processes_by_variable("PEER_HOME", home) for home in homes))
 
 
 @pytest.mark.parametrize("has_sandbox", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_demo_answers_remembers_and_merges(tmp_path: Path, has_sandbox: bool) -> None:
+def test_demo_answers_remembers_and_merges(base: Path, has_sandbox: bool) -> None:
     search_path = [path for path in os.get_exec_path() if not find_program("srt", path)]
     if has_sandbox:
         require_sandbox()
         search_path.append(str(SRT_DIRECTORY))
-    user = tmp_path / "user"
+    user = base / "user"
     user.mkdir()
     (user / ".gitconfig").write_text("[commit]\ngpgsign = true\n[gpg]\nprogram = false\n")
     files_before = read_all_files(user)
     peer = PeerCli(user, {"HOME": str(user), "PATH": os.pathsep.join(search_path)})
-    folder = tmp_path / "it's here"
+    folder = base / "it's here"
 
     # On a busy machine, the demo can exceed the time limit of a `PeerCli` call.
     result = subprocess.run(
@@ -68,7 +76,7 @@ def test_demo_answers_remembers_and_merges(tmp_path: Path, has_sandbox: bool) ->
     assert len(trailers) == 4
 
     lines = result.stderr.splitlines()
-    assert max(len(line) for line in lines if str(tmp_path) not in line) <= run.WIDTH
+    assert max(len(line) for line in lines if str(base) not in line) <= run.WIDTH
     _dashboard, tasks, knowledge = (line.strip() for line in lines if " --home " in line)
     assert trailers[0][:8] in run_shell(tasks, cwd=user)
     assert "cents" in run_shell(knowledge, cwd=user)

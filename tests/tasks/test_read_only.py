@@ -294,7 +294,7 @@ def test_remote_task_gets_no_external_or_decrypted_content_and_cannot_add_any(
         " || touch vendor/library/new; echo done"
     )
     assert _run_remote_task(shop, script, f"{is_missing} && sh test.sh").state == "done"
-    merge_tasks(shop.peer, [])
+    merge_tasks(shop.peer, [], recheck=False)  # This check passes only where content is missing.
     subprocess.run(["sh", "-c", f"{READ_ALL_CONTENT} && sh test.sh"], cwd=shop.repo, check=True)
     assert (shop.repo / "old.secret").read_text() == "plaintext\n"
     assert_no_plaintext(shop.repo, *shop.list_mirrors(), *_list_remote_mirrors(shop))
