@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -97,8 +98,9 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
 
 def test_demo_merges_its_tasks_without_a_sandbox(prompt: CommandPrompt) -> None:
     # Below `tmp_path`, refs would exceed 260 characters, and the lab's git has no `core.longpaths`.
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
-        prompt.run_command(f'peer demo "{folder}" --json >summary.json')
+    folder = tempfile.mkdtemp()
+    prompt.run_command(f'peer demo "{folder}" --json >summary.json')
+    shutil.rmtree(folder, ignore_errors=True)  # A worker may still have its database open.
     summary = json.loads((prompt.directory / "summary.json").read_bytes())
     assert (summary["sandbox"], len(summary["merged"])) == (False, 4)
 
