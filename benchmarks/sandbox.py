@@ -26,6 +26,7 @@ from peer.sandbox.probe import find_sandbox_problem, run_probe
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
 from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
 from tests.agents.account import CODEX
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
@@ -34,7 +35,7 @@ ROUNDS = 7
 TARGETS = ("the sandbox adds at most 1 CPU second to a task",)
 MAX_ADDED_CPU_S = 1.0
 _ROOT = Path(__file__).resolve().parents[1]
-_EDIT = "echo 2 > price"
+_EDIT = "echo 2 >> price"  # Each task starts from the result of the previous one.
 
 
 def run(rounds: int) -> None:
@@ -109,8 +110,10 @@ def _measure_task(peer: Context, repository: str, engine: str, *, no_sandbox: bo
         engine=engine, repo=repository, check="grep 2 price", no_sandbox=no_sandbox
     )
     task = submit.add_task(peer, "Raise the price.", options=options)
+    run_merge_queues(peer)  # A new queue prepares its base before the first task can start.
     started_s = _cpu_seconds()
     run_slot(peer, 0, make_task_runner(0))
+    run_merge_queues(peer)
     used_s = _cpu_seconds() - started_s
     task = peer.home.tasks.get(task.id)
     assert task.state == "done", task.reason
