@@ -197,7 +197,7 @@ class NatsShare:
                 else inline_data
             )
             self._publish(subject, record, "parts" if written else "")
-        except BaseException:
+        except BaseException:  # Remove the uploaded parts after an interrupt too.
             with suppress(ShareError):  # A failed cleanup must not mask the original error.
                 # The write may have succeeded with only its response lost.
                 needed = self._fetch_replaced_parts(path) if written else ()

@@ -380,7 +380,7 @@ def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:
 
 @pytest.mark.parametrize("counter", ["attempt", "commands"])
 def test_coordinator_cannot_use_up_a_tasks_counters(squad: Network, counter: str) -> None:
-    """TEAM-75: every later record or command would be invalid, whoever coordinates the task."""
+    """TEAM-75: every later record or command would be invalid, also under a new coordinator."""
     core = squad.peers["core"]
     task = submit_to_scout(squad)
     send_record(squad, task, 1_000, state="waiting", **{counter: 2**40})

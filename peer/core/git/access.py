@@ -149,7 +149,7 @@ def check_move_destination(destination: str, identity: Identity, home: str | Non
     """Refuse a network move to a git repository that is public or could run commands (GIT-5).
 
     A push to a file URL runs the commands in that repository's configuration as the local user.
-    Whoever can write to it could add one just after the check in `local_remote`.
+    A user with write access could add one just after the check in `local_remote`.
 
     Args:
         destination: The new location of the shared folder, which need not be a git URL.
