@@ -117,9 +117,9 @@ def rank_texts(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
     cosines = semantic_index.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES)
     all_cosines = cosines | semantic_index.compare(vector, text_scores)
     scores_by_method = {
-        "FTS5": ranking.compute_relevance(text_scores, matched_words, None),
+        "FTS5": ranking.compute_relevance(text_scores, matched_words, None, words),
         "vectors": cosines,
-        "hybrid": ranking.compute_relevance(text_scores, matched_words, all_cosines),
+        "hybrid": ranking.compute_relevance(text_scores, matched_words, all_cosines, words),
     }
     return {
         method: [row_id - 1 for row_id in sorted(scores, key=scores.__getitem__, reverse=True)]

@@ -24,15 +24,22 @@ MatchedWords = Mapping[int, Sequence[str]]  # The query words that each item con
 
 
 def compute_relevance(
-    text_scores: Mapping[int, float], words: MatchedWords, cosines: Mapping[int, float] | None
+    text_scores: Mapping[int, float],
+    words: MatchedWords,
+    cosines: Mapping[int, float] | None,
+    query_words: Sequence[str],
 ) -> dict[int, float]:
     """Combine the scores of full-text and semantic search into one, by row id.
+
+    Full-text scores are relative, so the best one is 1 even for a chance overlap of one word. Their
+    weight is therefore scaled by the largest share of the query that any match contains.
 
     Args:
         text_scores: The BM25 scores.
         words: The query words in each item.
         cosines: The similarities in meaning, or None if no semantic search ran. An item that has
             no vector yet is assumed to be as close in meaning as it is in words.
+        query_words: All words of the query.
     """
     scores = {
         row_id: score + MATCHED_WORD_BONUS * len(words[row_id])
@@ -43,8 +50,9 @@ def compute_relevance(
     if not cosines:
         return relative
     best_cosine = max(cosines.values())
+    coverage = max((len(words[row_id]) / len(set(query_words)) for row_id in scores), default=0.0)
     return dict(cosines) | {
-        row_id: cosines.get(row_id, best_cosine * score) + HYBRID_TEXT_WEIGHT * score
+        row_id: cosines.get(row_id, best_cosine * score) + HYBRID_TEXT_WEIGHT * coverage * score
         for row_id, score in relative.items()
     }
 

@@ -271,7 +271,7 @@ class KnowledgeSearch:
         text_scores = index.search(query_words, search_filter, query.max_candidates)
         cosines, unembedded = self._search_semantically(query, search_filter, text_scores, progress)
         words = index.get_matched_words(query_words, [*text_scores, *(cosines or ())])
-        relevance = ranking.compute_relevance(text_scores, words, cosines)
+        relevance = ranking.compute_relevance(text_scores, words, cosines, query_words)
         with self._home.db.pin_data_version():
             hits = self._rank(relevance, defaultdict(list, words), search_filter)
         return _Matches(

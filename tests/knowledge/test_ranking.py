@@ -80,8 +80,16 @@ def test_every_fifth_place_goes_to_another_author_despite_a_flood(network: Netwo
 
 def test_hybrid_score_lets_words_decide_only_between_similar_meanings() -> None:
     words = {1: ["a"], 2: ["a"], 3: []}
-    scores = compute_relevance({1: 9.0, 2: 1.0}, words, {1: 0.1, 2: 0.7, 3: 0.75})
+    scores = compute_relevance({1: 9.0, 2: 1.0}, words, {1: 0.1, 2: 0.7, 3: 0.75}, ["a"])
     assert sorted(scores, key=scores.__getitem__, reverse=True) == [2, 3, 1]
+
+
+@pytest.mark.parametrize(("query", "best"), [("port", 1), ("which port suits small ferries", 2)])
+def test_shared_word_outranks_a_closer_meaning_only_if_it_is_most_of_the_query(
+    query: str, best: int
+) -> None:
+    scores = compute_relevance({1: 3.0}, {1: ["port"], 2: []}, {1: 0.2, 2: 0.5}, query.split())
+    assert max(scores, key=scores.__getitem__) == best
 
 
 def test_equal_texts_are_one_hit_unless_their_scopes_differ(network: Network) -> None:
