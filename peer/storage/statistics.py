@@ -61,7 +61,7 @@ def summarize_pending_actions(db: Database) -> str:
     rows = db.read(
         "SELECT count(*), total(since) FROM concern WHERE resolved IS NULL AND level = 'human'"
         " UNION ALL SELECT count(*), total(since) FROM task"
-        " WHERE state IN ('review', 'needs_input', 'failed')"
+        " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
         " UNION ALL SELECT count(*), total(at) FROM ask WHERE state = 'open'"
     )
     return " ".join(f"{count}:{total:.0f}" for count, total in rows)

@@ -39,7 +39,8 @@ _OPEN_LOCALLY = "state = 'open' AND worker IS NULL"
 _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
 # A replica changes locally only while it is assigned to a local worker.
 _CHANGES_LOCALLY = "(coordinator = '' OR worker IS NULL)"
-_FINISHED = "state IN ('done', 'failed', 'cancelled')"  # Must match the index `task_over`.
+# This must match the index `task_over`.
+_FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
     "state = 'running' AND EXISTS (SELECT 1 FROM session WHERE session.task = task.n"

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple
 
 from peer.storage.task_options import TaskOptions
@@ -97,7 +98,7 @@ class Task(NamedTuple):
     @property
     def code(self) -> TaskCode:
         """The task's merge queue and commits."""
-        return wire.trusted(TaskCode, canonical.decode(self.code_json.encode()))
+        return _decode_code(self.code_json)
 
     @property
     def pending_commands(self) -> list[dict[str, Any]]:
@@ -205,3 +206,8 @@ class Session(NamedTuple):
     reason: str
     state: Lifecycle | Literal["lease-expired", "held"]
     requested_model: str
+
+
+@lru_cache(maxsize=256)
+def _decode_code(code_json: str) -> TaskCode:
+    return wire.trusted(TaskCode, canonical.decode(code_json.encode()))

@@ -124,9 +124,11 @@ def report_stopped_attempt(peer: Context, task: Task) -> None:
 
 def report_start(peer: Context, task: Task) -> None:
     """Tell the coordinator of a task that may have been held that it has now started."""
+    if not task.coordinator:
+        return
     merge_queue = peer.home.merge_queues.find(task.code.queue)
     config = merge_queue.state.config if merge_queue else RepositoryConfig()
-    if task.coordinator and (config.hosts or config.ports or permissions.is_approved(peer, task)):
+    if config.hosts or config.ports or permissions.is_approved(peer, task):
         with peer.home.transaction():
             report_to_coordinator(peer, task, "start")
         flush_outbox(peer, [task.coordinator])

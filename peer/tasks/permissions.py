@@ -274,15 +274,16 @@ def admit_foreign_task(peer: Context, task: Task) -> str:
 def _evaluate_task(peer: Context, task: Task, *, is_remote: bool = False) -> PolicyDecision:
     """Return the policy's decision on a stored task, given the peers that control what it runs."""
     parties = {task.submitter, task.coordinator} - {""}
+    options = task.options
     if parties:
         parties |= {*task.code.authors} - {peer.address}
+        options = replace(options, check=_list_commands(peer, task))
     # Within a squad, sandboxed setup and checks are as free as agents.
     is_within_squad = parties and all(list_shared_squads(peer, address) for address in parties)
-    commands = _list_commands(peer, task) if parties else task.options.check
     return _evaluate_run_policy(
         peer,
         task.method,
-        replace(task.options, check=commands),
+        options,
         is_from_agent=task.depth > 0,
         is_remote=is_remote,
         parties=sorted(parties),
