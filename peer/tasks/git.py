@@ -64,10 +64,15 @@ _PROGRAM_SETTING = re.compile(r"(filter|lfs\.extension)\.")
 _HOOK_SETTING = re.compile(r"(hook\..*)\.")  # Since git 2.54, settings can define hooks.
 _CHUNK_BYTES = 1 << 16
 _KILL_SECONDS = 5
+_FATAL_STATUS = 128  # The exit status of git after a "fatal:" message.
 
 
 class GitError(SomaError):
     """Git ran and reported a failure."""
+
+
+class GitCrashError(GitError):
+    """Git was killed or crashed, so its failure says nothing about the repository."""
 
 
 @record
@@ -161,13 +166,21 @@ class Git:
             raise UsageError(f"cannot run git in {self._directory}: {error.strerror}") from error
         if not 0 <= process.returncode <= max_status:
             reason = _describe_failure(process.stderr.decode(errors="replace"), process.returncode)
+            if not 0 < process.returncode <= _FATAL_STATUS:
+                raise GitCrashError(f"git {arguments[0]} ended unexpectedly: {reason}")
             raise GitError(f"git {arguments[0]}: {reason}")
         return process.stdout
 
     def query(self, *arguments: str) -> str:
-        """Run a command that fails when it finds nothing, and return an empty string then."""
+        """Run a command that fails when it finds nothing, and return an empty string then.
+
+        Raises:
+            GitCrashError: Git ended without an answer.
+        """
         try:
             return self.run(*arguments)
+        except GitCrashError:
+            raise
         except GitError:
             return ""
 

@@ -25,7 +25,7 @@ from peer.core import lock
 from peer.platform.deletion import delete_tree
 from peer.platform.encoding import encode_losslessly
 from peer.storage.paths import make_private_folder, write_private
-from peer.tasks.git import Git, split_paths
+from peer.tasks.git import Git, GitError, split_paths
 from peer.tasks.git_rules import GitRules, install_rules
 from peer.tasks.paths import MIRRORS
 from peer.tasks.user_repository import UserRepository
@@ -111,7 +111,8 @@ class Mirror:
             if obsolete := [ref for ref in refs if not is_needed(ref.split("/")[2])]:
                 commands = "".join(f"delete {ref}\n" for ref in obsolete)
                 self.git.run("update-ref", "--stdin", stdin=commands)
-            self.git.query("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
+            with suppress(GitError):  # The next collection frees the space.
+                self.git.run("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
 
     def fetch_from_user(self, repository: UserRepository, commit: str) -> None:
         """Copy a commit of the user's repository, with as much history as is available there."""

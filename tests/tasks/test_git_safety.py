@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.tasks.git import Git
+from peer.tasks.git import Git, GitCrashError
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.repositories import open_mirror
 from peer.tasks.results import fetch_result
@@ -119,3 +119,18 @@ def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
     mirror.git.fetch(str(shop.repo), queue.state.root)
     homes.put_merge_queue(shop.peer, queue)
     assert run_attempt(shop, task, "touch notes build.log").changed_files == ("notes",)
+
+
+@pytest.mark.posix
+def test_killed_git_is_not_mistaken_for_an_empty_answer(shop: RepositoryPeer) -> None:
+    git = Git.isolated(str(shop.repo))
+    assert git.resolve_commit("refs/heads/missing") == ""
+    assert git.query("cat-file", "blob", "HEAD:missing") == ""
+    with pytest.raises(GitCrashError):
+        git.query("-c", "alias.crash=!kill -9 $PPID", "crash")
+
+
+def test_git_accepts_long_windows_paths_whatever_the_repository_sets(shop: RepositoryPeer) -> None:
+    run_git(shop.repo, "config", "core.longpaths", "false")
+    for open_git in (Git.isolated, Git.with_user_config):
+        assert open_git(str(shop.repo)).run("config", "core.longpaths") == "true"
