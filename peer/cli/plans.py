@@ -21,7 +21,7 @@ from peer.tasks.current_repository import describe_uncommitted_files
 from peer.tasks.plan_file import read_plan
 from peer.tasks.user_environment import record_user_environment
 from peer.views.models import Task
-from peer.worker.preflight import describe_limits, prepare_plan
+from peer.worker.preflight import describe_limits, describe_unconfirmed_start, prepare_plan
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES
 
@@ -89,10 +89,13 @@ def run_plan(
     tasks, is_new = peer.submit_plan(plan, key=key)
     if is_new:
         for repo in {task.options.repo for task in plan.tasks.values()} - {""}:
-            warnings.append(describe_uncommitted_files(repo))
+            warnings.append(describe_uncommitted_files(repo, plan_path=path))
     else:
         warnings = ["this plan was already submitted; to run it again, add --key NEW_NAME"]
-    warnings += describe_limits(peer.context, [peer.home.tasks.get(task.id) for task in tasks])
+    stored = [peer.home.tasks.get(task.id) for task in tasks]
+    warnings += describe_limits(peer.context, stored)
+    if not (waiting.for_start or waiting.for_result):
+        warnings.append(describe_unconfirmed_start(stored))
     for warning in filter(None, warnings):
         output.print_note(warning)
     if waiting.for_result:

@@ -60,9 +60,12 @@ def select_repository(peer: Context, root: str | None, *, is_remote: bool) -> tu
     return root, f"the history of {shown} goes into the shared folder (--no-repo opts out)"
 
 
-def describe_uncommitted_files(path: str) -> str:
-    """Return a warning that a task cannot see the uncommitted changes, or "" if there are none."""
-    count = count_uncommitted_files(path)
+def describe_uncommitted_files(path: str, *, plan_path: str = "") -> str:
+    """Return a warning that a task cannot see the uncommitted changes, or "" if there are none.
+
+    The submitted plan file does not count, because its tasks do not need it.
+    """
+    count = count_uncommitted_files(path, excluded_file=plan_path)
     if not count:
         return ""
     files = format_count(count, "file")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from peer.platform.deletion import is_real_directory
 from peer.tasks.git import NO_FILTER, Git, GitError, join_paths, split_paths
@@ -242,12 +242,16 @@ class UserRepository:
             ) from error
 
 
-def count_uncommitted_files(path: str) -> int:
-    """Return the number of files that are untracked or differ from the last commit."""
+def count_uncommitted_files(path: str, *, excluded_file: str = "") -> int:
+    """Count the files, except one, that are untracked or differ from the last commit."""
     git = Git.with_user_config(path)
     # Looking inside a submodule would run the filters that it configures.
-    status = git.query("status", "--porcelain", "--no-renames", "--ignore-submodules=dirty")
-    return len(status.splitlines())
+    status = git.query("status", "--porcelain", "-z", "--no-renames", "--ignore-submodules=dirty")
+    names = [entry[3:] for entry in split_paths(status)]
+    if not (names and excluded_file):
+        return len(names)
+    top = Path(git.run("rev-parse", "--show-toplevel")).resolve()
+    return len({top / name for name in names} - {Path(excluded_file).resolve()})
 
 
 def _find_obstacle(top: str, path: str) -> PurePosixPath | None:

@@ -178,6 +178,13 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     return notes
 
 
+def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
+    """Return a warning if another peer has yet to show that it can work in a repository, or ""."""
+    if not any(task.state == "submitted" and task.options.repo for task in tasks):
+        return ""
+    return "the start is not confirmed yet; see `peer tasks`, or use --wait-start next time"
+
+
 def _is_in_this_home(peer: Context, name: str) -> bool:
     with open_home_peer(peer, peer.full_address(name)) as other:
         return other is not None

@@ -72,6 +72,22 @@ def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli
     assert submit_and_get_repo(peer, "--on", "scout") == str(peer.base.resolve())
 
 
+def test_remote_task_in_a_repository_suggests_waiting_for_its_start(peer: PeerCli) -> None:
+    commit_file(peer.base, ".peer.toml")
+    (peer.base / "plan.toml").write_text(f'on = "scout"\n{PLAN}')
+    assert "--wait-start" in peer("do", "--on", "scout", "count the files").stderr
+    assert "--wait-start" in peer("do", "--plan", "plan.toml").stderr
+    assert "--wait-start" not in peer("do", "--on", "scout", "noop").stderr
+
+
+def test_plan_file_does_not_count_as_an_uncommitted_change(peer: PeerCli) -> None:
+    halt_workers(peer)
+    (peer.base / "plan.toml").write_text(PLAN)
+    assert "uncommitted" not in peer("do", "--plan", "plan.toml").stderr
+    (peer.base / "draft.txt").touch()
+    assert "uncommitted" in peer("do", "--plan", "plan.toml", "--key", "again").stderr
+
+
 def test_submission_says_whether_this_machine_has_to_stay_awake(peer: PeerCli) -> None:
     assert "may sleep" not in peer("do", "--on", "scout", "noop").stderr, "scout shares the home"
     scout = next(Path(peer.env["PEER_HOME"], "peers").glob("scout.*"))

@@ -29,6 +29,7 @@ from peer.views.models import Task
 from peer.worker.preflight import (
     collect_warnings,
     describe_limits,
+    describe_unconfirmed_start,
     is_shared,
     predict_assignee,
     select_current_repository,
@@ -259,6 +260,8 @@ def _run_task(
     if stored.options.repo == options.repo:  # A repeated --key can return another kind of task.
         warnings.append(repository_note)
     warnings += describe_limits(peer.context, [stored])
+    if not (waiting.for_start or waiting.for_result):
+        warnings.append(describe_unconfirmed_start([stored]))
     if options.repo and not invocation.json:
         warnings.append(describe_uncommitted_files(options.repo))
     if blocker and task.state not in FINISHED_STATES:
