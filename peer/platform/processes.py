@@ -29,14 +29,18 @@ def find_processes_by_variable(name: str, value: str) -> list[int]:
 
     Processes whose environment cannot be read, such as those of other users, are not found.
     """
+    return [pid for pid in list_pids() if pid != os.getpid() and read_variable(pid, name) == value]
+
+
+def read_variable(pid: int, name: str) -> str | None:
+    """Return a process's environment variable, or None if it is unset or cannot be read."""
     import psutil
 
-    pids = []
-    for pid in list_pids():
-        with suppress(psutil.Error, OSError):
-            if pid != os.getpid() and psutil.Process(pid).environ().get(name) == value:
-                pids.append(pid)
-    return pids
+    try:
+        environment: dict[str, str] = psutil.Process(pid).environ()
+    except (psutil.Error, OSError):
+        return None
+    return environment.get(name)
 
 
 def list_pids() -> list[int]:

@@ -64,7 +64,8 @@ _PROGRAM_SETTING = re.compile(r"(filter|lfs\.extension)\.")
 _HOOK_SETTING = re.compile(r"(hook\..*)\.")  # Since git 2.54, settings can define hooks.
 _CHUNK_BYTES = 1 << 16
 _KILL_SECONDS = 5
-_FATAL_STATUS = 128  # The exit status of git after a "fatal:" message.
+_FAILURE_STATUSES = (1, 128)  # On Windows, a killed process has a positive status too.
+_ERROR_LINE = re.compile(r"^(?:fatal|error): (.*)", re.MULTILINE)
 
 
 class GitError(SomaError):
@@ -165,8 +166,9 @@ class Git:
         except OSError as error:
             raise UsageError(f"cannot run git in {self._directory}: {error.strerror}") from error
         if not 0 <= process.returncode <= max_status:
-            reason = _describe_failure(process.stderr.decode(errors="replace"), process.returncode)
-            if not 0 < process.returncode <= _FATAL_STATUS:
+            messages = process.stderr.decode(errors="replace")
+            reason = _describe_failure(messages, process.returncode)
+            if process.returncode not in _FAILURE_STATUSES and not _ERROR_LINE.search(messages):
                 raise GitCrashError(f"git {arguments[0]} ended unexpectedly: {reason}")
             raise GitError(f"git {arguments[0]}: {reason}")
         return process.stdout
@@ -337,7 +339,7 @@ def _override_programs(config_listing: str) -> dict[str, str]:
 
 
 def _describe_failure(stderr: str, status: int) -> str:
-    fatal = re.search(r"^(?:fatal|error): (.*)", stderr, re.MULTILINE)
+    fatal = _ERROR_LINE.search(stderr)
     return one_line(fatal[1] if fatal else stderr or f"exit status {status}", 300)
 
 

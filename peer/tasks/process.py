@@ -31,6 +31,7 @@ from peer.platform.processes import (
     TERMINATE,
     find_processes_by_variable,
     is_process_running,
+    read_variable,
     signal_process,
 )
 from peer.tasks.environment import TASK_VARIABLE
@@ -222,7 +223,10 @@ def kill_leftover_processes(peer_folder: str | None, attempt_id: str) -> None:
         group_ids.update(find_recorded_groups(records, pids))
         group_ids = {group for group in group_ids if signal_process_group(group, signal_number)}
         for pid in pids:
-            if get_process_group(pid) not in group_ids:  # A second signal may abort a clean-up.
+            if get_process_group(pid) in group_ids:
+                continue  # A second signal may abort a clean-up.
+            # Windows reuses PIDs quickly, and this process may have exited during the search.
+            if read_variable(pid, TASK_VARIABLE) == attempt_id:
                 signal_process(pid, signal_number)
         for _ in range(_GRACE_S * 1000 // _STEP_MS):
             if not (any(map(is_process_running, pids)) or find_recorded_groups(records)):

@@ -106,3 +106,16 @@ def test_record_does_not_match_a_group_that_has_reused_its_id(
     with start_process_tree(["cat"], stdin=subprocess.PIPE) as stranger:
         (tmp_path / f"record.{stranger.pid}:{start_time}").touch()
         assert find_recorded_groups(str(tmp_path / "record")) == []
+
+
+def test_process_that_reuses_the_pid_of_a_leftover_is_not_killed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as unrelated:
+        monkeypatch.setattr(
+            "peer.tasks.process.find_processes_by_variable", lambda *_: [unrelated.pid]
+        )
+        monkeypatch.setattr("peer.tasks.process.sleep_ms", lambda _: None)
+        kill_leftover_processes(str(tmp_path), "attempt")
+        unrelated.communicate(b"\n")
+    assert unrelated.returncode == 0

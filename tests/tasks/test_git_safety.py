@@ -122,12 +122,13 @@ def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
 
 
 @pytest.mark.posix
-def test_killed_git_is_not_mistaken_for_an_empty_answer(shop: RepositoryPeer) -> None:
+@pytest.mark.parametrize("script", ["kill -9 $PPID", "exit 15"], ids=["signal", "windows status"])
+def test_killed_git_is_not_mistaken_for_an_empty_answer(shop: RepositoryPeer, script: str) -> None:
     git = Git.isolated(str(shop.repo))
     assert git.resolve_commit("refs/heads/missing") == ""
     assert git.query("cat-file", "blob", "HEAD:missing") == ""
     with pytest.raises(GitCrashError):
-        git.query("-c", "alias.crash=!kill -9 $PPID", "crash")
+        git.query("-c", f"alias.crash=!{script}", "crash")
 
 
 def test_git_accepts_long_windows_paths_whatever_the_repository_sets(shop: RepositoryPeer) -> None:
