@@ -258,8 +258,8 @@ def _rebuild_database(
     A crash or a full disk leaves the corrupt database in place for another attempt.
     """
     delete_database(path + _RESCUED_SUFFIX)
+    salvaged = _salvage_rows(path, path + _RESCUED_SUFFIX) if os.path.exists(path) else 0
     with closing(create_home(path + _RESCUED_SUFFIX, entropy.random_bytes)) as home:
-        salvaged = _salvage_rows(path, home.db) if os.path.exists(path) else 0
         epoch, requeued = start_new_epoch(home, history, clock, entropy)
         home.db.merge_wal()  # Closing would hide a failure to merge the write-ahead log.
     return RepairResult(epoch, requeued, salvaged, _swap_in_rescued(path))
@@ -272,16 +272,45 @@ def _swap_in_rescued(path: str) -> str | None:
     return archived
 
 
-def _salvage_rows(damaged: str, fresh: Database) -> int:
-    """Copy every readable row of a corrupt database, and return the number copied."""
+def _salvage_rows(damaged: str, rescued: str) -> int:
+    """Copy every readable row of a corrupt database to a new file, and return the number copied."""
     try:
         # The path is escaped because it may contain characters that are special in a URI.
         old = sqlite3.connect(f"{Path(damaged).absolute().as_uri()}?mode=ro", uri=True)
     except sqlite3.Error as error:
         raise HomeError(f"cannot read {damaged} at the moment ({error}); try again") from error
     old.text_factory = _decode_text
-    with closing(old), fresh.transaction():
-        return sum(_copy_table(old, fresh, table) for table in _TABLES)
+    with (
+        closing(old),
+        closing(_create_with_same_schema(old, rescued)) as fresh,
+        fresh.transaction(),
+    ):
+        tables = [table for table in _TABLES if fresh.read(f"PRAGMA table_info({table})")]
+        copied = sum(_copy_table(old, fresh, table) for table in tables)
+        if "task" in tables:  # A migration would fail on such a row.
+            copied -= fresh.write(
+                "DELETE FROM task WHERE NOT (json_valid(options) AND json_valid(made))"
+            )
+        return copied
+
+
+def _create_with_same_schema(old: sqlite3.Connection, path: str) -> Database:
+    """Create a database at the corrupt one's version, so that later migrations convert its rows.
+
+    The current schema is used if that version is unreadable, or lacks some of the old tables.
+    """
+    list_names = "SELECT name FROM sqlite_master"
+    try:
+        [(version,)] = _iter_rows(old, "PRAGMA user_version")
+        old_tables = {row for row in _iter_rows(old, list_names) if row[0] in _TABLES}
+    except _UnreadableError:
+        return Database(path, create=True)
+    if isinstance(version, int) and version > 0:
+        fresh = Database(path, create=True, last_migration=version)
+        if old_tables <= set(fresh.read(list_names)):
+            return fresh
+        fresh.close()
+    return Database(path, create=True)
 
 
 def _copy_table(old: sqlite3.Connection, fresh: Database, table: str) -> int:
@@ -345,11 +374,9 @@ def _iter_rows(old: sqlite3.Connection, select: str) -> Iterator[tuple[object, .
 def _insert_row(fresh: Database, table: str, columns: list[str], row: tuple[object, ...]) -> int:
     """Insert a recovered row, and return the number of rows written."""
     placeholders = ", ".join("?" * len(row))
-    # The old epoch, if it is readable, replaces the one in the new database.
-    verb = "REPLACE" if table == "self" else "IGNORE"
     try:
         return fresh.write(
-            f"INSERT OR {verb} INTO {table} ({', '.join(columns)}) VALUES ({placeholders})", *row
+            f"INSERT OR IGNORE INTO {table} ({', '.join(columns)}) VALUES ({placeholders})", *row
         )
     except sqlite3.IntegrityError:
         return 0  # The row is useless without its lost parent row.

@@ -72,7 +72,12 @@ class Database:
     """
 
     def __init__(
-        self, path: str, *, create: bool = False, max_statements: int = MAX_CACHED_STATEMENTS
+        self,
+        path: str,
+        *,
+        create: bool = False,
+        max_statements: int = MAX_CACHED_STATEMENTS,
+        last_migration: int | None = None,
     ) -> None:
         """Open the database and apply any pending migrations.
 
@@ -81,12 +86,14 @@ class Database:
             create: Whether to create the file if it does not exist.
             max_statements: The size of the prepared statement cache. Each takes about 7 KB, so a
                 process with 1,000 homes should lower it.
+            last_migration: The number of the last migration to apply to a file, or None for all.
 
         Raises:
             DamagedHomeError: The file is missing, empty or corrupt.
             HomeError: The file cannot be opened for another reason.
         """
         self.path = path
+        self._last_migration = last_migration
         self._version: int | None = None  # Cached by `get_data_version`.
         self._version_pinned = False
         self._commits = self._rollbacks = 0
@@ -395,7 +402,7 @@ class Database:
         if self.path == _MEMORY:
             _get_empty_template().backup(self._connection)
             return
-        for number, path in enumerate(scripts[version:], start=version + 1):
+        for number, path in enumerate(scripts[version : self._last_migration], start=version + 1):
             with self.transaction():
                 # Another process may have applied it during the wait for the lock.
                 if self._connection.execute("PRAGMA user_version").fetchone()[0] < number:

@@ -247,8 +247,8 @@ def test_salvaging_database_with_older_schema_keeps_rows_and_fills_new_columns(
         "ALTER TABLE item ADD COLUMN later INTEGER NOT NULL DEFAULT 7;\n"
     )
     monkeypatch.setattr(database, "_MIGRATIONS", str(steps))
-    with closing(Database(str(tmp_path / "new.db"), create=True)) as fresh:
-        assert repair._salvage_rows(path, fresh) >= 1
+    assert repair._salvage_rows(path, str(tmp_path / "new.db")) >= 1
+    with closing(Database(str(tmp_path / "new.db"))) as fresh:
         assert fresh.read("SELECT id, later, due_ms FROM item") == [("a", 7, None)]
     with closing(Database(path)) as migrated:  # An intact database is migrated instead.
         assert migrated.read("SELECT id, later, due_ms FROM item") == [("a", 7, None)]

@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import os
 import signal
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -157,3 +159,23 @@ def test_remote_task_fails_and_its_retry_waits_for_the_workers_upgrade(team: Tea
     team.core.upgrade()
     tick_machines(team.core)
     kay.wait_for_state(task_id, "done", team.core)
+
+
+@pytest.mark.parametrize("stated_version", [None, 1])
+def test_repair_keeps_the_tasks_of_a_home_that_is_too_damaged_to_upgrade(
+    team: Team, stated_version: int | None
+) -> None:
+    kay = team.kay
+    task_id = kay.query("do hello --method echo --on core")["id"]
+    garbled_id = kay.query("do garbled --method echo --on core")["id"]
+    with closing(sqlite3.connect(kay.get_peer_dir("kay") / "home.db")) as connection, connection:
+        connection.execute("UPDATE task SET options = '{' WHERE id = ?", (garbled_id,))
+        if stated_version:
+            connection.execute(f"PRAGMA user_version = {stated_version}")
+    kay.upgrade()
+    kay.execute("tasks", code=1)
+    kay.execute("repair")
+    [task] = kay.query("tasks --all")
+    assert task["id"] == task_id
+    if not stated_version:
+        assert task["state"] == "failed", "the migration ends remote tasks"
