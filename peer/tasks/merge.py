@@ -31,6 +31,7 @@ from peer.tasks.artifacts import unpack_queue
 from peer.tasks.checks import CheckBlockedError, CheckResult, run_checks
 from peer.tasks.commands import stage_command, submit_command
 from peer.tasks.dispatch import sync_tasks
+from peer.tasks.environment import is_called_by_agent
 from peer.tasks.git_rules import read_rules
 from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.mirror import StagingRepository, open_staging_repository
@@ -281,8 +282,9 @@ def _check_reviewed(
 
 
 def _build_review_error(problem: str) -> MergeError:
+    step = "ask your user to review" if is_called_by_agent() else "review"
     return MergeError(
-        f"{problem}, so nothing was merged; review the changes with `peer task diff`, then merge"
+        f"{problem}, so nothing was merged; {step} the changes with `peer task diff`, then merge"
     )
 
 

@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
+from peer.tasks.environment import is_called_by_agent
 from peer.tasks.permissions import list_involved_peers
 
 _STATE_KEY = "user-reviews"
@@ -34,13 +35,15 @@ def list_shown_commits(task: Task) -> list[str]:
 
 
 def record_diff(peer: Context, tasks: Sequence[Task], *, is_combined: bool) -> None:
-    """Record that the user was shown the change of some tasks.
+    """Record that the user was shown the change of some tasks. An agent's reading does not count.
 
     Args:
         peer: The local peer.
         tasks: The rows from which the diff was computed.
         is_combined: Whether the diff was that of all tasks that can be merged.
     """
+    if is_called_by_agent():
+        return
     shown = {task.id: commits for task in tasks if (commits := list_shown_commits(task))}
     with peer.home.transaction():
         reviews = _load_reviews(peer)

@@ -133,6 +133,24 @@ def test_commit_that_is_replaced_after_the_diff_needs_another_diff(
     assert scout.merge().merged == (task.id,)
 
 
+def test_neither_a_file_list_nor_an_agents_diff_replaces_the_users_review(
+    scout: Coordinator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """MORN-4."""
+    [task] = scout.take_tasks()
+    scout.report(task, scout.commit("touch harmless"))
+    scout.show()
+    scout.report(task, scout.commit(ADD_BACKDOOR))
+    scout.shop.cli("task", "diff", "--stat", "--as", scout.shop.peer.name)
+    scout.refuse_merge()
+    with monkeypatch.context() as patch:
+        patch.setenv("PEER_AGENT", scout.shop.peer.name)
+        assert "+backdoor" in scout.show()
+    scout.refuse_merge()
+    scout.shop.cli("task", "diff", "--as", scout.shop.peer.name)
+    assert scout.merge().merged == (task.id,)
+
+
 def test_same_change_in_a_rebuilt_commit_needs_no_second_diff(scout: Coordinator) -> None:
     """MORN-4."""
     cancelled, task = scout.take_tasks(2)

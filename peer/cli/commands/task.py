@@ -78,7 +78,7 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
     Changed tests and build files are named at the end. Control characters appear as codes such as
     <1b>, so the output is for reading, not for `git apply`.
     """
-    diff = _open_synced_peer(invocation).task_diff(id.lower())
+    diff = _open_synced_peer(invocation).task_diff(id.lower(), is_review=not stat)
     document = diff.to_json()
     for file in document["files"] if stat else ():
         del file["patch"]
