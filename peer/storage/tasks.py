@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import json
-from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple
 
 from peer.storage.task_options import TaskOptions
@@ -18,6 +17,7 @@ HELD: Final = "held"  # The state of a session whose worker waits for a steward'
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
 BLOCKED_PREFIX = "blocked: "  # Starts the reason of a task whose checks cannot run.
+_NO_CODE = TaskCode()
 
 
 class Task(NamedTuple):
@@ -98,7 +98,9 @@ class Task(NamedTuple):
     @property
     def code(self) -> TaskCode:
         """The task's merge queue and commits."""
-        return _decode_code(self.code_json)
+        if self.code_json == "{}":
+            return _NO_CODE
+        return wire.trusted(TaskCode, canonical.decode(self.code_json.encode()))
 
     @property
     def pending_commands(self) -> list[dict[str, Any]]:
@@ -206,8 +208,3 @@ class Session(NamedTuple):
     reason: str
     state: Lifecycle | Literal["lease-expired", "held"]
     requested_model: str
-
-
-@lru_cache(maxsize=256)
-def _decode_code(code_json: str) -> TaskCode:
-    return wire.trusted(TaskCode, canonical.decode(code_json.encode()))
