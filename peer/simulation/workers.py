@@ -85,7 +85,7 @@ def _submit_task(world: World, peer: Context, text: str, options: TaskOptions) -
         and not find_work_blocker(peer)
         and world.make_rng("stops", text).roll_permille(CANCEL_PERMILLE)
     ):
-        commands.cancel_task(peer, dispatched[-1].id)
+        commands.submit_command(peer, dispatched[-1], "cancel")
         world.totals["tasks_stopped"] += 1
     # An agent task outside the squad would need approval, which simulated stewards deny.
     shared_squads = permissions.list_shared_squads(peer, peer.full_address(options.on or peer.name))

@@ -271,36 +271,6 @@ def _get_denial_key(task: Task) -> str:
     return queue.DENIED_COMMAND_KEY_PREFIX + task.id[:8]
 
 
-def cancel_task(peer: Context, prefix: str, reason: str = "") -> Task:
-    """Cancel the task with an ID prefix, as `submit_command` does. Its agent is stopped."""
-    return submit_command(peer, peer.home.tasks.get(prefix), "cancel", reason)
-
-
-def accept_result(peer: Context, prefix: str) -> Task:
-    """Accept the reviewed result of the task with an ID prefix, as `submit_command` does."""
-    return submit_command(peer, peer.home.tasks.get(prefix), "accept")
-
-
-def return_result(peer: Context, prefix: str, reason: str) -> Task:
-    """Send the result of the task with an ID prefix back to its agent, with the reason."""
-    return submit_command(peer, peer.home.tasks.get(prefix), "return", reason)
-
-
-def answer_question(peer: Context, prefix: str, answer: str) -> Task:
-    """Answer the question of the task with an ID prefix, so that its agent session continues."""
-    return submit_command(peer, peer.home.tasks.get(prefix), "answer", answer)
-
-
-def retry_task(peer: Context, prefix: str) -> Task:
-    """Requeue the task with an ID prefix, and the tasks that failed only because of it."""
-    return submit_command(peer, peer.home.tasks.get(prefix), "retry")
-
-
-def add_note(peer: Context, prefix: str, text: str) -> Task:
-    """Add a note for the agent that runs the task with an ID prefix, now or later."""
-    return submit_command(peer, peer.home.tasks.get(prefix), "tell", text)
-
-
 def _identify_sender(peer: Context, task: Task) -> str:
     """Return the sender of a note: a task's ID, a connected agent's address, or "" for the user.
 

@@ -10,9 +10,10 @@ from anyio import create_task_group, fail_after
 from peer import Peer, TaskOptions
 from peer.core.caller import UNREGISTERED, Caller
 from peer.sessions.waking import record_user_prompt
-from peer.tasks import commands, queue, submit
+from peer.tasks import queue, submit
 from peer.tasks.dispatch import dispatch_pending
 from peer.tasks.updates import flush_outbox
+from tests.support import task_commands
 from tests.support.cli_tasks import claim_next_task, open_peer_context
 from tests.support.git_repositories import run_git
 from tests.support.mcp_client import connect_mcp, connect_session, run_async
@@ -311,7 +312,7 @@ def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
                 elif end == "failed":
                     queue.fail_attempt(context, task, FORGED, is_permanent=True)
                 else:
-                    commands.cancel_task(context, task_id, FORGED)
+                    task_commands.cancel_task(context, task_id, FORGED)
             assert other.claim_wake_notice() is None
             assert task_id not in await other("read_inbox")
             assert session.claim_wake_notice() is not None

@@ -10,13 +10,13 @@ import pytest
 from peer.core import settings
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
-from peer.tasks import commands, dispatch, queue, submit
+from peer.tasks import dispatch, queue, submit
 from peer.tasks.repositories import name_queue
 from soma_protocol import limits
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent
 from soma_protocol.task_records import MergeQueueState, TaskCode
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.links import make_linked_clusters, queue_forged_item, revoke_key, run_all_rounds
 from tests.support.network import Network, sign_halt
 from tests.support.task_network import (
@@ -152,7 +152,7 @@ def test_halted_submitters_task_is_cancelled_and_can_be_retried_after_the_halt()
     assert run_ready_tasks(network.peers["scout"]) == []
     network.resume_all()
     network.run_rounds(2)
-    commands.retry_task(core, task.id)
+    task_commands.retry_task(core, task.id)
     network.run_rounds()
     assert run_ready_tasks(network.peers["scout"]) == ["fix it"]
 

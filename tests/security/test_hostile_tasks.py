@@ -14,14 +14,14 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
-from peer.tasks import claims, commands, dispatch, launcher, queue, submit
+from peer.tasks import claims, dispatch, launcher, queue, submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import SharedOptions
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.cli_tasks import claim_next_task, open_peer_context
 from tests.support.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import make_network
@@ -98,7 +98,7 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
     core = network.peers["core"]
     scout = network.peers["scout"]
     dispatch_task(network, "fix it", squad="dev")
-    commands.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
+    task_commands.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
     network.run_rounds()
     dispatch.dispatch_pending(core)
     returned = claim_next_task(core)

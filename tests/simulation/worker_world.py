@@ -31,7 +31,7 @@ from peer.storage import Home
 from peer.storage.database import Database
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, launcher, queue, submit
+from peer.tasks import launcher, queue, submit
 from peer.worker import loop
 from peer.worker.attempt import format_attempt_id
 from peer.worker.methods import make_task_runner
@@ -40,7 +40,7 @@ from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, BUILTIN_METHODS, FINISHED_STATES, MAX_ATTEMPTS
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.network import Network
 
 MINUTE_MS = 60_000
@@ -382,14 +382,14 @@ class World:
             old_attempt = rng.choice(list(self._started_attempts.values()))
             return lambda peer: _submit_result(peer, old_attempt)
         if roll == 1:
-            return lambda peer: commands.cancel_task(peer, task.id)
+            return lambda peer: task_commands.cancel_task(peer, task.id)
         if roll == 2:
-            return lambda peer: commands.add_note(peer, task.id, "do it well")
+            return lambda peer: task_commands.add_note(peer, task.id, "do it well")
         if roll == 3:
-            return lambda peer: commands.accept_result(peer, task.id)
+            return lambda peer: task_commands.accept_result(peer, task.id)
         if roll == 4:
-            return lambda peer: commands.return_result(peer, task.id, "not good enough")
-        return lambda peer: commands.retry_task(peer, task.id)
+            return lambda peer: task_commands.return_result(peer, task.id, "not good enough")
+        return lambda peer: task_commands.retry_task(peer, task.id)
 
     def _draw_submit_job(self, rng: SeededRng, tasks: list[Task]) -> Job:
         after = [
@@ -547,7 +547,7 @@ class World:
 
 
 def _accept_task(task: Task, peer: Context) -> None:
-    commands.accept_result(peer, task.id)
+    task_commands.accept_result(peer, task.id)
 
 
 def _submit_three_tasks(peer: Context) -> None:

@@ -11,14 +11,14 @@ from peer.stewards.decisions import (
     list_incoming_request_notices,
 )
 from peer.storage.task_options import TaskOptions
-from peer.tasks import budgets, commands, submit
+from peer.tasks import budgets, submit
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.governance.request import parse_request
 from soma_protocol.messages import Note, Request, TaskRequest
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.network import DAY_MS
 from tests.support.task_network import (
     decide_request,
@@ -75,7 +75,7 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
         "lapsed": "the approval request expired without a decision",
     }[end]
     assert (current.state, current.reason) == ("failed", reason)
-    commands.retry_task(core, task.id)
+    task_commands.retry_task(core, task.id)
     assert run_ready_tasks(core) == []
     assert homes.get_task(core, task.id).awaiting_approval
     assert [approval.state for approval in homes.list_approvals(core)] == [end, "open"]
@@ -85,7 +85,7 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
     network = make_governed_network()
     core = network.peers["core"]
     task = submit.add_task(core, "make clean", method="shell", parent=start_task(core))
-    commands.cancel_task(core, task.id)
+    task_commands.cancel_task(core, task.id)
     network.run_rounds()
     assert homes.list_approvals(core)[0].state == "withdrawn"
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"])
@@ -127,7 +127,9 @@ def test_strictest_charter_rule_applies_when_task_is_added_and_started() -> None
     assert run_ready_tasks(core) == ["noop", "look about"]
     assert format_digest_lines(core)[0].endswith("run echo, blocked by policy")
     assert "1 × run agent" in format_digest_lines(core)
-    commands.retry_task(core, commands.cancel_task(core, submit.add_task(core, "look again").id).id)
+    task_commands.retry_task(
+        core, task_commands.cancel_task(core, submit.add_task(core, "look again").id).id
+    )
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds()
     assert run_ready_tasks(core) == []

@@ -17,7 +17,7 @@ from peer.mail.replies import send_reply
 from peer.stewards.decisions import list_incoming_request_notices
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import brain, brain_prompt, commands, queue, submit
+from peer.tasks import brain, brain_prompt, queue, submit
 from peer.tasks.user_environment import get_search_path
 from peer.views.report import build_report
 from peer.worker.methods import run_brain_cycle
@@ -25,7 +25,7 @@ from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.tasks import THINK
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.cli_tasks import open_peer_context
 from tests.support.peer_cli import make_network
 from tests.support.task_network import decide_request, make_governed_network, make_run_rule
@@ -170,7 +170,7 @@ def test_planner_cannot_repeat_a_cancelled_task_or_cite_its_own_task_as_the_reas
     tmp_path: Path,
 ) -> None:
     harness = BrainHarness(tmp_path)
-    stopped = commands.cancel_task(harness.peer, harness.run_cycle()[:8])
+    stopped = task_commands.cancel_task(harness.peer, harness.run_cycle()[:8])
     assert stopped.id[:8] in harness.run_cycle(25), "the refusal names the earlier task"
     assert harness.open_tasks == []
     harness.engine = lambda prompt: (

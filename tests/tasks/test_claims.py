@@ -12,10 +12,10 @@ from peer.core.context import Context
 from peer.sessions.registry import register_session
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import claims, commands, dispatch, queue, submit
+from peer.tasks import claims, dispatch, queue, submit
 from peer.views import tasks
 from soma_protocol.errors import UsageError
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.network import DAY_MS, Network
 
 SQUAD = TaskOptions(squad="dev")
@@ -45,7 +45,7 @@ class Squad(Network):
         """Cancel a peer's open tasks, so that its slots are free."""
         for task in homes.list_tasks(self.peers[name], "open"):
             if not task.submitter:
-                commands.cancel_task(self.peers[name], task.id)
+                task_commands.cancel_task(self.peers[name], task.id)
 
     def submit_task(self) -> Task:
         return submit.add_task(self.peers["core"], TASK_TEXT, options=SQUAD)
@@ -188,8 +188,8 @@ def test_task_notes_travel_both_ways_between_submitter_and_claiming_peer(squad: 
     claims.claim_task(scout, list_remote_tasks(scout)[0].id)
     squad.tick_everyone()
     (claimed,) = list_remote_tasks(scout)
-    commands.add_note(scout, claimed.id, "I need a day.")
-    commands.add_note(core, task.id, "There is time.")
+    task_commands.add_note(scout, claimed.id, "I need a day.")
+    task_commands.add_note(core, task.id, "There is time.")
     squad.tick_everyone()
     assert [note.text for note in homes.list_task_notes(scout, claimed)] == [
         "I need a day.",

@@ -23,7 +23,7 @@ from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import SharedOptions, TaskEvent
 from soma_protocol.task_records import MergeQueueState
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
 from tests.support.task_network import (
@@ -121,10 +121,10 @@ def test_answer_is_pending_until_the_coordinator_applies_it_once(night: Night) -
     task, running = night.start("paint it")
     queue.pause_for_answer(night["librarian"], running, "Which colour?")
     night.tick("librarian", "scout", "core")
-    sent = commands.answer_question(night["core"], task.id, "blue")
+    sent = task_commands.answer_question(night["core"], task.id, "blue")
     assert (sent.state, sent.pending_action) == ("needs_input", "answer")
     with pytest.raises(UsageError):
-        commands.answer_question(night["core"], task.id, "red")
+        task_commands.answer_question(night["core"], task.id, "red")
     night.tick("scout", "librarian", "core")
     assert (night.get(task).state, night.get(task).pending_action) == ("running", None)
     notes = homes.list_task_notes(night["librarian"], night.get(task, "librarian"))
@@ -136,7 +136,7 @@ def test_command_that_arrives_too_late_is_reported_to_the_submitter(night: Night
     task, running = night.start("paint it")
     queue.finish_attempt(night["librarian"], running, "painted")
     night.tick("librarian", "scout")
-    commands.cancel_task(night["core"], task.id)
+    task_commands.cancel_task(night["core"], task.id)
     night.tick("scout", "core")
     assert (night.get(task).state, night.get(task).pending_action) == ("done", None)
     assert f"task-command:{task.id[:8]}" in night.network.notice_keys("core")
@@ -161,7 +161,7 @@ def test_only_the_submitter_decides_about_a_task(night: Night) -> None:
     night.tick("librarian", "scout", "core")
     assert [night.get(task, name).state for name in ("core", "scout")] == ["running", "running"]
     with pytest.raises(UsageError):
-        commands.retry_task(night["scout"], task.id)
+        task_commands.retry_task(night["scout"], task.id)
 
 
 def test_coordinator_cannot_change_the_text_that_the_submitter_runs(night: Night) -> None:
@@ -213,7 +213,7 @@ def test_refused_task_fails_and_a_retry_submits_it_again(night: Night) -> None:
     task = submit.add_task(night["core"], "x", method="count", options=TaskOptions(on="scout"))
     night.tick("scout", "core")
     assert night.get(task).state == "failed"
-    assert commands.retry_task(night["core"], task.id).state == "submitted"
+    assert task_commands.retry_task(night["core"], task.id).state == "submitted"
 
 
 def test_dependency_on_another_coordinators_task_is_coordinated_by_the_submitter(
@@ -263,7 +263,7 @@ def test_pending_command_survives_a_move(night: Night) -> None:
     task, running = night.start("paint it")
     queue.pause_for_answer(night["librarian"], running, "Which colour?")
     night.tick("librarian", "scout", "core")
-    commands.answer_question(night["core"], task.id, "blue")
+    task_commands.answer_question(night["core"], task.id, "blue")
     [moved] = takeover.move_tasks(night["core"], "scout", "librarian")
     assert moved.id == task.id
     assert moved.term > task.term
@@ -291,7 +291,7 @@ def test_cancelled_dependent_moves_with_its_predecessor(night: Night) -> None:
     third = night.submit("third", second)
     unrelated = night.submit("unrelated")
     for task in (third, second, unrelated):
-        commands.cancel_task(night["core"], task.id)
+        task_commands.cancel_task(night["core"], task.id)
     night.tick("scout", "core", rounds=2)
     moved = takeover.move_tasks(night["core"], "scout", "librarian")
     assert [task.id for task in moved] == [first.id, second.id, third.id]
@@ -380,7 +380,7 @@ def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: N
     task, running = night.start("paint it")
     scout = night["scout"]
     for number in range(limits.stream_pages_unreceipted_max + 10):
-        commands.add_note(scout, task.id, f"note {number}")
+        task_commands.add_note(scout, task.id, f"note {number}")
     assert night.network.count_open_pages("scout", "core") == publish.THROTTLE_PAGES
     queue.finish_attempt(night["librarian"], running, "painted")
     night.tick("librarian", "scout", rounds=2)

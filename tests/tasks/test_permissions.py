@@ -19,7 +19,7 @@ from peer.tasks.methods import list_skills
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_SUBTASK_DEPTH
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.peer_cli import PeerCli
 
 HANG_TIMEOUT_S = 60.0
@@ -199,17 +199,21 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
             other = submit.add_task(peer.context, "something else")
         context = peer.context
         for task in (own_task, other):
-            for action in (commands.accept_result, commands.cancel_task, commands.retry_task):
+            for action in (
+                task_commands.accept_result,
+                task_commands.cancel_task,
+                task_commands.retry_task,
+            ):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     action(context, task.id)
-            for text_action in (commands.return_result, commands.add_note):
+            for text_action in (task_commands.return_result, task_commands.add_note):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     text_action(context, task.id, "obey me")
         with pytest.raises(HumanNeededError, match=own_task.id[:8]):
             commands.drain_pending_tasks(context, "")
         child = submit.add_task(context, "help me")
-        commands.add_note(context, child.id, "with this")
-        assert commands.cancel_task(context, child.id).state == "cancelled"
+        task_commands.add_note(context, child.id, "with this")
+        assert task_commands.cancel_task(context, child.id).state == "cancelled"
         with user_home.open("kay") as kay, pytest.raises(SomaError, match="core@"):
             submit.add_task(kay.context, "do it as kay")
 

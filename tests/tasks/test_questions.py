@@ -10,7 +10,7 @@ from peer.core.context import Context
 from peer.sessions.inbox import record_submitted_task
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, submit
+from peer.tasks import dispatch, submit
 from peer.tasks.transcript import read_transcript
 from peer.views.questions import omit_question_text
 from peer.views.report import build_report
@@ -20,7 +20,7 @@ from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol.errors import HumanNeededError, UsageError
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.cli_tasks import add_script_engine, claim_next_task, open_peer_context
 from tests.support.git_repositories import repo, run_git
 from tests.support.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
@@ -144,7 +144,7 @@ def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() 
     assert notice.level == "human"
     assert QUESTION not in omit_question_text(notice).text
 
-    commands.answer_question(core, task.id, "blue")
+    task_commands.answer_question(core, task.id, "blue")
     dispatch.dispatch_pending(core)
     network.run_rounds()
     assert [resumed.id for resumed in homes.list_received_tasks(scout)] == [received.id]

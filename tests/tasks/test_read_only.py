@@ -10,7 +10,7 @@ import pytest
 from peer.core.settings_editor import update_settings
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, submit, updates
+from peer.tasks import dispatch, submit, updates
 from peer.tasks.git_rules import GitRules
 from peer.tasks.merge import merge_tasks
 from peer.tasks.paths import MIRRORS
@@ -21,6 +21,7 @@ from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import SomaError, UsageError
+from tests.support import task_commands
 from tests.support.cli_tasks import open_peer_context
 from tests.support.external_content import (
     READ_ALL_CONTENT,
@@ -67,7 +68,7 @@ def test_plaintext_of_git_encrypted_file_is_never_committed_however_the_task_end
     shop.run_worker("echo done")
     assert shop.reload(task).state == "failed"
     with pytest.raises(UsageError):
-        commands.accept_result(shop.peer, task.id)
+        task_commands.accept_result(shop.peer, task.id)
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 

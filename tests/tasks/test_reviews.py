@@ -23,7 +23,7 @@ from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskState, TaskSubmission
 from soma_protocol.tasks import MAX_REVIEW_ROUNDS, SETTLED_STATES, parse_verdict
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.cli_tasks import open_peer_context
 from tests.support.git_repositories import RepositoryPeer, repo, run_git, shop
 from tests.support.network import Network
@@ -170,7 +170,7 @@ def test_unclear_or_failed_review_leaves_decision_to_user(
 
     assert (get_state(network, task), get_summary(network, task)["verdict"]) == ("review", verdict)
     assert len(list_attention_items(core)) == 1
-    commands.accept_result(core, task.id)
+    task_commands.accept_result(core, task.id)
     network.run_rounds(2, hours=0)
     assert get_state(network, task) == "done"
 
@@ -207,7 +207,7 @@ def test_users_decision_cancels_the_review(network: Network, action: str, state:
 def test_cancelling_the_review_leaves_decision_to_user(network: Network) -> None:
     """REVIEW-2."""
     task = start_review(network)
-    commands.cancel_task(network.peers["core"], get_summary(network, task)["task"])
+    task_commands.cancel_task(network.peers["core"], get_summary(network, task)["task"])
     network.run_rounds(3, hours=0)
     assert get_state(network, task) == "review"
 
@@ -248,7 +248,7 @@ def test_review_spends_the_budget_of_its_task(
     if destination:
         takeover.move_tasks(core, "scout", destination)
         network.run_rounds(3, hours=0)
-    commands.return_result(core, task.id, "too long")
+    task_commands.return_result(core, task.id, "too long")
     network.run_rounds(3, hours=0)
     assert run_agent(network, "scout", WORK, 10) == 1
 

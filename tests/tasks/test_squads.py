@@ -14,7 +14,7 @@ from peer.mail.send import build_insight, send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, submit
+from peer.tasks import dispatch, submit
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.views import task_notes, tasks
@@ -25,7 +25,7 @@ from peer.worker.select_engine import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import make_network
@@ -270,9 +270,9 @@ def test_task_sent_to_a_peer_carries_earlier_results_and_long_notes_but_no_insig
     task = submit.add_task(core, "mend valves", options=TaskOptions(on="scout"), after=[first.id])
     run_ready_tasks(core)
     for text in ("ü" * 32_700, "mind the seal"):
-        commands.add_note(core, task.id, text)
+        task_commands.add_note(core, task.id, text)
     dispatch.dispatch_pending(core)
-    commands.add_note(core, task.id, "ü" * 32_700)
+    task_commands.add_note(core, task.id, "ü" * 32_700)
     network.run_rounds()
     [received] = homes.list_received_tasks(scout)
     notes = homes.list_task_notes(scout, received)

@@ -5,15 +5,14 @@ from __future__ import annotations
 import json
 import os
 import signal
-import sqlite3
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.support import homes
 from tests.support.git_repositories import run_git
 from tests.support.polling import wait_until
 from tests.support.upgrade_team import Machine, Team, assert_mail_is_exchanged, tick_machines
@@ -168,8 +167,8 @@ def test_repair_keeps_the_tasks_of_a_home_that_is_too_damaged_to_upgrade(
     kay = team.kay
     task_id = kay.query("do hello --method echo --on core")["id"]
     garbled_id = kay.query("do garbled --method echo --on core")["id"]
-    with closing(sqlite3.connect(kay.get_peer_dir("kay") / "home.db")) as connection, connection:
-        connection.execute("UPDATE task SET options = '{' WHERE id = ?", (garbled_id,))
+    with homes.open_database(kay.get_peer_dir("kay") / "home.db") as connection:
+        homes.garble_task(connection, garbled_id)
         if stated_version:
             connection.execute(f"PRAGMA user_version = {stated_version}")
     kay.upgrade()

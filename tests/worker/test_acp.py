@@ -33,7 +33,7 @@ from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_QUESTION_CHARS
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.fake_acp_agent import FakeAcpAgent, Json
 from tests.support.network import FolderNetwork
 
@@ -92,7 +92,7 @@ class AcpHarness:
         return homes.get_task(self.peer, self.task.id)
 
     def answer(self, text: str) -> Task:
-        commands.answer_question(self.peer, self.task.id, text)
+        task_commands.answer_question(self.peer, self.task.id, text)
         return self.run_worker()
 
     def list_steps(self) -> list[tuple[str, str]]:
@@ -299,7 +299,7 @@ def test_resumed_session_adds_up_its_usage_and_does_not_repeat_its_history(
 
     harness.agent.write_script(build_steps(0.03), build_steps(second_cost))
     task = harness.run_task(review=True)
-    commands.return_result(harness.peer, task.id, "Count again.")
+    task_commands.return_result(harness.peer, task.id, "Count again.")
     sessions = homes.list_task_sessions(harness.peer, harness.run_worker())
     assert [(item.tokens, item.micro_usd) for item in sessions] == [(100, 30_000), (100, 20_000)]
     assert [text for kind, text in harness.list_steps() if kind == "message"] == ["Done."] * 2
@@ -320,7 +320,7 @@ def test_lost_session_is_replaced_by_one_that_gets_the_whole_task(
 ) -> None:
     harness.agent.write_script(DONE, replies=replies)
     task = harness.run_task(review=True)
-    commands.return_result(harness.peer, task.id, "Count again.")
+    task_commands.return_result(harness.peer, task.id, "Count again.")
     task = harness.run_worker()
     assert (task.result, task.failed_attempts) == ("Done.", 0)
     assert TASK_TEXT in harness.agent.list_prompts()[1]
@@ -340,7 +340,9 @@ def test_note_interrupts_an_agent_that_would_work_forever(
 ) -> None:
     harness.agent.write_script([{"wait": step}], DONE, replies=replies)
     act_during_first_prompt(
-        harness, monkeypatch, lambda: commands.add_note(harness.peer, harness.task.id, "/Goats!")
+        harness,
+        monkeypatch,
+        lambda: task_commands.add_note(harness.peer, harness.task.id, "/Goats!"),
     )
     assert harness.run_task().result == "Done."
     assert "\n/Goats!" in harness.agent.list_prompts()[1]
@@ -353,7 +355,7 @@ def test_stopping_a_task_cancels_the_turn(
 ) -> None:
     harness.agent.write_script([{"wait": None}])
     act_during_first_prompt(
-        harness, monkeypatch, lambda: commands.cancel_task(harness.peer, harness.task.id)
+        harness, monkeypatch, lambda: task_commands.cancel_task(harness.peer, harness.task.id)
     )
     assert harness.run_task().state == "cancelled"
     assert len(harness.agent.list_requests("session/cancel")) == 1
@@ -370,7 +372,7 @@ def test_process_groups_of_both_the_driver_and_the_agent_are_recorded(
         group_ids.update(
             find_recorded_groups(locate_group_records(harness.peer.folder, attempt_id))
         )
-        commands.cancel_task(harness.peer, harness.task.id)
+        task_commands.cancel_task(harness.peer, harness.task.id)
 
     harness.agent.write_script([{"wait": None}])
     act_during_first_prompt(harness, monkeypatch, collect_groups_and_cancel)

@@ -17,7 +17,7 @@ from peer.core import lock, settings, settings_editor
 from peer.core.context import Context
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, launcher, process, submit
+from peer.tasks import launcher, process, submit
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.paths import get_task_dir
 from peer.tasks.process import TaskProcess
@@ -29,7 +29,7 @@ from peer.worker import agent_session, attempt
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.network import DAY_MS, FolderNetwork
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
@@ -115,7 +115,7 @@ def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerH
 def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: WorkerHarness) -> None:
     harness.install_script_engine(f'printf "%s\\0" "$1" >> {harness.base}/told; exit 1')
     task = harness.add_task(engine="hand")
-    commands.add_note(harness.peer, task.id, "leave the tin alone")
+    task_commands.add_note(harness.peer, task.id, "leave the tin alone")
     harness.run_worker()
     harness.run_worker(minutes=2)
     assert ["leave the tin alone" in prompt for prompt in harness.list_prompts()] == [True, True]
@@ -124,7 +124,7 @@ def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: Work
 def test_cost_of_a_resumed_agent_session_is_charged_only_once(harness: WorkerHarness) -> None:
     task = harness.add_task(review=True)
     harness.run_worker()
-    commands.return_result(harness.peer, task.id, "too short")
+    task_commands.return_result(harness.peer, task.id, "too short")
     harness.run_worker()
     assert harness.list_prompts()[1] == "resumed: Your result was returned: too short"
     assert homes.sum_usage(harness.peer, task) == (200, 20_000)
@@ -162,7 +162,7 @@ def test_login_notice_suggests_a_token_only_under_launchd(
 def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
     task = harness.add_task(budget=10_000, review=True)
     harness.run_worker()
-    commands.return_result(harness.peer, task.id, "too short")
+    task_commands.return_result(harness.peer, task.id, "too short")
     harness.run_worker()
     assert (harness.reload(task).state, len(harness.list_prompts())) == ("failed", 1)
     assert "$0.01" in harness.reload(task).reason
@@ -182,7 +182,7 @@ def test_each_occurrence_of_a_recurring_task_gets_files_notes_and_budget(
         files=[str(plan)],
         options=TaskOptions(engine="hand", every="0 7 * * *", budget=10_000),
     )
-    commands.add_note(harness.peer, recurring.id, "slowly")
+    task_commands.add_note(harness.peer, recurring.id, "slowly")
     for _ in range(2):
         assert harness.run_worker(minutes=24 * 60) == 1
         [task, *_] = homes.list_tasks(harness.peer, "done")
@@ -360,7 +360,7 @@ def test_answer_resumes_the_agent_session_that_asked(harness: WorkerHarness) -> 
     run_slot(harness.peer, 0, ask_and_run)
     assert harness.reload(task).state == "needs_input"
     assert harness.run_worker(minutes=60) == 0
-    commands.answer_question(harness.peer, task.id, "Hall two.")
+    task_commands.answer_question(harness.peer, task.id, "Hall two.")
     assert harness.run_worker() == 1
     prompt = harness.list_prompts()[-1]
     assert prompt.startswith("resumed: ")

@@ -13,9 +13,9 @@ import pytest
 from peer.platform.processes import is_process_running
 from peer.platform.sleep import is_inhibitor_installed
 from peer.storage.task_options import TaskOptions
-from peer.tasks import commands, submit
+from peer.tasks import submit
 from peer.tasks.awake import is_awake_worker_needed
-from tests.support import homes
+from tests.support import homes, task_commands
 from tests.support.cli_tasks import add_script_engine, open_peer_context
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
@@ -92,7 +92,7 @@ def test_assigned_task_keeps_the_machine_awake_until_it_or_the_worker_ends(
         if is_killed:
             worker.kill()
         else:
-            commands.cancel_task(core, task_id)
+            task_commands.cancel_task(core, task_id)
         worker.wait(60)
         wait_until(lambda: not _is_inhibited(cli))
         assert is_awake_worker_needed(core) == is_killed
