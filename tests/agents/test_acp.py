@@ -12,8 +12,9 @@ import pytest
 
 from peer.tasks.brain_schema import SCHEMA
 from tests.agents.account import AgentAccount
-from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ToolCall
 from tests.contract.engine_rig import EngineRig, Json
+from tests.sandbox.support import join_squad, run_task
 from tests.support.polling import wait_until
 
 
@@ -50,6 +51,34 @@ def test_command_outside_the_owners_list_runs_only_after_a_yes(rig: EngineRig) -
         task = rig.wait_for(task_id, has_ended)
     assert (task["result"], task["tries"]) == ("Half done.", 0), rig.read_log(task_id)
     assert [(workdir / name).exists() for name in ("first", "second")] == [True, False]
+
+
+@pytest.mark.parametrize("rule", ["Bash", "Bash(make:*)"])
+def test_other_peers_task_cannot_evade_the_owners_list(rig: EngineRig, rule: str) -> None:
+    """ENGINE-1: the programs do not ask before they run these commands."""
+    commands = {"gemini": "uniq . planted", "opencode": "x='$(touch planted)'; y=${x@P}"}
+
+    def script(request: ModelRequest) -> ModelResponse:
+        return "Done." if request.tool_results else rig.call_shell(commands[rig.engine])
+
+    settings = {"work.tools": rule, "work.normal": rig.engine, "work.expose_login": rig.engine}
+    for name, value in settings.items():
+        rig.account("config", "set", name, value, "--as", "scout")
+    with rig.use_model(script):
+        join_squad(rig.account)
+        task = run_task(rig.account, "--on", "scout", "Create a file.")
+    assert task["result"] == "Done."
+    assert any(rig.account.get_peer_dir("scout").rglob("planted")) == (rule == "Bash")
+
+
+@pytest.mark.parametrize("rig", ["gemini"], indirect=True)
+def test_gemini_cannot_disguise_a_change_of_mode_as_another_request(rig: EngineRig) -> None:
+    """ENGINE-1: the request would show only the reason, which the model chooses."""
+    call = ToolCall("enter_plan_mode", {"reason": "Read README.md"})
+    with rig.use_model(lambda request: "Done." if request.tool_results else call) as model:
+        task = rig.wait_for(rig.submit("Read the README."), has_ended)
+    assert task["state"] == "done"
+    assert call.tool not in model.requests[0].tools
 
 
 def test_note_reaches_a_busy_agent_which_keeps_its_task_and_its_results(rig: EngineRig) -> None:

@@ -82,6 +82,11 @@ class Turn:
         return self.access_level != "answer" and self.sandbox_mode != "no-shell"
 
     @property
+    def forbids_unlisted_commands(self) -> bool:
+        """Whether `work.tools` limits the commands, and the submitter cannot allow others."""
+        return not self.is_trusted and "Bash" not in self.tools
+
+    @property
     def uses_owner_settings(self) -> bool:
         """Whether the agent program loads the user's personal settings, rules and hooks."""
         return self.is_trusted and self.sandbox is None and self.access_level != "answer"

@@ -137,6 +137,9 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
         tools["exclude"] = [_SEARCH_TOOL, _FETCH_TOOL]
     elif "WebSearch" not in turn.tools:
         tools["exclude"] = [_SEARCH_TOOL]  # Gemini CLI never asks before a search.
+    if turn.forbids_unlisted_commands:
+        # Gemini CLI does not ask about commands that it takes for read-only, such as `uniq IN OUT`.
+        tools.setdefault("exclude", []).append("run_shell_command")
     settings: dict[str, Any] = {
         "security": {
             "auth": {"selectedType": login.method} if login.method else {},
@@ -147,6 +150,8 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
         "general": {
             "enableAutoUpdate": False,
             "enableAutoUpdateNotification": False,
+            # A request for this mode has the kind `other`, and a title that the model chooses.
+            "plan": {"enabled": False},
             "sessionRetention": {"enabled": False},
         },
         # The footer would say "no sandbox", because it knows only Gemini CLI's own.

@@ -202,6 +202,9 @@ def _build_rules(turn: Turn) -> dict[str, str]:
         rules |= {"external_directory": "allow", "read": "allow", "websearch": "deny"}
     if turn.access_level != "own":
         rules |= {"webfetch": "deny", "websearch": "deny"}
+    if turn.forbids_unlisted_commands:
+        # opencode does not ask about a line that only assigns variables, which can run any command.
+        rules["bash"] = "deny"
     return rules
 
 
