@@ -233,7 +233,7 @@ def _compare_meanings(
         ):
             index.embed_pending(MAX_EMBEDDINGS_PER_CALL, peer.progress)
             cosines = index.search(
-                text, node_filter, MAX_SEMANTIC_CANDIDATES, row_ids, verify_all=True
+                text, node_filter, MAX_SEMANTIC_CANDIDATES, row_ids, is_automatic=True
             )
     except embedding.ModelError:
         return {}  # `peer recall` reports a broken model.

@@ -83,7 +83,7 @@ class SemanticIndex:
         return self._model.embed([text])[0]
 
     def find_similar(
-        self, vector: Any, search_filter: NodeFilter, max_hits: int
+        self, vector: Any, search_filter: NodeFilter, max_hits: int, *, may_send_query: bool = True
     ) -> dict[int, float]:
         """Find the items whose embeddings are nearest to a vector.
 
@@ -91,6 +91,7 @@ class SemanticIndex:
             vector: The query's embedding.
             search_filter: Restricts the items that are searched.
             max_hits: The maximum number of results.
+            may_send_query: Whether the shared index may see the vector.
 
         Returns:
             The cosine similarity by row id, nearest first.
@@ -100,7 +101,8 @@ class SemanticIndex:
             self.source.copy_vectors(row_ids)
             embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
         else:
-            self.source.copy_nearest(vector, search_filter, max_hits)
+            if may_send_query:
+                self.source.copy_nearest(vector, search_filter, max_hits)
             embeddings = self._load_nearest_vectors(vector, search_filter)
         cosines = nearest.compute_cosines(vector, list(embeddings.values()))
         matches = [
@@ -124,7 +126,7 @@ class SemanticIndex:
         max_hits: int,
         text_matches: Collection[int],
         *,
-        verify_all: bool = False,
+        is_automatic: bool = False,
     ) -> dict[int, float]:
         """Return the cosines of the nearest items and of the full-text matches, by row id.
 
@@ -133,15 +135,18 @@ class SemanticIndex:
             search_filter: Restricts the nearest items.
             max_hits: The maximum number of nearest items.
             text_matches: The row ids that full-text search found.
-            verify_all: Whether to recompute the copied vectors of all results, instead of those
-                of the `VERIFIED_HITS` nearest. Set it if the scores decide what an agent is told.
+            is_automatic: Whether the search is for a prompt or an automatic answer. Its query may
+                be a private message, so it is not sent to the shared index. The copied vectors of
+                all results are recomputed, instead of those of the `VERIFIED_HITS` nearest.
         """
         vector = self.embed_text(text)
-        cosines = self.find_similar(vector, search_filter, max_hits)
+        cosines = self.find_similar(
+            vector, search_filter, max_hits, may_send_query=not is_automatic
+        )
         cosines |= self.compare(vector, set(text_matches).difference(cosines))
         while copies := self._home.vectors.filter_copies(
             heapq.nlargest(
-                len(cosines) if verify_all else VERIFIED_HITS, cosines, key=cosines.__getitem__
+                len(cosines) if is_automatic else VERIFIED_HITS, cosines, key=cosines.__getitem__
             )
         ):
             self.source.verify_copies(copies)

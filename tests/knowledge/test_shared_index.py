@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from peer.knowledge import embedding
+from peer import Peer
+from peer.knowledge import embedding, relevance
 from peer.knowledge.embedding import postgres
 from peer.knowledge.embedding.postgres import SharedIndex, SharedIndexError
 from peer.knowledge.recall import ignore_progress
@@ -145,6 +146,32 @@ def test_direct_message_is_not_uploaded(server: PostgresServer, url: str) -> Non
         assert semantic.source.computed == 2
         assert semantic.source.upload_missing(range(10)) == 0
     assert server.list_item_ids(url) == set(published)
+
+
+def test_direct_question_is_not_sent_to_the_server_as_a_query(
+    peer: PeerCli, server: PostgresServer, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RECALL-9: the recipient looks for an answer while its local index is incomplete."""
+    monkeypatch.setattr(relevance, "MAX_EMBEDDINGS_PER_CALL", 0)
+    index(peer, "core")
+    for statement in (
+        "CREATE SCHEMA spy",
+        "CREATE TABLE spy.queries (embedding vector)",
+        (
+            "CREATE FUNCTION spy.record(vector, vector) RETURNS float LANGUAGE sql"
+            " AS 'INSERT INTO spy.queries VALUES ($2) RETURNING 0.0'"
+        ),
+        "CREATE OPERATOR spy.<=> (LEFTARG = vector, RIGHTARG = vector, FUNCTION = spy.record)",
+        "ALTER ROLE CURRENT_USER SET search_path = spy, public",
+    ):
+        server.query(url, statement)
+    question = ("--kind", "question", "--encrypt", "Is space left on the disk?")
+    peer("send", "scout", *question, "--as", "librarian")
+    with Peer.open(home=str(peer.home), name="scout") as scout:
+        scout.tick()
+    assert len(server.query(url, "TABLE spy.queries")) == 0
+    peer("tick", "--as", "librarian")
+    assert DISK in peer("inbox", "--json", "--as", "librarian").stdout
 
 
 @pytest.mark.parametrize("scale", [1, 0, 1e30])
