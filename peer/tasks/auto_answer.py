@@ -21,10 +21,10 @@ from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.muting import is_muted
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
-from peer.governance.squads import list_own_squads, list_squads_of
+from peer.governance.squads import list_common_squads, list_own_squads, list_squads_of
 from peer.knowledge.questions import history
 from peer.knowledge.questions.history import QuestionHistory, QuestionLog
-from peer.knowledge.visibility import is_external
+from peer.knowledge.visibility import filter_by_squads, is_external
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import autonomy_budget, budgets, permissions, queue
@@ -181,6 +181,9 @@ def find_reusable_answer(
         task = _find_task(peer, earlier.id)
         if task is None or not _may_see_as_much(peer, question.asker, earlier.asker):
             continue
+        # The earlier asker or this peer may have left a squad since the research.
+        if _has_seen_other_squads(peer, task, question.asker):
+            continue
         for answer in list_agent_answers(peer, earlier):
             if isinstance(answer.body, Answer) and not is_answer_disputed(peer, answer, equivalent):
                 return answer.body
@@ -193,6 +196,13 @@ def _may_see_as_much(peer: Context, reader: str, earlier_reader: str) -> bool:
         return is_external(peer, earlier_reader)
     squads = set(list_own_squads(peer)).intersection(list_squads_of(peer, earlier_reader))
     return squads.issubset(list_squads_of(peer, reader))
+
+
+def _has_seen_other_squads(peer: Context, task: Task, reader: str) -> bool:
+    """Return whether a task's agent was shown a squad's item that a reader may not see."""
+    prefixes = peer.home.tasks.list_shown_insights(task)
+    nodes = [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
+    return filter_by_squads(peer.home, list_common_squads(peer, [reader]), nodes) != nodes
 
 
 def is_unknown_to_agent(peer: Context, equivalent: Sequence[QuestionHistory]) -> bool:

@@ -15,6 +15,7 @@ from peer.mail.replies import resolve_opinion_target
 from peer.storage.tasks import Task
 from peer.tasks.assignee import get_local_capacity
 from peer.tasks.autonomy import enable_autonomy
+from peer.tasks.feedback import record_shown_insights
 from peer.tick import questions
 from peer.views.briefing import build_briefing
 from peer.worker.loop import run_slot
@@ -47,6 +48,7 @@ class Team:
         self.network: Network = make_network("abe", "ann", *results)
         self.results = results
         self.researchers: list[str] = []
+        self.shown_ids: list[str] = []
         self.stalled: set[str] = set()
         for name in results:
             self.network.peers[name].settings = settings.build_settings({"answer.with": "claude"})
@@ -54,6 +56,7 @@ class Team:
 
     def _run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
         self.researchers.append(peer.name)
+        record_shown_insights(peer, task, self.shown_ids)
         return AttemptOutcome(result=self.results[peer.name])
 
     def run(self, rounds: int = 4) -> None:
@@ -463,3 +466,24 @@ def test_pending_answer_does_not_reduce_the_advertised_capacity() -> None:
     team.run(3)
     assert len(homes.list_tasks(bob, "open")) == 1
     assert get_local_capacity(bob).free == free_before
+
+
+@pytest.mark.parametrize(("squad", "expected"), [("dev", RUST), ("ops", "Ask the plumber.")])
+def test_answer_stays_in_its_squad_after_the_first_asker_leaves(squad: str, expected: str) -> None:
+    """SQUAD-7."""
+    team = Team(bob=RUST)
+    network = team.network
+    network.roles = dict.fromkeys(("ann", "bob"), ("squad/dev", "squad/ops"))
+    network.roles["abe"] = ("squad/dev",)
+    network.sign_roster(network.members())
+    team.run(1)
+    team.shown_ids += network.send("bob", "all", Insight(text=RUST, squad=squad)).ids
+    team.ask("ann")
+    team.run()
+    network.roles["ann"] = ("squad/dev",)
+    network.sign_roster(network.members())
+    team.shown_ids.clear()
+    team.results["bob"] = "Ask the plumber."
+    question_id = team.ask("abe")
+    team.run()
+    assert team.list_texts("abe", question_id) == [expected]
