@@ -50,7 +50,10 @@ def format_insights(
     introductions = [introduction for introduction, _ in entries]
     fixed_text = "\n".join([_HEADING, *introductions, closing])
     quotations = _shorten_evenly(
-        [_quote_insight(insight, repository) for _, insight in entries],
+        [
+            quote_insight_text(insight.text, insight.repository, repository)
+            for _, insight in entries
+        ],
         MAX_TOKENS * _BYTES_PER_TOKEN - len(fixed_text.encode()) - len(entries),
     )
     blocks = map("\n".join, zip(introductions, quotations, strict=True))
@@ -115,12 +118,12 @@ def _describe_origin(insight: RelevantInsight) -> str:
     return f"{origin} via {insight.via[0].partition('@')[0]}" if insight.via else origin
 
 
-def _quote_insight(insight: RelevantInsight, repository: str | None) -> str:
+def quote_insight_text(text: str, repository: str | None, agent_repository: str | None) -> str:
     """Quote an insight. Its repository is part of the quotation, because its author chose it."""
-    if insight.repository is None or insight.repository == repository:
-        return quote_untrusted(insight.text.strip())
-    name = one_line(insight.repository, _MAX_REPOSITORY_CHARS)
-    return quote_untrusted(f"[repository {name}] {insight.text.strip()}")
+    if repository is None or repository == agent_repository:
+        return quote_untrusted(text.strip())
+    name = one_line(repository, _MAX_REPOSITORY_CHARS)
+    return quote_untrusted(f"[repository {name}] {text.strip()}")
 
 
 def _shorten_evenly(texts: Sequence[str], max_bytes: int) -> list[str]:

@@ -463,6 +463,12 @@ def test_newcomer_gets_mentor_without_topics_and_its_agents_get_the_digest() -> 
     assert list_starter_quotes(late) == []
 
 
+def test_starter_digest_tells_the_brain_the_repository_of_an_insight() -> None:
+    """INJECT-1."""
+    late = make_newcomer_with_plain_insights().peers["late"]
+    assert "[repository example.org/pumps] pumps leak" in build_planning_prompt(late, "")
+
+
 def test_starter_digest_omits_an_insight_that_the_newcomer_does_not_trust() -> None:
     """MENTOR-8."""
     network = make_newcomer_with_plain_insights()

@@ -9,11 +9,12 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.core.context import Context
-from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.governance.muting import filter_unmuted
 from peer.governance.squads import list_own_squads
 from peer.knowledge import models
 from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.injection import quote_insight_text
 from peer.knowledge.relevance import Scope
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
@@ -92,5 +93,7 @@ def describe_starter_digest(peer: Context) -> str:
         lines.append(f"It recommends these insights. {UNTRUSTED_NOTICE}")
     for node in digest.insights:
         lines.append(f"Insight {node.id[:8]} from {peer.short_name(node.author)}:")
-        lines.append(quote_untrusted(models.summarize_item(node)))
+        body = node.item.body
+        assert isinstance(body, Insight)
+        lines.append(quote_insight_text(models.summarize_item(node), body.repository, None))
     return "\n".join(lines)
