@@ -64,12 +64,13 @@ _PROGRAM_SETTING = re.compile(r"(filter|lfs\.extension)\.")
 _HOOK_SETTING = re.compile(r"(hook\..*)\.")  # Since git 2.54, settings can define hooks.
 _CHUNK_BYTES = 1 << 16
 _KILL_SECONDS = 5
-_FAILURE_STATUSES = (1, 128)  # On Windows, a killed process has a positive status too.
+# Git's own exit statuses for a failure. On Windows, the sign of a status does not reveal a kill.
+_FAILURE_STATUSES = (1, 128)
 _ERROR_LINE = re.compile(r"^(?:fatal|error): (.*)", re.MULTILINE)
 
 
 class GitError(SomaError):
-    """Git ran and reported a failure."""
+    """Git ran and failed."""
 
 
 class GitCrashError(GitError):
@@ -168,7 +169,8 @@ class Git:
         if not 0 <= process.returncode <= max_status:
             messages = process.stderr.decode(errors="replace")
             reason = _describe_failure(messages, process.returncode)
-            if process.returncode not in _FAILURE_STATUSES and not _ERROR_LINE.search(messages):
+            is_reported = process.returncode in _FAILURE_STATUSES or _ERROR_LINE.search(messages)
+            if process.returncode < 0 or not is_reported:
                 raise GitCrashError(f"git {arguments[0]} ended unexpectedly: {reason}")
             raise GitError(f"git {arguments[0]}: {reason}")
         return process.stdout

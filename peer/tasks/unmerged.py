@@ -17,7 +17,7 @@ from peer.core.context import Context
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.tasks import Task
 from peer.tasks.artifacts import unpack_queue, unpack_received
-from peer.tasks.git import GitError
+from peer.tasks.git import GitCrashError, GitError
 from peer.tasks.merge_trees import merge_trees
 from peer.tasks.mirror import Mirror
 from peer.tasks.repositories import open_mirror
@@ -214,6 +214,8 @@ def read_commit(mirror: Mirror, task: Task, commit: str) -> TaskCommit:
     short_id = task.id[:8]
     try:
         parents = mirror.git.run("rev-list", "--no-walk", "--parents", commit, "--").split()[1:]
+    except GitCrashError:
+        raise
     except GitError as error:
         raise SomaError(
             f"the commits of task {short_id} have not arrived yet; run `peer tick` and try again"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from peer.platform.deletion import is_real_directory
@@ -243,15 +244,15 @@ class UserRepository:
 
 
 def count_uncommitted_files(path: str, *, excluded_file: str = "") -> int:
-    """Count the files, except one, that are untracked or differ from the last commit."""
+    """Count the untracked and modified files, other than `excluded_file`."""
     git = Git.with_user_config(path)
     # Looking inside a submodule would run the filters that it configures.
-    status = git.query("status", "--porcelain", "-z", "--no-renames", "--ignore-submodules=dirty")
-    names = [entry[3:] for entry in split_paths(status)]
-    if not (names and excluded_file):
-        return len(names)
-    top = Path(git.run("rev-parse", "--show-toplevel")).resolve()
-    return len({top / name for name in names} - {Path(excluded_file).resolve()})
+    arguments = ["status", "--porcelain", "--no-renames", "--ignore-submodules=dirty"]
+    if excluded_file and (top := git.query("rev-parse", "--show-toplevel")):
+        with suppress(ValueError):  # The file is outside the repository.
+            name = Path(excluded_file).resolve().relative_to(Path(top).resolve()).as_posix()
+            arguments += ["--", ":/", f":(top,literal,exclude){name}"]
+    return len(git.query(*arguments).splitlines())
 
 
 def _find_obstacle(top: str, path: str) -> PurePosixPath | None:

@@ -179,10 +179,10 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
 
 
 def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
-    """Return a warning if another peer has yet to show that it can work in a repository, or ""."""
+    """Return a warning if a repository task has not been accepted by its coordinator yet, or ""."""
     if not any(task.state == "submitted" and task.options.repo for task in tasks):
         return ""
-    return "the start is not confirmed yet; see `peer tasks`, or use --wait-start next time"
+    return "not accepted by the coordinator yet; see `peer tasks`, or use --wait-start next time"
 
 
 def _is_in_this_home(peer: Context, name: str) -> bool:

@@ -80,12 +80,15 @@ def test_remote_task_in_a_repository_suggests_waiting_for_its_start(peer: PeerCl
     assert "--wait-start" not in peer("do", "--on", "scout", "noop").stderr
 
 
-def test_plan_file_does_not_count_as_an_uncommitted_change(peer: PeerCli) -> None:
+@pytest.mark.parametrize("path", ["plan.toml", "plans/night.toml"])
+def test_plan_file_does_not_count_as_an_uncommitted_change(peer: PeerCli, path: str) -> None:
     halt_workers(peer)
-    (peer.base / "plan.toml").write_text(PLAN)
-    assert "uncommitted" not in peer("do", "--plan", "plan.toml").stderr
-    (peer.base / "draft.txt").touch()
-    assert "uncommitted" in peer("do", "--plan", "plan.toml", "--key", "again").stderr
+    plan = peer.base / path
+    plan.parent.mkdir(exist_ok=True)
+    plan.write_text(PLAN)
+    assert "uncommitted" not in peer("do", "--plan", path).stderr
+    plan.with_name("draft.txt").touch()
+    assert "uncommitted" in peer("do", "--plan", path, "--key", "again").stderr
 
 
 def test_submission_says_whether_this_machine_has_to_stay_awake(peer: PeerCli) -> None:

@@ -122,7 +122,11 @@ def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
 
 
 @pytest.mark.posix
-@pytest.mark.parametrize("script", ["kill -9 $PPID", "exit 15"], ids=["signal", "windows status"])
+@pytest.mark.parametrize(
+    "script",
+    ["kill -9 $PPID", "echo error: earlier >&2; kill -9 $PPID", "exit 15"],
+    ids=["signal", "signal after an error", "windows status"],
+)
 def test_killed_git_is_not_mistaken_for_an_empty_answer(shop: RepositoryPeer, script: str) -> None:
     git = Git.isolated(str(shop.repo))
     assert git.resolve_commit("refs/heads/missing") == ""
