@@ -57,7 +57,7 @@ from peer.tasks.user_review import ReviewedCommits, find_missing_review, load_re
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.records import record, replace
-from soma_protocol.task_records import MergeQueueState
+from soma_protocol.task_records import MergeQueueState, RepositoryConfig
 
 _MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.
 _BRANCH_LOCK = "user-branch.lock"
@@ -72,9 +72,17 @@ class MergeError(SomaError):
 
     Attributes:
         check_output: The untrusted output of the check that failed, or "".
+        can_rebase: Whether `peer task rebase` is a way forward.
+        can_skip_recheck: Whether the reports of other coordinators could replace the checks.
     """
 
     check_output = ""
+    can_rebase = False
+    can_skip_recheck = False
+
+
+class MergeBlockedError(MergeError, CheckBlockedError):
+    """The tasks cannot be merged, because a necessary check cannot run on this machine."""
 
 
 @record
@@ -242,18 +250,63 @@ def _replay_tasks(
     try:
         commits = branch.replay_commits(originals)
     except ReplayConflictError as error:
-        raise MergeError(_describe_conflict(branch, error.task, error.paths, len(group))) from error
+        conflict = MergeError(_describe_conflict(branch, error.task, error.paths, len(group)))
+        conflict.can_rebase = True
+        raise conflict from error
     if not commits:
         return _Replay(branch, commits)
     branch.repository.require_identity()  # The checks can take minutes.
     _check_reviewed(branch, commits[-1].commit, originals, reviewed)
     _check_paths(peer, branch, commits)
-    if recheck:
-        checked_here = [step for step in originals if not step.task.coordinator]
-        with suppress(CheckBlockedError):
-            _check_results(peer, branch, commits, checked_here, log)
-            return _Replay(branch, commits)
-    return _Replay(branch, commits, _check_results(peer, branch, commits, originals, log))
+    try:
+        if recheck:
+            checked_here = [step for step in originals if not step.task.coordinator]
+            with suppress(CheckBlockedError):
+                _check_results(peer, branch, commits, checked_here, log)
+                return _Replay(branch, commits)
+        return _Replay(branch, commits, _check_results(peer, branch, commits, originals, log))
+    except (MergeError, CheckBlockedError) as error:
+        if not any(step.task.coordinator for step in originals):
+            raise
+        raise _suggest_remote_checks(peer, branch, commits, originals, error) from error
+
+
+def _suggest_remote_checks(
+    peer: Context,
+    branch: UserBranch,
+    commits: Sequence[TaskCommit],
+    originals: Sequence[TaskCommit],
+    cause: MergeError | CheckBlockedError,
+) -> MergeError:
+    """Extend a check's error with the way to rely on another coordinator's checks instead."""
+    config = read_repository_config(branch.repository.git, branch.head)
+    required = {step.task.options.check: step.commit for step in commits if step.task.options.check}
+    if config.check:
+        required[""] = commits[-1].commit
+    passes = _collect_passes(peer, branch, config, originals)
+    is_reported = all(
+        (branch.mirror.git.resolve_tree(commit), task_check) in passes
+        for task_check, commit in required.items()
+    )
+    if is_reported:
+        advice = (
+            "The coordinator reports that the same files passed; if the checks cannot pass on this "
+            "machine, merge again with `--no-recheck`"
+        )
+    else:
+        advice = (
+            "No coordinator has checked exactly this result; if this machine cannot, run `peer "
+            "task rebase`, and merge all of a coordinator's tasks once they are done"
+        )
+    if isinstance(cause, MergeError):
+        error = MergeError(f"{cause}. {advice}")
+        error.check_output = cause.check_output
+        error.can_rebase = cause.can_rebase
+    else:
+        error = MergeBlockedError(f"nothing was merged: {cause}. {advice}")
+    error.can_rebase |= not is_reported
+    error.can_skip_recheck = is_reported
+    return error
 
 
 def _check_reviewed(
@@ -360,14 +413,7 @@ def _check_results(
     config = read_repository_config(branch.repository.git, branch.head)
     queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
     included = list({step.task.id: step.task for step in commits}.values())
-    passes: dict[tuple[str, str], str] = {}  # The coordinator, by tree and task's check.
-    for task, _, commit in checked:
-        state = peer.home.merge_queues.get(task.code.queue).state
-        # A replica has the user's latest commands, which its coordinator may not have run.
-        former = read_repository_config(git, state.root) if task.coordinator else state.config
-        if (former.setup, former.check) == (config.setup, config.check):
-            tree = git.resolve_tree(commit)
-            passes[tree, ""] = passes[tree, task.options.check] = task.coordinator
+    passes = _collect_passes(peer, branch, config, checked)
     coordinators = set[str | None]()
     results: dict[tuple[str, Task | None], CheckResult] = {}
 
@@ -394,24 +440,39 @@ def _check_results(
     return frozenset(filter(None, coordinators))
 
 
+def _collect_passes(
+    peer: Context, branch: UserBranch, config: RepositoryConfig, checked: Sequence[TaskCommit]
+) -> dict[tuple[str, str], str]:
+    """Return the coordinators at which commits passed `config`, by tree and task's check."""
+    git = branch.mirror.git
+    passes: dict[tuple[str, str], str] = {}
+    for task, _, commit in checked:
+        state = peer.home.merge_queues.get(task.code.queue).state
+        # A replica has the user's latest commands, which its coordinator may not have run.
+        former = read_repository_config(git, state.root) if task.coordinator else state.config
+        if (former.setup, former.check) == (config.setup, config.check):
+            tree = git.resolve_tree(commit)
+            passes[tree, ""] = passes[tree, task.options.check] = task.coordinator
+    return passes
+
+
 def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResult) -> MergeError:
     step = "setup" if result.is_setup else "check"
+    is_behind = branch.head != branch.queue.state.root
     if task is None:
         message = (
             f"the {step} fails on {branch.name} even without the tasks, so nothing was merged; "
             "commit a fix, then merge again or run `peer task rebase`"
         )
     else:
-        is_behind = branch.head != branch.queue.state.root
         remedy = "`peer task rebase`" if is_behind else f"`peer task return {task.id[:8]} REASON`"
         message = (
             f"the {step} fails with task {task.id[:8]} on top of {branch.name}, so nothing was "
             f"merged; to have its agent fix that, run {remedy}"
         )
-    if (task or branch.queue).coordinator:
-        message += ". If it cannot pass on this machine, use `peer task merge --no-recheck`"
     error = MergeError(message)
     error.check_output = result.output
+    error.can_rebase = task is None or is_behind
     return error
 
 

@@ -43,6 +43,8 @@ class MergeRun(NamedTuple):
         state: `running`, `merged` or `failed`.
         message: Its latest progress message, its outcome or its error.
         check_output: The untrusted output of the check that failed, or "".
+        can_rebase: Whether to offer a rebase.
+        can_skip_recheck: Whether to offer a merge that relies on the coordinators' checks.
     """
 
     selection: str
@@ -51,6 +53,8 @@ class MergeRun(NamedTuple):
     state: str = "running"
     message: str = "replaying the commits onto your branch"
     check_output: str = ""
+    can_rebase: bool = False
+    can_skip_recheck: bool = False
 
 
 def load_merge_run(peer: Peer) -> MergeRun | None:
@@ -125,6 +129,8 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
 def start_merge(peer: Peer, form: Form) -> FormResult:
     """Handle the form that merges the tasks in its field `selection`, like `peer task merge`.
 
+    The optional field `no_recheck` has the effect of `--no-recheck`.
+
     Raises:
         UsageError: A merge is running, or the tasks have changed since the page was loaded.
     """
@@ -137,13 +143,16 @@ def start_merge(peer: Peer, form: Form) -> FormResult:
         raise UsageError("the tasks have changed since the page was loaded; review them again")
     run = MergeRun(selection, _SERVER_ID, peer.context.clock.wall_ms())
     _store_merge_run(peer, run)
+    recheck = not form.get("no_recheck")
+    arguments = (peer.context.folder, peer.identity, run, recheck)
     # The server need not wait for it, because an interrupted merge is safe.
-    Thread(target=_run_merge, args=(peer.context.folder, peer.identity, run), daemon=True).start()
+    Thread(target=_run_merge, args=arguments, daemon=True).start()
     short_ids = " ".join(task_id[:8] for task_id in task_ids)
-    return FormResult("/merge", "The merge was started.", f"peer task merge {short_ids}")
+    option = "" if recheck else " --no-recheck"
+    return FormResult("/merge", "The merge was started.", f"peer task merge {short_ids}{option}")
 
 
-def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
+def _run_merge(folder: str, identity: Identity, run: MergeRun, recheck: bool) -> None:
     with Peer(folder, identity) as peer:
 
         def report_progress(message: str) -> None:
@@ -152,11 +161,19 @@ def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
         ended = run._replace(state="failed", message=_INTERRUPTED)
         try:
             reviewed = _decode_selection(run.selection)
-            outcome = peer.merge_tasks(list(reviewed), reviewed=reviewed, log=report_progress)
+            outcome = peer.merge_tasks(
+                list(reviewed), recheck=recheck, reviewed=reviewed, log=report_progress
+            )
             ended = run._replace(state="merged", message=_describe_outcome(outcome))
+        except MergeError as error:
+            ended = ended._replace(
+                message=str(error),
+                check_output=error.check_output,
+                can_rebase=error.can_rebase,
+                can_skip_recheck=error.can_skip_recheck,
+            )
         except (OSError, SomaError) as error:
-            output = error.check_output if isinstance(error, MergeError) else ""
-            ended = ended._replace(message=str(error), check_output=output)
+            ended = ended._replace(message=str(error))
         finally:
             _store_merge_run(peer, ended)
 

@@ -15,10 +15,12 @@ from peer.storage.tasks import Task
 from peer.tasks import artifacts, commands, merge
 from peer.web import merging
 from peer.worker.methods import reload_settings
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HumanNeededError, SomaError
 from tests.support import homes
 from tests.support.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.polling import wait_until
 from tests.support.transfers import bundle_commits, commit_in_clone, receive_attachments
+from tests.support.web_client import WebClient
 
 __all__ = ["shop"]
 
@@ -103,9 +105,37 @@ def test_machine_without_a_sandbox_relies_on_the_coordinator_only_for_the_same_f
     monkeypatch.setattr("peer.sandbox.probe.find_srt", lambda: None)
     reload_settings(scout.shop.peer)
     scout.shop.commit_files({"b": ""})
-    scout.refuse_merge()
+    with pytest.raises(merge.MergeError) as refusal:
+        scout.merge()
+    assert refusal.value.exit_code == HumanNeededError.exit_code
+    assert (refusal.value.can_rebase, refusal.value.can_skip_recheck) == (True, False)
     run_git(scout.shop.repo, "reset", "-q", "--hard", "HEAD^")
     assert scout.merge().checked_by == ("scout",)
+
+
+@pytest.mark.parametrize("has_same_files", [True, False])
+def test_dashboard_offers_to_rely_on_the_coordinator_only_for_the_same_files(
+    scout: Coordinator, has_same_files: bool
+) -> None:
+    """MORN-1."""
+    [task] = scout.take_tasks(check="missing-compiler")
+    scout.report(task, scout.commit("touch a"))
+    if not has_same_files:
+        scout.shop.commit_files({"b": ""})
+    web = WebClient(scout.shop.cli, "core").log_in()
+    _, selection = merging.select_mergeable_tasks(scout.user)
+
+    def submit_merge(**fields: str) -> str:
+        web.post("/merge", 303, selection=selection, **fields)
+        wait_until(lambda: 'data-state="running"' not in web.get("/merge"))
+        return web.get("/merge")
+
+    page = submit_merge(form="a")
+    assert 'data-state="failed"' in page
+    assert ('name="no_recheck"' in page) == has_same_files
+    assert ('action="/rebase"' in page) != has_same_files
+    submit_merge(form="b", no_recheck="on")
+    assert (scout.shop.repo / "a").exists() == has_same_files
 
 
 def test_coordinators_pass_does_not_count_for_a_check_merged_since(scout: Coordinator) -> None:
