@@ -16,21 +16,19 @@ from peer.core.text import truncate
 
 OpinionLine = tuple[str, str, float]  # (peer name, stance, weight from 0 to 1)
 # The CSS class, top and height of the stroke for each `Peer.liveness_history` symbol.
-_STROKES = {"|": ("s", 1, 13), ":": ("s", 8, 6), "x": ("s-bad", 11, 3), "-": ("s-soft", 6, 3)}
+_STROKES = {"|": ("s", 1, 13), ":": ("s", 8, 6), "x": ("s-bad", 11, 3), "-": ("s-edge", 6, 3)}
 # Other states use "-".
 STATE_SYMBOLS = {"alive": "|", "late": ":", "dead": "x", "suspect": "x", "revoked": "x"}
 _DOTS = {"|": "f", ":": "f-soft", "x": "f-bad", "-": "f-line"}
 
 
-def _render_svg(
-    width: float, height: float, label: str, parts: Iterable[str], css_class: str = ""
-) -> Markup:
+def _render_svg(width: float, height: float, label: str, parts: Iterable[str]) -> Markup:
     size = f'width="{width:g}" height="{height:g}" viewBox="0 0 {width:g} {height:g}"'
     accessibility = ' aria-hidden="true">'
     if label:
         escaped_label = escape(label)
         accessibility = f' role="img" aria-label="{escaped_label}"><title>{escaped_label}</title>'
-    return Markup(f'<svg class="{css_class}" {size}{accessibility}{"".join(parts)}</svg>')
+    return Markup(f"<svg {size}{accessibility}{''.join(parts)}</svg>")
 
 
 def _render_text(x: float, y: float, text: object, css_class: str = "") -> str:
@@ -56,7 +54,7 @@ def draw_identicon(key: str) -> Markup:
         bits ^= 0x7FFF
     cells = [(bit % 3, bit // 3) for bit in range(15) if bits >> bit & 1]
     data = "".join(f"M{x * 4} {y * 4}h4v4h-4z" for column, y in cells for x in {column, 4 - column})
-    return _render_svg(20, 20, "", [_render_path("f", data)], "mark")
+    return _render_svg(20, 20, "", [_render_path("f", data)])
 
 
 def draw_liveness_history(history: str, label: str) -> Markup:
@@ -74,7 +72,7 @@ def draw_liveness_history(history: str, label: str) -> Markup:
         ]
         if data:
             paths.append(_render_path(css_class, "".join(data), ' stroke-width="2"'))
-    return _render_svg(len(history) * 4, 14, label, paths, "beats")
+    return _render_svg(len(history) * 4, 14, label, paths)
 
 
 def draw_progress_bar(fraction: float, width: int, label: str) -> Markup:

@@ -327,7 +327,7 @@ def build_conversations_page(peer: Peer, request: PageRequest) -> Page:
 def build_thread_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one conversation, and mark its messages as read except direct questions."""
     values = _get_thread_values(peer, request.path["id"])
-    trace_id = request.query.get("how")
+    trace_id = request.query.get("trace")
     unread = [
         message for message in values["thread"] if not (message.read or is_direct_question(message))
     ]
@@ -351,6 +351,7 @@ def _get_thread_values(peer: Peer, message_id: str) -> Row:
     return {
         "selected": selected,
         "thread": thread[-MAX_THREAD_MESSAGES:],
+        "message_count": len(thread),
         "reply_to": reply_to,
         "participants": list(participants),
         "subject": filters.format_title(thread[0].text) or "Message",

@@ -101,7 +101,7 @@ class Browser:
         url = self.driver.current_url
         button = self.driver.find_element("xpath", f"//button[text()='{label}']")
         button.send_keys("\n")
-        self.wait_until(lambda: self.driver.current_url != url and self.read(".done"))
+        self.wait_until(lambda: self.driver.current_url != url and self.read(".form-result"))
 
     def check_layout(self, name: str) -> None:
         """Assert that the open page fits every viewport, and save screenshots if asked to."""
@@ -167,7 +167,7 @@ def list_page_paths(browser: Browser) -> list[str]:
     paths.append("/clusters")
     browser.visit("/knowledge")
     paths.append(
-        browser.find("#known .rows a").get_attribute("href").removeprefix(browser.base_url)
+        browser.find("#claims .rows a").get_attribute("href").removeprefix(browser.base_url)
     )
     browser.visit("/messages")
     paths.append(browser.find(".threads a").get_attribute("href").removeprefix(browser.base_url))
@@ -193,7 +193,7 @@ def test_live_update_shows_question_and_preserves_typed_reply(
         cli("tick", "--as", "kay")
         browser.wait_until(lambda: "Which drive may I empty?" in browser.text)
         assert "1 item needs your attention" in browser.driver.title
-        field = browser.find("#you input.answer")
+        field = browser.find("#attention input[name=text]")
         field.send_keys("the sec")
         core.send("kay", "And which one may I fill?", kind="question")
         cli("tick", "--as", "kay")
@@ -211,7 +211,7 @@ def test_dashboard_task_view_updates_live_until_the_task_is_done(
     browser.visit("/")
     browser.find("body").send_keys("/")  # This key focuses the task field.
     browser.driver.switch_to.active_element.send_keys("sleep 1 second")
-    browser.find("form.do button").click()
+    browser.find("form.main-form button").click()
     browser.wait_until(lambda: "peer do" in browser.text)
     browser.wait_until(lambda: "done, " in browser.read("#task"))
     assert browser.console_messages == []
@@ -295,7 +295,7 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
         browser.driver.switch_to.active_element.send_keys("Charge 12.")
         browser.check_layout("review-comment")
         browser.press("Request changes")
-        assert browser.read("#changes .acts") == ""  # The command has only been sent.
+        assert browser.read("#changes .actions") == ""  # The command has only been sent.
         browser.check_layout("review-sent")
 
         browser.visit(f"/tasks/{currency.id}")

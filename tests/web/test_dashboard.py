@@ -173,7 +173,7 @@ def test_hostile_text_is_escaped_on_every_dashboard_page(
     core.ask(text)
     tick_peer(cli)
     detail_paths = (
-        f"/messages/{mail}?how={mail}",
+        f"/messages/{mail}?trace={mail}",
         f"/messages?before={mail}",
         f"/knowledge/{claim}",
     )
@@ -307,7 +307,7 @@ def test_text_colours_meet_wcag_contrast_ratio(scheme: str) -> None:
         ("bad", "paper"),
         ("ink", "shade"),
         ("soft", "shade"),
-        ("on-you", "you"),
+        ("on-attention", "attention"),
     ):
         low, high = sorted((brightness(text), brightness(background)))
         assert (high + 0.05) / (low + 0.05) >= 4.5, (text, background)

@@ -44,7 +44,7 @@ document.addEventListener("visibilitychange", listen);
 addEventListener("pagehide", () => { stream?.close(); stream = null; });
 addEventListener("pageshow", listen);
 document.addEventListener("keydown", (event) => {
-  const field = document.querySelector(".do textarea, .do input:not([type=hidden])");
+  const field = document.querySelector(".main-form textarea, .main-form input:not([type=hidden])");
   if (event.key !== "/" || !field || event.target.closest("input, textarea, select")) return;
   field.focus();
   event.preventDefault();
@@ -71,7 +71,7 @@ document.addEventListener("click", (event) => {
 
 // Only "Request changes" sends the review form, so the other buttons would discard its text.
 document.addEventListener("submit", (event) => {
-  const feedback = document.getElementById("feedback");
+  const feedback = document.querySelector("form#feedback");
   if (!feedback || event.target === feedback) return;
   const hasText = [...feedback.elements].some((field) => field.type === "textarea" && field.value.trim());
   if (hasText && !confirm("Your comments have not been sent. Discard them?")) event.preventDefault();
