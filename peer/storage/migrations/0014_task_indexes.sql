@@ -5,3 +5,6 @@ CREATE INDEX task_over ON task (since) WHERE state = 'done' OR state = 'failed' 
 
 DROP INDEX task_needs_user;
 CREATE INDEX task_needs_user ON task (since) WHERE state = 'review' OR state = 'needs_input' OR state = 'failed';
+
+-- Every idle tick looks for tasks in these states.
+CREATE INDEX task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
