@@ -154,17 +154,7 @@ def test_direct_question_is_not_sent_to_the_server_as_a_query(
     """RECALL-9: the recipient looks for an answer while its local index is incomplete."""
     monkeypatch.setattr(relevance, "MAX_EMBEDDINGS_PER_CALL", 0)
     index(peer, "core")
-    for statement in (
-        "CREATE SCHEMA spy",
-        "CREATE TABLE spy.queries (embedding vector)",
-        (
-            "CREATE FUNCTION spy.record(vector, vector) RETURNS float LANGUAGE sql"
-            " AS 'INSERT INTO spy.queries VALUES ($2) RETURNING 0.0'"
-        ),
-        "CREATE OPERATOR spy.<=> (LEFTARG = vector, RIGHTARG = vector, FUNCTION = spy.record)",
-        "ALTER ROLE CURRENT_USER SET search_path = spy, public",
-    ):
-        server.query(url, statement)
+    server.record_queries(url)
     question = ("--kind", "question", "--encrypt", "Is space left on the disk?")
     peer("send", "scout", *question, "--as", "librarian")
     with Peer.open(home=str(peer.home), name="scout") as scout:

@@ -88,6 +88,20 @@ class PostgresServer:
             cursor = connection.execute(sql)
             return list(cursor) if cursor.description else []
 
+    def record_queries(self, url: str) -> None:
+        """Make a database store the vector of every search in the table `spy.queries`."""
+        for statement in (
+            "CREATE SCHEMA spy",
+            "CREATE TABLE spy.queries (embedding vector)",
+            (
+                "CREATE FUNCTION spy.record(vector, vector) RETURNS float LANGUAGE sql"
+                " AS 'INSERT INTO spy.queries VALUES ($2) RETURNING 0.0'"
+            ),
+            "CREATE OPERATOR spy.<=> (LEFTARG = vector, RIGHTARG = vector, FUNCTION = spy.record)",
+            "ALTER ROLE CURRENT_USER SET search_path = spy, public",
+        ):
+            self.query(url, statement)
+
     def list_item_ids(self, url: str) -> set[str]:
         tables = self.query(url, "SELECT tablename FROM pg_tables WHERE tableowner = user")
         return {row[0] for (name,) in tables for row in self.query(url, f"TABLE {name}")}
