@@ -20,12 +20,13 @@ mingw=x86_64-w64-mingw32
 
 # Wine downloads nothing and starts no debugger, and the user's Python settings stay outside. The C
 # runtime is Microsoft's, which comes with Python, because Wine's accepts dates that Windows rejects.
+# Address randomisation is off, because it can put the heap at 0x7ffe0000, which Wine needs to start.
 with_wine_environment() {
   env -u PYTHONPATH -u PYTHONHOME -u PYTHONUTF8 -u PYTHONIOENCODING -u PYTHONDONTWRITEBYTECODE \
     -u DISPLAY -u SHELL -u TMPDIR -u PYTEST_DEBUG_TEMPROOT \
     HOME="$lab" LC_ALL=C.UTF-8 WINEPREFIX="$lab/wine" WINEDEBUG=-all \
     WINEDLLOVERRIDES='mscoree,mshtml,winedbg.exe,winemenubuilder.exe=;ucrtbase=n,b' \
-    WINEPATH='C:\Python;C:\Python\Scripts;C:\Python\Library\bin;C:\Git\bin' "$@"
+    WINEPATH='C:\Python;C:\Python\Scripts;C:\Python\Library\bin;C:\Git\bin' setarch -R "$@"
 }
 
 # Wine's services would inherit the caller's pipes and hold them open, so they are started first.
