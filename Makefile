@@ -23,7 +23,7 @@ INPUTS  := $(CREATED) pyproject.toml constraints.txt
 LATEST      := build/latest
 EXTRA_TESTS := tests/knowledge/test_embedding.py tests/storage/test_vectors.py tests/contract \
                tests/simulation/test_plots.py tests/knowledge/test_recall.py \
-               tests/cli/test_recall.py tests/registry/test_nats.py tests/web/test_dashboard.py \
+               tests/cli/knowledge/test_recall.py tests/registry/test_nats.py tests/web/test_dashboard.py \
                tests/integrations/test_mcp_server.py tests/integrations/test_a2a.py \
                tests/integrations/test_notifications.py
 

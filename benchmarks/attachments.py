@@ -13,7 +13,7 @@ from pathlib import Path
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, temporary_network
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.mail.attachments import make_file_source
 from peer.mail.save_attachments import save_attachments
 from peer.mail.send import send_items

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from benchmarks.measure import Target, Trial, compare, measure, measure_median
 from benchmarks.network import find_tmpfs, temporary_network
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.refresh import read_shared_documents
 from soma_protocol import canonical
 from soma_protocol.canonical import decode_base64, sha256_hex

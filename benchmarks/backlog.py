@@ -14,7 +14,7 @@ import orjson
 from benchmarks.measure import format_seconds, measure, print_verdict
 from benchmarks.network import find_tmpfs, make_notes, temporary_network
 from peer.core.clock import SystemEntropy
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick
 from soma_protocol import canonical

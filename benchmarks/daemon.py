@@ -14,7 +14,7 @@ from statistics import median, quantiles
 
 from benchmarks.measure import format_seconds, print_verdict
 from benchmarks.network import KIBIBYTE, Network, make_notes, temporary_network
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.mail.send import send_items
 from peer.storage.paths import DATABASE_FILE, select_identity
 

@@ -22,11 +22,11 @@ from statistics import mean, median
 from typing import Any
 
 from benchmarks.measure import format_seconds, print_verdict
-from tests.support.git_servers import HttpsGitServer, Traffic
+from tests.support.agents.sessions import make_repository
 from tests.support.git_team import create_scheduled_team
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.sessions import make_repository
+from tests.support.servers.git_servers import HttpsGitServer, Traffic
 
 ROUNDS = 10
 NAMES = ("kay", "desktop", "laptop", "scout", "smith")  # By default, each ticks every 5 minutes.

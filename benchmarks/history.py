@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, deliver, find_tmpfs, make_notes, receive, temporary_network
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.tick.phases import run_tick
 
 ROUNDS = 60

@@ -8,7 +8,7 @@ from hashlib import sha256
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, temporary_network
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery.read_heartbeats import read_member_heartbeats
 from peer.governance import authorization as governance_authorization

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.shared_folder import open_share
 from peer.mail.send import send_items
 from peer.membership.join import join_network

@@ -18,7 +18,7 @@ from itertools import count
 from benchmarks import corpus
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, find_tmpfs, temporary_network
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.knowledge import embedding
 from peer.mail.send import send_items
 from peer.platform.processes import describe_process

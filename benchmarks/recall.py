@@ -27,7 +27,7 @@ from peer.knowledge.recall import (
 from peer.knowledge.semantic import SemanticIndex
 from peer.mail.send import send_items
 from peer.storage import Home, create_home, open_home
-from peer.storage.vectors import NodeVector
+from peer.storage.knowledge.vectors import NodeVector
 from peer.tick.phases import run_tick
 from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_item
 from soma_protocol.page import ALL

@@ -19,7 +19,7 @@ from benchmarks import questions
 from benchmarks.measure import print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from benchmarks.questions import Pair, TeamNote
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.knowledge import embedding
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.knowledge.relevance import Scope, find_relevant_insights

@@ -30,8 +30,8 @@ from peer.knowledge import embedding, ranking
 from peer.knowledge.recall import MIN_RANKED_CANDIDATES
 from peer.knowledge.semantic import SemanticIndex
 from peer.storage import Home, create_home
-from peer.storage.knowledge_index import NodeFilter
-from peer.storage.vectors import NodeVector
+from peer.storage.knowledge.index import NodeFilter
+from peer.storage.knowledge.vectors import NodeVector
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.words import split_query
 

@@ -19,17 +19,17 @@ from unittest.mock import patch
 
 from benchmarks.measure import compare, print_verdict
 from benchmarks.network import Network
-from peer.core.context import Context
-from peer.core.settings_editor import update_settings
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import Context
 from peer.platform.programs import require_program
 from peer.sandbox.probe import find_sandbox_problem, run_probe
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission import submit
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
-from tests.agents.account import CODEX
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
+from tests.agents.programs.account import CODEX
 
 ROUNDS = 7
 TARGETS = ("the sandbox adds at most 1 CPU second to a task",)

@@ -12,7 +12,7 @@ from peer.knowledge.recall import ignore_progress
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.page import ALL
 from tests.support.network import make_network
-from tests.support.postgres import is_postgres_installed, run_postgres
+from tests.support.servers.postgres import is_postgres_installed, run_postgres
 
 ROUNDS = 3
 NOTES = 300

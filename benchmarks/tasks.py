@@ -19,12 +19,14 @@ from benchmarks.measure import (
     print_verdict,
 )
 from benchmarks.network import find_tmpfs, temporary_network
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.stewards.signing import load_current_roster
 from peer.storage import open_home, statistics
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import dispatch, submit, updates
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle import updates
+from peer.tasks.submission import submit
 from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
@@ -136,7 +138,7 @@ def _run_until_done(coordinator: Context, peers: list[Context], ticks: list[int]
         for peer in peers:
             run_tick(peer)
             ticks[0] += 1
-            updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+            updates.flush_outbox(peer, assign.dispatch_pending(peer))
             run_slot(peer, 0, make_task_runner(0))
 
 

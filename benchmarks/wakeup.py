@@ -16,9 +16,9 @@ from statistics import median
 import psutil
 
 from benchmarks.measure import format_seconds, print_verdict
-from tests.agents.account import AgentAccount
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.terminal import Terminal, create_project
 from tests.agents.team import OpenAgent, open_agent, set_up_team, wait_for_sessions
-from tests.agents.terminal import Terminal, create_project
 
 ROUNDS = 15
 MAX_LATENCY_S = 2

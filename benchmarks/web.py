@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from benchmarks.history import network_with_history
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from peer.api.peer import Peer
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.web import events, pages
 from peer.web.models import PageBuilder, PageRequest
 

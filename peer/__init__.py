@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from peer.mail.send import Sent as Sent
     from peer.mail.trace import Event as Event
     from peer.mail.trace import Trace as Trace
-    from peer.storage.task_options import TaskOptions as TaskOptions
-    from peer.tasks.plan_file import Plan as Plan
-    from peer.tasks.plan_file import read_plan as read_plan
+    from peer.storage.tasks.options import TaskOptions as TaskOptions
+    from peer.tasks.submission.plan_file import Plan as Plan
+    from peer.tasks.submission.plan_file import read_plan as read_plan
     from peer.tick.routing import Handler as Handler
     from peer.tick.routing import HandlerView as HandlerView
     from peer.tick.routing import Received as Received
@@ -81,8 +81,8 @@ _MODULES = {
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),
     "peer.mail.trace": ("Event", "Trace"),
-    "peer.storage.task_options": ("TaskOptions",),
-    "peer.tasks.plan_file": ("Plan", "read_plan"),
+    "peer.storage.tasks.options": ("TaskOptions",),
+    "peer.tasks.submission.plan_file": ("Plan", "read_plan"),
     "peer.voting.proposals": ("ProposalStatus",),
     "peer.core.notice": ("Notice",),
     "peer.core.tick_report": ("TickReport",),

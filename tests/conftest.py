@@ -20,7 +20,7 @@ import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, settings
 
-from peer.core.settings import AGENT_MARKERS
+from peer.core.config.settings import AGENT_MARKERS
 from soma_protocol.cache import enable_cache
 
 PACKAGES = ("peer", "protocol", "registry")
@@ -135,7 +135,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # Otherwise a worker would outlive each test that leaves a task unfinished.
         patch.setenv("PEER_WORK_AWAKE", "no")
         # Peers that a test builds in memory have the default settings, whatever the environment.
-        patch.setattr("peer.tasks.awake.is_inhibitor_installed", lambda: False)
+        patch.setattr("peer.tasks.dispatch.awake.is_inhibitor_installed", lambda: False)
         patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         yield
 
@@ -146,7 +146,7 @@ def verification_cache(request: pytest.FixtureRequest) -> Iterator[None]:
 
     `tests/property/test_cache.py` shows that the cache changes no result.
     """
-    if request.path.parent.name in UNCACHED_SUITES:
+    if request.path.relative_to(Path(__file__).parent).parts[0] in UNCACHED_SUITES:
         yield
         return
     with enable_cache(4_000):

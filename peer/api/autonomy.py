@@ -31,14 +31,14 @@ class AutonomyApi(PeerBase):
             HumanNeededError: The caller is an agent.
             UsageError: The budget or the repository is invalid.
         """
-        from peer.tasks.autonomy import enable_autonomy
+        from peer.autonomy.switch import enable_autonomy
 
         enable_autonomy(self.context, budget, repo)
         return self.autonomy()
 
     def disable_autonomy(self) -> list[str]:
         """Turn autonomy off, stop its unfinished tasks, and return their ids."""
-        from peer.tasks.autonomy import disable_autonomy
+        from peer.autonomy.switch import disable_autonomy
 
         return [task.id for task in disable_autonomy(self.context)]
 

@@ -13,7 +13,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.core.context import Context, HealthCheck
+    from peer.core.local_peer import Context, HealthCheck
     from peer.storage import Home
     from peer.storage.paths import Identity
 
@@ -67,7 +67,7 @@ class PeerBase:
         Without this, sending such an item unencrypted raises `SecretError`. It has no effect if the
         caller is an agent.
         """
-        from peer.tasks.environment import is_called_by_agent
+        from peer.core.task_environment import is_called_by_agent
 
         original = self.caller
         self.caller = replace(original, allows_secrets=not is_called_by_agent())
@@ -102,7 +102,7 @@ class PeerBase:
         """The internal runtime context that ticks use. It is not public API and may change."""
         home = self.home
         if self._context is None:
-            from peer.core.context import open_peer
+            from peer.core.local_peer import open_peer
 
             self._context = open_peer(
                 self.folder,

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from peer.mail.message import Message
     from peer.mail.save_attachments import Saved
     from peer.mail.trace import Trace
-    from peer.storage.messages import StoredMessage
+    from peer.storage.mail.messages import StoredMessage
     from peer.voting.proposals import ProposalStatus
 
 

@@ -74,7 +74,7 @@ class KnowledgeApi(PeerBase):
             SomaError: `hybrid` is True and the `embed` extra is not installed.
         """
         from peer.core.clock import SystemClock
-        from peer.core.settings import load_settings
+        from peer.core.config.settings import load_settings
         from peer.core.validation import validate_topics
         from peer.governance.squads import load_own_squads
         from peer.knowledge.embedding.postgres import open_shared_index
@@ -191,7 +191,7 @@ class KnowledgeApi(PeerBase):
         from peer.core.validation import validate_topics
         from peer.knowledge.markdown.commands import import_path
         from peer.knowledge.scope import check_own_squad, resolve_repository
-        from peer.storage.imports import ImportOptions
+        from peer.storage.knowledge.imports import ImportOptions
         from peer.storage.paths import expand_user_path
 
         peer = self.context

@@ -11,8 +11,8 @@ from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.tasks.diff import TaskDiff
-    from peer.tasks.merge import MergeOutcome
+    from peer.tasks.merging.diff import TaskDiff
+    from peer.tasks.merging.merge import MergeOutcome
     from peer.views.models import Task
 
 
@@ -31,7 +31,7 @@ class MergingApi(TasksApi):
         Raises:
             NotFoundError: The task is unknown, has no repository or has not started.
         """
-        from peer.tasks import diff, merge
+        from peer.tasks.merging import diff, merge
 
         if id:
             return diff.read_task_diff(self.context, self.home.tasks.get(id), is_review=is_review)
@@ -64,7 +64,7 @@ class MergingApi(TasksApi):
                 its review. Nothing was merged.
             UsageError: A task is not done, or its repository is unusable.
         """
-        from peer.tasks.merge import merge_tasks
+        from peer.tasks.merging.merge import merge_tasks
 
         outcome = merge_tasks(
             self.context,
@@ -89,14 +89,14 @@ class MergingApi(TasksApi):
         Raises:
             UsageError: The branch is not checked out, or its repository is unusable.
         """
-        from peer.tasks.merge import rebase_queues
+        from peer.tasks.merging.merge import rebase_queues
 
         return self._start_worker_for_all(rebase_queues(self.context, id))
 
     def refresh_merges(self) -> None:
         """Notice tasks that were merged by hand, and update the `peer/` branches. This runs git."""
         if self.home.merge_queues.list_all():
-            from peer.tasks.merge import refresh_queues
+            from peer.tasks.merging.merge import refresh_queues
 
             refresh_queues(self.context)
 
@@ -109,7 +109,7 @@ class MergingApi(TasksApi):
         queue = self.home.merge_queues.find(self.home.tasks.get(task.id).code.queue)
         if queue is None or not task.is_own or not (task.is_unmerged or task.state == "review"):
             return task
-        from peer.tasks.unmerged import UserBranch
+        from peer.tasks.merging.unmerged import UserBranch
 
         self.refresh_merges()
         task = self.task(task.id)

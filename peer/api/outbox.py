@@ -378,10 +378,10 @@ class OutboxApi(PeerBase):
         return send_items(self.context, ["all"], [body])
 
     def _send_opinion(self, id: str, body: Body) -> Sent:
+        from peer.core.task_environment import is_called_by_agent
         from peer.knowledge.feedback import send_feedback, withdraw_feedback
         from peer.mail.replies import resolve_opinion_target
         from peer.mail.send import send_items
-        from peer.tasks.environment import is_called_by_agent
         from soma_protocol.messages import Dispute
 
         peer = self.context

@@ -13,10 +13,10 @@ from soma_protocol.tasks import SETTLED_STATES, infer_method
 
 if TYPE_CHECKING:
     from peer.core.text import Row
-    from peer.storage import tasks as stored
-    from peer.storage.task_options import TaskOptions
-    from peer.tasks.plan_file import Plan
-    from peer.tasks.results import FetchResult
+    from peer.storage.tasks import rows as stored
+    from peer.storage.tasks.options import TaskOptions
+    from peer.tasks.merging.results import FetchResult
+    from peer.tasks.submission.plan_file import Plan
     from peer.views.models import Task
 
 _POLL_INTERVAL_MS = 250
@@ -62,10 +62,11 @@ class TasksApi(RuntimeApi):
             HumanNeededError: The caller is not permitted to submit this task.
             TimedOutError: The task did not finish within `wait` seconds. It keeps running.
         """
+        from peer.agents.base.accounts import add_account, record_user_environment
         from peer.sessions.inbox import record_submitted_task
-        from peer.storage.task_options import DEFAULT_TASK_OPTIONS
-        from peer.tasks import permissions, submit
-        from peer.tasks.user_environment import add_account, record_user_environment
+        from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS
+        from peer.tasks.policy import permissions
+        from peer.tasks.submission import submit
 
         peer = self.context
         parent = permissions.get_calling_task(self.context)
@@ -94,7 +95,7 @@ class TasksApi(RuntimeApi):
         """Submit all tasks of a plan, or none.
 
         Args:
-            plan: The result of `peer.tasks.plan_file.read_plan`.
+            plan: The result of `peer.tasks.submission.plan_file.read_plan`.
             key: Distinguishes this submission from others of the same plan on the same commit.
 
         Returns:
@@ -105,9 +106,9 @@ class TasksApi(RuntimeApi):
             NotFoundError: A target peer or squad does not exist.
             HumanNeededError: The caller is not permitted to submit one of the tasks.
         """
+        from peer.agents.base.accounts import record_user_environment
         from peer.sessions.inbox import record_submitted_task
-        from peer.tasks import plans
-        from peer.tasks.user_environment import record_user_environment
+        from peer.tasks.submission import plans
 
         record_user_environment(self.context)
         tasks, is_new = plans.submit_plan(self.context, plan, key)
@@ -160,7 +161,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task belongs to no plan, or nothing is left to cancel.
         """
-        from peer.tasks import plans
+        from peer.tasks.submission import plans
 
         tasks = plans.cancel_plan(self.context, id, reason)
         return self._start_worker_for_all([self._mark_seen(task) for task in tasks])
@@ -177,7 +178,7 @@ class TasksApi(RuntimeApi):
             UsageError: The task belongs to no plan, or nothing can be retried.
             HumanNeededError: An agent wants to change the budget.
         """
-        from peer.tasks import plans
+        from peer.tasks.submission import plans
 
         return self._start_worker_for_all(plans.retry_plan(self.context, id, budget))
 
@@ -240,7 +241,7 @@ class TasksApi(RuntimeApi):
         self, task: Task, seconds: float, is_over: Callable[[stored.Task], bool], goal: str
     ) -> Task:
         """Poll a task until `is_over` holds. `goal` completes "has not …" in the timeout error."""
-        from peer.tasks.launcher import start_worker
+        from peer.tasks.dispatch.launcher import start_worker
 
         clock = self.context.clock
         started_ms = worker_checked_ms = clock.monotonic_ms()
@@ -268,7 +269,7 @@ class TasksApi(RuntimeApi):
     def _update_user_branches(self, tasks: Sequence[stored.Task]) -> None:
         """Bring the tasks' commits into the user's repository, which a worker does only later."""
         for queue_id in {task.code.queue for task in tasks if task.code.landed}:
-            from peer.tasks.merge import update_user_branch
+            from peer.tasks.merging.merge import update_user_branch
 
             with suppress(OSError):  # The branch is only a convenience.
                 update_user_branch(self.context, self.home.merge_queues.get(queue_id))
@@ -322,7 +323,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown, or has produced neither files nor commits.
             UsageError: A target file or branch already exists.
         """
-        from peer.tasks.results import fetch_result
+        from peer.tasks.merging.results import fetch_result
 
         return fetch_result(self.context, task, into, branch)
 
@@ -351,7 +352,7 @@ class TasksApi(RuntimeApi):
 
         row = self.home.tasks.get(id)
         if self.home.transfers.has_pending():
-            from peer.tasks.artifacts import unpack_pending
+            from peer.tasks.transfer.artifacts import unpack_pending
 
             # This completes the task's folder. Its record can be shown in any case.
             with suppress(OSError, SomaError):
@@ -404,7 +405,7 @@ class TasksApi(RuntimeApi):
             UsageError: The task cannot be attached to here, or this process has no terminal.
             HumanNeededError: The caller is an agent, or the peer is halted.
         """
-        from peer.tasks.attach import attach_task
+        from peer.tasks.submission.attach import attach_task
 
         task = self.home.tasks.get(id)
         attach_task(self.context, task, finish=finish, log=log)
@@ -423,7 +424,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task is running elsewhere, has finished or needs a steward's approval.
         """
-        from peer.tasks import claims
+        from peer.tasks.dispatch import claims
 
         return self._as_task(claims.claim_task(self.context, id))
 
@@ -431,10 +432,10 @@ class TasksApi(RuntimeApi):
         """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
         if not self.home.agent_sessions.list_claims():
             return  # Skips a slow import.
-        from peer.tasks import claims, dispatch
+        from peer.tasks.dispatch import assign, claims
 
         if released := claims.release_orphaned_tasks(self.context):
-            dispatch.sync_tasks(self.context, released)
+            assign.sync_tasks(self.context, released)
             self._start_worker_for_all(released)
 
     def move_tasks(self, source: str, destination: str) -> list[Task]:
@@ -451,8 +452,8 @@ class TasksApi(RuntimeApi):
             UsageError: The destination cannot take the tasks.
             HumanNeededError: The caller is an agent.
         """
-        from peer.tasks import takeover
-        from peer.tasks.environment import is_called_by_agent
+        from peer.core.task_environment import is_called_by_agent
+        from peer.tasks.replication import takeover
 
         if not is_called_by_agent():
             with suppress(ShareError):
@@ -470,7 +471,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: This peer has not claimed the task.
         """
-        from peer.tasks import claims
+        from peer.tasks.dispatch import claims
 
         task = claims.submit_claimed_result(self.context, id, text)
         return self._start_worker_for(self._mark_seen(task))
@@ -489,7 +490,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: This peer has not claimed the task.
         """
-        from peer.tasks import claims
+        from peer.tasks.dispatch import claims
 
         task = claims.abandon_claimed_task(self.context, id, reason)
         return self._start_worker_for(self._mark_seen(task))
@@ -534,7 +535,7 @@ class TasksApi(RuntimeApi):
             UsageError: The task has no such result.
         """
         if self.home.tasks.get(id).code.landed:
-            from peer.tasks.merge import refresh_queues
+            from peer.tasks.merging.merge import refresh_queues
 
             refresh_queues(self.context)  # The user may have merged the task by hand.
         return self._start_worker_for(self._submit_command(id, "return", reason))
@@ -559,7 +560,7 @@ class TasksApi(RuntimeApi):
     def _submit_command(
         self, id: str, action: str, text: str = "", data: Row | None = None
     ) -> stored.Task:
-        from peer.tasks.commands import submit_command
+        from peer.tasks.submission.commands import submit_command
 
         return submit_command(self.context, self.home.tasks.get(id), action, text, data)
 
@@ -568,7 +569,7 @@ class TasksApi(RuntimeApi):
         return self._start_worker_for_all([task])[0]
 
     def _start_worker_for_all(self, tasks: Sequence[stored.Task]) -> list[Task]:
-        from peer.tasks.launcher import start_worker
+        from peer.tasks.dispatch.launcher import start_worker
 
         start_worker(self.context)
         return [self._as_task(task) for task in tasks]
@@ -581,7 +582,7 @@ class TasksApi(RuntimeApi):
 
 def _is_finished_or_blocked(task: stored.Task) -> bool:
     """Return whether a task has finished or is waiting for a review, answer or approval."""
-    from peer.tasks.access import is_awaiting_access
+    from peer.tasks.workspace.network_access import is_awaiting_access
 
     if task.pending_action in ("answer", "accept", "return", "retry"):
         return False  # The state is about to change.

@@ -14,12 +14,12 @@ from peer.api.autonomy import AutonomyApi
 from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.invocation import Invocation
 from peer.core.autonomy import get_daily_budget, is_autonomous
+from peer.core.task_environment import is_called_by_agent
 from peer.formatting import output
 from peer.integrations.agents.identity import get_display_name, get_peer_folder
 from peer.platform.terminal import is_terminal
 from peer.storage.paths import Identity
-from peer.tasks.budgets import format_dollars
-from peer.tasks.environment import is_called_by_agent
+from peer.tasks.budgets.limits import format_dollars
 
 
 class AutonomyOffer:

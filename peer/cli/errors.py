@@ -100,7 +100,7 @@ def _warn_about_mistyped_variables() -> None:
     """Warn about `PEER_` variables that resemble a setting and would be silently ignored."""
     if not any(name.startswith("PEER_") and name not in LOCATION_VARIABLES for name in os.environ):
         return
-    from peer.core.settings_recovery import find_mistyped_variables
+    from peer.core.config.settings_recovery import find_mistyped_variables
 
     for name, suggestion in find_mistyped_variables(os.environ):
         print_line(

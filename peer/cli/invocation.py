@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from peer.api.inbox import InboxApi
     from peer.api.outbox import OutboxApi
     from peer.api.peer import Peer
-    from peer.core.context import Context
+    from peer.core.local_peer import Context
     from peer.storage import Home
     from peer.storage.paths import Identity
 

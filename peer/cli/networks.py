@@ -12,8 +12,8 @@ from peer.cli.signing import (
 )
 from peer.cli.visitors import open_as_visitor
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.context import open_peer
-from peer.core.git.access import describe_unattended_problem
+from peer.core.git_remote.access import describe_unattended_problem
+from peer.core.local_peer import open_peer
 from peer.formatting import output
 from peer.governance.pinning import format_root_fingerprint
 from peer.membership.join import JoinResult, create_network_with_mailbox

@@ -287,7 +287,7 @@ def is_human_only(command_path: str, command: click.Command) -> bool:
 
 def _check_task_access(task_id: str) -> None:
     """Raise `HumanNeededError` if the task came from another peer, whose agent is isolated."""
-    from peer.tasks.permissions import get_access_level
+    from peer.tasks.policy.permissions import get_access_level
 
     with _build_invocation().open_peer() as peer:
         if get_access_level(peer.context, peer.home.tasks.get(task_id)) != "own":

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 import click
 
 from peer.cli.invocation import Invocation
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
-from peer.tasks.plan_file import PlannedTask
+from peer.tasks.submission.plan_file import PlannedTask
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
 from soma_protocol.errors import SomaError
 

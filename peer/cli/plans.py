@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import click
 from click.core import ParameterSource
 
+from peer.agents.base.accounts import record_user_environment
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.overlap import confirm_overlaps
@@ -16,12 +17,15 @@ from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state
 from peer.governance.refresh import read_local_documents
-from peer.storage.task_options import TaskOptions
-from peer.tasks.current_repository import describe_uncommitted_files
-from peer.tasks.plan_file import read_plan
-from peer.tasks.user_environment import record_user_environment
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission.current_repository import describe_uncommitted_files
+from peer.tasks.submission.plan_file import read_plan
+from peer.tasks.submission.preflight import (
+    describe_limits,
+    describe_unconfirmed_start,
+    prepare_plan,
+)
 from peer.views.models import Task
-from peer.worker.preflight import describe_limits, describe_unconfirmed_start, prepare_plan
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES
 

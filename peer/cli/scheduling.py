@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from peer.agents.base.accounts import record_user_environment
 from peer.cli.invocation import Invocation
 from peer.formatting import output
 from peer.scheduling.install import (
@@ -13,7 +14,6 @@ from peer.scheduling.install import (
     remove_schedule,
 )
 from peer.storage.paths import Identity
-from peer.tasks.user_environment import record_user_environment
 from soma_protocol.errors import SomaError
 
 NEVER = "never"

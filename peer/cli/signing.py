@@ -22,7 +22,7 @@ from peer.cli.visitors import open_as_visitor
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.compatibility import describe_outdated
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.core.text import format_count
 from peer.formatting import output

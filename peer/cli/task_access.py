@@ -9,8 +9,8 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
-from peer.tasks.access import AccessRequest, decide_access, list_access_requests
-from peer.tasks.launcher import start_worker
+from peer.tasks.dispatch.launcher import start_worker
+from peer.tasks.workspace.network_access import AccessRequest, decide_access, list_access_requests
 from soma_protocol.errors import UsageError
 
 

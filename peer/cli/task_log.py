@@ -15,10 +15,10 @@ import click
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.core.clock import sleep_ms
+from peer.core.task_paths import LOG
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state
 from peer.platform.terminal import is_terminal
-from peer.tasks.paths import LOG
 from soma_protocol.tasks import SETTLED_STATES
 
 _INITIAL_LINES = 20

@@ -18,14 +18,14 @@ import click
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.core.clock import sleep_ms
+from peer.core.task_paths import get_task_dir
 from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.live_tasks import LiveTask, format_live_table
 from peer.formatting.tasks import describe_task_state
 from peer.platform.screen import open_screen
 from peer.platform.terminal import is_output_closed, is_terminal
-from peer.tasks.attempt_logs import read_log_tail
-from peer.tasks.paths import get_task_dir
+from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.views.models import Task
 from peer.views.tasks import summarize_task
 from soma_protocol.errors import NotFoundError, SomaError

@@ -2,12 +2,12 @@
 
 It is kept in the home's database and not in the settings. Running processes therefore see a change
 at once, and neither an environment variable nor `peer config set` can turn it on.
-`peer.tasks.autonomy` changes it.
+`peer.autonomy.switch` changes it.
 """
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 
 ENABLED_AT_KEY = "autonomy_enabled_at"
 BUDGET_KEY = "autonomy_budget"

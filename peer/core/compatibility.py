@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from peer.core.context import Context
+    from peer.core.local_peer import Context
     from peer.storage import Home
     from soma_protocol.governance.documents import Roster
 

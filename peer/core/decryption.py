@@ -7,7 +7,7 @@ stores the plaintext of its own items. Earlier keys are retained, so that older 
 from __future__ import annotations
 
 from peer.core import keys
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.storage import Home
 from peer.storage.remote_peers import load_remote_peer
 from soma_protocol.encryption import (

@@ -10,7 +10,7 @@ from __future__ import annotations
 import zlib
 from typing import NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.storage import statistics
 
 SCAN_INTERVAL_MS = 15 * 60_000

@@ -89,7 +89,7 @@ def open_share(
         UsageError: The URL is invalid.
     """
     if is_git_url(path):
-        from peer.core.git.mirror import open_mirror
+        from peer.core.git_remote.mirror import open_mirror
         from soma_registry.git.share import GitShare
 
         return GitShare(open_mirror(path, home), SystemClock())
@@ -109,8 +109,8 @@ def create_share(path: str, writer: str, entropy: Entropy, home: str) -> Share:
         home: The `PEER_HOME` directory.
     """
     if is_git_url(path):
-        from peer.core.git.mirror import open_mirror
-        from peer.core.git.refs import create_ref
+        from peer.core.git_remote.mirror import open_mirror
+        from peer.core.git_remote.refs import create_ref
 
         create_ref(open_mirror(path, home))
         return open_share(path, writer, home=home)

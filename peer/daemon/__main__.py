@@ -18,7 +18,7 @@ from dataclasses import replace
 import orjson
 
 from peer.core.clock import SystemClock
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.core.shared_folder import WatchdogShare
 from peer.daemon.bootstrap import run_daemon
 from peer.daemon.ipc import SupervisorPipe, open_pipes

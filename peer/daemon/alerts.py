@@ -7,7 +7,7 @@ hint: the tick verifies the page.
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.receive import UNREAD_FEED_PREFIX
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.shared_folder import WatchdogShare, watch_stream
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from threading import Event
 
 from peer.core import lock
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.daemon.bootstrap import run_daemon

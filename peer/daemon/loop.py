@@ -13,13 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.context import Context, stat_identity_files
+from peer.core.local_peer import Context, stat_identity_files
 from peer.core.tick_report import TickReport
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
 from peer.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.storage import outages
-from peer.storage.sent import UnsentMonitor
+from peer.storage.mail.sent import UnsentMonitor
 from peer.tick.runner import record_failed_tick, record_outage, run_monitored_tick
 from soma_protocol.errors import ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching

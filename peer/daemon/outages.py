@@ -7,7 +7,7 @@ startup. An outage is recorded once, and again for each scheduled tick that it p
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.daemon.due_ticks import was_tick_due
 from peer.storage import outages
 from peer.tick import runner

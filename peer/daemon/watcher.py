@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.daemon.alerts import AlertScanner
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout

@@ -1,10 +1,10 @@
-"""Store the tasks that heartbeats announce. `peer.tasks.announcements` selects and uses them."""
+"""Store the tasks that heartbeats announce. `peer.tasks.dispatch.announcements` selects and uses them."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.policy import evaluate_policy
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Announcement

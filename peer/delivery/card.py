@@ -6,8 +6,8 @@ The card is written on joining, and once more after an upgrade that adds fields 
 from __future__ import annotations
 
 from peer.core.clock import Clock
-from peer.core.context import Context
 from peer.core.keys import RecoverySigner
+from peer.core.local_peer import Context
 from peer.governance.authorization import Authorization
 from peer.storage.paths import Identity
 from soma_protocol import peer_documents

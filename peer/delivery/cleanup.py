@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from soma_protocol.errors import (

@@ -19,7 +19,7 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import keys
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.validation import MAX_DURATION_DAYS
 from peer.delivery import remote_epochs
 from peer.delivery.card import build_card
@@ -28,8 +28,8 @@ from peer.delivery.send import build_pages, send_messages
 from peer.delivery.verify_pages import store_page
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import fetch_remote_roster, get_remote_member, get_remote_roster
+from peer.storage.mail.sent import SentPage
 from peer.storage.remote_peers import ROUTE_PREFIX, RemotePeer, load_remote_peer, save_remote_peer
-from peer.storage.sent import SentPage
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Attachment, Item, ItemHead, Relay, build_item, load_stored_item

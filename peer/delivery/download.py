@@ -15,10 +15,10 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import field
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery.verify_pages import PendingPage
-from peer.storage.blobs import PARTIAL_SUFFIX, TEMP_SUFFIX, get_partial_name
+from peer.storage.mail.blobs import PARTIAL_SUFFIX, TEMP_SUFFIX, get_partial_name
 from soma_protocol.errors import HomeError, MissingError, ShareError
 from soma_protocol.records import record
 from soma_registry import blobs

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.storage.paths import is_git_url
 from soma_registry.batch import get_batching
 

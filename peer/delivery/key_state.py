@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from peer.core import keys
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_argument
 from peer.storage import Home

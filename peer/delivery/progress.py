@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.storage import Home
-from peer.storage.message_events import EVENT_TYPES, MessageEvent
+from peer.storage.mail.message_events import EVENT_TYPES, MessageEvent
 from soma_protocol import limits
 from soma_protocol.messages import Encrypted
 from soma_protocol.peer_documents import MessageProgress, ProgressEvent

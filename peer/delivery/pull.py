@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery.verify_pages import PageFile, PageResult, PendingPage, accept_page
 from peer.governance.authorization import Authorization

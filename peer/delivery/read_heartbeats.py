@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any
 
 from peer.core.clock import ClockReading, read_clock
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import announced_tasks, remote_epochs, spending
 from peer.delivery.verify_pages import freeze_stream, record_fork
@@ -24,8 +24,8 @@ from peer.storage.key_value import (
     CONFIRMED_ORDERS_PREFIX,
     VOTING_BUNDLE_PREFIX,
 )
+from peer.storage.mail.quarantine import to_rule_violation
 from peer.storage.neighbours import Neighbour
-from peer.storage.quarantine import to_rule_violation
 from soma_protocol import canonical, wire
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness, update_mean_interval

@@ -13,7 +13,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from soma_protocol import canonical, wire
 from soma_protocol.errors import (
@@ -64,7 +64,7 @@ def read_receipt(peer: Context, recipient: str) -> bool:
     except (MissingError, ShareDeniedError):
         return False
     except (OversizedError, SpecialFileError) as error:
-        from peer.storage.quarantine import to_rule_violation
+        from peer.storage.mail.quarantine import to_rule_violation
 
         violation = to_rule_violation(error)
         assert violation is not None
@@ -164,7 +164,7 @@ def requeue_lost_messages(peer: Context, recipient: str) -> None:
 
     Must be called inside a transaction.
     """
-    from peer.storage.receipts import RESEND_DAYS
+    from peer.storage.mail.receipts import RESEND_DAYS
 
     retention = peer.home.retention
     state = peer.home.state

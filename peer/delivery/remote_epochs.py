@@ -7,7 +7,7 @@ is notified.
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from soma_protocol.governance.documents import Member
 from soma_protocol.peer_documents import Heartbeat
 

@@ -1,9 +1,9 @@
 """Keep the local peer's insights in its feed for as long as they are valid (KEEP-1 to KEEP-3).
 
-Feed pages expire. Before one is removed, its lasting items (`peer.storage.lasting`) are *renewed*:
-the same bytes are packed into new pages. They keep their ids, so members that have them ignore
-them. A newcomer, or a member that was offline, reads them like any other page. Erasure, repair and
-key rotation therefore need no second mechanism, and older versions benefit too.
+Feed pages expire. Before one is removed, its lasting items (`peer.storage.mail.lasting`) are
+*renewed*: the same bytes are packed into new pages. They keep their ids, so members that have them
+ignore them. A newcomer, or a member that was offline, reads them like any other page. Erasure,
+repair and key rotation therefore need no second mechanism, and older versions benefit too.
 
 At most `MAX_LASTING_BYTES` are renewed. The user is warned when the limit is near, and nothing is
 dropped until `GRACE_DAYS` after a notice that it is exceeded.
@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import accumulate
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
-from peer.storage import ingest
 from peer.storage.key_value import RENEW_ALL_KEY
-from peer.storage.lasting import LASTING_KINDS, OBSOLETE, LastingItem
+from peer.storage.knowledge import ingest
+from peer.storage.mail.lasting import LASTING_KINDS, OBSOLETE, LastingItem
 from soma_protocol import limits
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, Relay

@@ -16,12 +16,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.core.context import DEFAULT_TTL_MS, Context
+from peer.core.local_peer import DEFAULT_TTL_MS, Context
 from peer.delivery import key_state
 from peer.delivery.read_receipts import is_acknowledged, read_receipt, requeue_lost_messages
 from peer.governance.policy import have_rules_changed
 from peer.storage.key_value import RENEW_ALL_KEY
-from peer.storage.sent import OutgoingStream, SentPage
+from peer.storage.mail.sent import OutgoingStream, SentPage
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, SpecialFileError
 from soma_protocol.messages import Item

@@ -4,19 +4,19 @@ Every heartbeat holds its author's whole report for the last `REPORTED_DAYS` day
 peer that was offline therefore needs no history, and the report of an offline member stays
 readable. A peer reports only the agents that ran on it, so no task is counted twice (SPEND-1).
 
-`peer.tasks.cluster_budget` and `peer.views.spending` add the reports up.
+`peer.tasks.budgets.cluster` and `peer.views.spending` add the reports up.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.delivery.announced_tasks import is_announcing
 from peer.governance.authorization import get_authorization
 from peer.storage.neighbours import Neighbour
-from peer.storage.spending import Usage
+from peer.storage.tasks.spending import Usage
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.peer_documents import Heartbeat, Spending, SpendingGroup

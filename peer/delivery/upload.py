@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError
 from soma_registry import blobs
@@ -19,7 +19,7 @@ from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
-    from peer.storage.attachments import RequiredFile
+    from peer.storage.mail.attachments import RequiredFile
 
 MAX_STRAY_FILES = 256
 # The limit applies per tick, because an attacker can delete the files repeatedly.

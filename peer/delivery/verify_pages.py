@@ -15,10 +15,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery import remote_epochs
 from peer.governance.authorization import Authorization
-from peer.storage.received import IncomingStream, StoredPage
+from peer.storage.mail.received import IncomingStream, StoredPage
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, Relay

@@ -6,7 +6,7 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import version
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery import announced_tasks, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
@@ -187,7 +187,7 @@ def load_bundle_head(peer: Context) -> BundleHead | None:
 
 
 def _load_capacity(peer: Context) -> Capacity | None:
-    """Return the task capacity that `peer.tasks.assignee` last recorded, if any."""
+    """Return the task capacity that `peer.tasks.dispatch.assignee` last recorded, if any."""
     data = peer.home.state.get_bytes("work")
     if data is None:
         return None

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.key_state import pause_for_clone, require_not_exported
 from peer.delivery.progress import build_progress
 from peer.governance.authorization import get_authorization
@@ -32,7 +32,7 @@ from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
-    from peer.storage.received import IncomingStream
+    from peer.storage.mail.received import IncomingStream
 
 
 def audit_own_receipt(peer: Context, names: Sequence[str]) -> None:

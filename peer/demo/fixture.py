@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.shared_folder import open_share
 from peer.core.tick_report import TickReport
 from peer.governance.pinning import format_root_fingerprint

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from peer.core.clock import SystemClock, sleep_ms
-from peer.core.context import Context, open_peer
-from peer.core.settings_editor import update_settings
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import Context, open_peer
 from peer.demo.common import PrintLine, get_peer_command, prepare_empty_folder
 from peer.demo.machine import TIMEOUT_S, Machine, ScriptedSession
 from peer.demo.project import AGENT_FILE, CONVENTION, write_project

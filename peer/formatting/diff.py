@@ -9,7 +9,7 @@ from peer.core.text import format_count
 from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.tasks.diff import FileDiff, TaskDiff
+    from peer.tasks.merging.diff import FileDiff, TaskDiff
 
 _LINE_STYLES = {"+": output.style_success, "-": output.style_error, "@": output.dim}
 

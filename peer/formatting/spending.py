@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from peer.core.text import Row, format_count, format_duration, format_usd, one_line
 from peer.formatting.output import format_age, format_table
-from peer.tasks.cluster_budget import ClusterBudget
+from peer.tasks.budgets.cluster import ClusterBudget
 
 _MAX_NAME_CHARS = 32
 _MAX_LISTED_MEMBERS = 5

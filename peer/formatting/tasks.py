@@ -23,7 +23,7 @@ from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
-    from peer.tasks.merge import MergeOutcome
+    from peer.tasks.merging.merge import MergeOutcome
     from peer.views.models import Task
 
 _RUNNER_CHARS = 24

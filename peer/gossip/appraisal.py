@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
 from soma_protocol.knowledge import IncomingEdge

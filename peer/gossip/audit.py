@@ -6,7 +6,7 @@ from typing import Any
 
 from peer.gossip.link import Link
 from peer.governance.authorization import get_authorization
-from peer.storage import ingest
+from peer.storage.knowledge import ingest
 from soma_protocol import canonical
 from soma_protocol.messages import Dispute, Item, Relay, load_stored_item
 from soma_protocol.page import ALL, TYPE, Stream

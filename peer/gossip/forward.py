@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.gossip.alerts import forward_alerts
@@ -33,7 +33,7 @@ from peer.gossip.routing import route_messages
 from peer.gossip.selection import BATCH_ITEMS, Selection
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import publish_remote_rosters
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.messages import (
     KNOWLEDGE_KINDS,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.gossip.link import (
     deliver_answer_to_asker,
     discard_forged_withdrawals,
@@ -11,7 +11,7 @@ from peer.gossip.link import (
 )
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
-from peer.storage import ingest
+from peer.storage.knowledge import ingest
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.errors import RuleError
 from soma_protocol.knowledge import extract_edges

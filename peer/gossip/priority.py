@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from functools import cached_property
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.gossip.link import Link
 from soma_protocol import canonical
 

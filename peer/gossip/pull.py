@@ -17,7 +17,7 @@ from peer.delivery.summaries import list_advertised_topics
 from peer.gossip.link import Link
 from peer.governance.muting import is_muted
 from peer.knowledge.questions.history import find_closed_ids
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol import canonical
 from soma_protocol.knowledge import extract_keywords, extract_topics
 from soma_protocol.messages import Insight, Question

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.gossip.link import open_linked_identity
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.relay import cluster_of, review_sort_key
 
 MAX_REVIEW_CLAIMS = 3

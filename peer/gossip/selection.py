@@ -21,7 +21,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.gossip.appraisal import Appraiser
 from peer.gossip.link import Link, get_target_id, has_body
 from peer.gossip.priority import PriorityQuota
@@ -29,8 +29,8 @@ from peer.gossip.pull import Demand
 from peer.governance.muting import is_muted
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.visibility import filter_visible
-from peer.storage.knowledge import KnowledgeNode
-from peer.storage.relays import PendingForward
+from peer.storage.knowledge.graph import KnowledgeNode
+from peer.storage.knowledge.relays import PendingForward
 from soma_protocol import DAY_MS
 from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Question, Retraction

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import PENDING_LINK_PREFIX, load_pending_key
@@ -24,8 +24,8 @@ from peer.governance.verify_documents import verify_network_marker
 from peer.membership.join import JoinResult, join_network
 from peer.stewards.admission import make_link_role
 from peer.storage import outages
+from peer.storage.knowledge.relays import PendingForward
 from peer.storage.paths import Identity, get_identity_dir, list_identities
-from peer.storage.relays import PendingForward
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters

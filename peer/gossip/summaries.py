@@ -14,7 +14,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from hashlib import sha256
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.summaries import (
     OWN_SUMMARY_KEY,
     REVISION_KEY,

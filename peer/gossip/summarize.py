@@ -10,7 +10,7 @@ from collections import Counter
 from hashlib import sha256
 
 from peer.core.clock import read_clock
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.delivery import spending

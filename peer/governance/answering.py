@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.core.autonomy import is_autonomous
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 
 

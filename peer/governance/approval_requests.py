@@ -8,8 +8,8 @@ rejection by a newer charter each happen in one transaction.
 Items that have not been written to a page yet are re-evaluated whenever a charter or a decision
 changes. Re-evaluation never relaxes a verdict.
 
-A request to run a task locally (`peer.tasks.permissions`) is held in the same way but is never
-sent. Approval lets the task start; any other outcome ends it.
+A request to run a task locally (`peer.tasks.policy.permissions`) is held in the same way but is
+never sent. Approval lets the task start; any other outcome ends it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import Authorization, get_authorization
 from peer.governance.policy import (
     PolicyDecision,
@@ -44,7 +44,7 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL
 
 if TYPE_CHECKING:
-    from peer.storage.approvals import ApprovalRecord, UnpagedItem
+    from peer.storage.governance.approvals import ApprovalRecord, UnpagedItem
     from soma_protocol.effect import Publish, Send
 
 REQUEST_TTL_DAYS = 7
@@ -109,7 +109,7 @@ def _create_request(
 ) -> ApprovalRecord:
     """Store an approval request that expires with the item or after `REQUEST_TTL_DAYS`."""
     # Deferred, like the other imports in this module: most calls of `peer send` hold nothing.
-    from peer.storage.approvals import ApprovalRecord
+    from peer.storage.governance.approvals import ApprovalRecord
     from soma_protocol.governance.request import compute_request_hash
 
     now = peer.clock.wall_ms()
@@ -275,7 +275,7 @@ def _get_task_id(peer: Context, request: ApprovalRecord) -> str:
 
 def _store_published_knowledge(peer: Context, request: ApprovalRecord) -> None:
     """Add a released item to the local knowledge graph, so that it can answer questions."""
-    from peer.storage import ingest
+    from peer.storage.knowledge import ingest
 
     item = load_stored_item(peer.home.messages.get(request.item).data, understood=True)
     ingest.ingest_knowledge(peer, item, request.audience)

@@ -15,7 +15,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from peer.storage import Home
-from peer.storage.documents import StoredDocument
+from peer.storage.governance.documents import StoredDocument
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import intern_bytes, memoized
 from soma_protocol.errors import HomeError
@@ -56,7 +56,7 @@ from soma_protocol.records import record, replace
 from soma_registry import layout
 
 if TYPE_CHECKING:
-    from peer.core.context import Context
+    from peer.core.local_peer import Context
     from peer.storage.neighbours import Neighbour
 
 T = TypeVar("T")

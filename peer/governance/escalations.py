@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import is_within_auto_send_limit
-from peer.storage.escalations import SentEscalation
+from peer.storage.governance.escalations import SentEscalation
 from peer.storage.notices import StoredNotice
 from soma_protocol import DAY_MS, limits
 from soma_protocol.messages import Alert, Digest, Escalation

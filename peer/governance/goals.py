@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import authorization
 from peer.storage import Home
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol.errors import NotFoundError
 from soma_protocol.governance.documents import CHARTER, Charter, scope_contains
 from soma_protocol.governance.effective import EffectiveDocuments, GoalWarning, Policy, build_policy

@@ -18,7 +18,7 @@ import hashlib
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import format_duration
 from peer.governance.authorization import Authorization, get_authorization
 from soma_protocol import HOUR_MS

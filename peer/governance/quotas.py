@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (

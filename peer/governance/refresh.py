@@ -20,7 +20,7 @@ from functools import partial
 from os.path import join
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import authorization, quotas, scan, withheld
 from peer.governance.authorization import (
     find_orphaned_documents,
@@ -29,8 +29,9 @@ from peer.governance.authorization import (
     list_supporting_documents,
 )
 from peer.storage import open_home
-from peer.storage.documents import StoredDocument
+from peer.storage.governance.documents import StoredDocument
 from peer.storage.key_value import ROUTES_PREFIX
+from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES, to_rule_violation
 from peer.storage.paths import (
     DATABASE_FILE,
     find_local_steward_documents,
@@ -38,7 +39,6 @@ from peer.storage.paths import (
     get_folder_cluster,
     read_private,
 )
-from peer.storage.quarantine import TRUST_DEPENDENT_RULES, to_rule_violation
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import (
     HomeError,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.core.clock import Entropy
-from peer.core.git.access import check_move_destination
+from peer.core.git_remote.access import check_move_destination
 from peer.core.shared_folder import fetch_marker, open_share
 from peer.governance.verify_documents import verify_network_marker
 from peer.storage.paths import Identity, is_url, list_identities, save_identity

@@ -19,7 +19,7 @@ from peer.governance.authorization import (
     load_effective_documents,
 )
 from peer.storage.key_value import MEMBERS_SOURCE_PREFIX, ROUTES_PREFIX
-from peer.storage.relays import AlertNotice
+from peer.storage.knowledge.relays import AlertNotice
 from peer.storage.remote_peers import MEMBERS_PREFIX, MEMBERS_TIME_PREFIX, PUBLISHED_MEMBERS_PREFIX
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
@@ -35,7 +35,7 @@ from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
-    from peer.core.context import Context
+    from peer.core.local_peer import Context
     from peer.storage import Home
     from soma_protocol.governance.documents import Member, Roster
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from soma_registry import layout, steward_documents
 from soma_registry.interface import Rank
 

@@ -7,7 +7,7 @@ Text from a trusted peer is still quoted as untrusted data.
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted, list_muted
 from peer.storage import Home

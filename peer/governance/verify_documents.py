@@ -11,7 +11,7 @@ from typing import Any
 
 from peer.governance.authorization import parse_stored_body
 from peer.governance.quotas import UNVERSIONED_TYPES
-from peer.storage.documents import StoredDocument
+from peer.storage.governance.documents import StoredDocument
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, WrongShareError
 from soma_protocol.governance import verify

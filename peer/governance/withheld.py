@@ -17,14 +17,14 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import authorization
 from peer.governance.authorization import (
     get_authorization,
     get_head_signers,
     is_binding_withheld_order,
 )
-from peer.storage.documents import StoredDocument
+from peer.storage.governance.documents import StoredDocument
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import ORDER

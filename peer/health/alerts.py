@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.secret_formats import mask_secrets
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization

@@ -8,7 +8,7 @@ used.
 from __future__ import annotations
 
 from peer.core.clock import read_clock
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import Row, format_timestamp
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms

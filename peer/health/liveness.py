@@ -11,11 +11,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import ClockReading, read_clock
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.governance.authorization import Authorization
 from peer.governance.refresh import verify_marker
-from peer.storage import mentoring
+from peer.storage.knowledge import mentoring
 from peer.storage.neighbours import Neighbour
 from soma_protocol import HOUR_MS
 from soma_protocol.failure_detector import classify_liveness, compute_phi, is_local_outage

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from peer.core import lock
 from peer.core.clock import Clock
-from peer.core.settings import LogSettings
+from peer.core.config.settings import LogSettings
 from peer.platform.dates import format_utc
 from peer.platform.locks import lock_for_append
 from peer.storage.paths import make_private_folder, open_private

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from peer.core import version
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health import liveness
 from peer.platform.files import replace_file, set_file_mode, sync_file

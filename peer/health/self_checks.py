@@ -16,7 +16,7 @@ from itertools import islice
 from threading import Thread
 from typing import NamedTuple
 
-from peer.core.context import Context, HealthCheck
+from peer.core.local_peer import Context, HealthCheck
 from peer.core.safe_call import call_safely
 from peer.platform.dates import format_utc
 from peer.storage import outages

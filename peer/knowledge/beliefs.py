@@ -13,7 +13,7 @@ from functools import cached_property
 from peer.governance.remote_members import ForwardedAuthors
 from peer.reputation.scores import ReputationScorer
 from peer.storage import Home
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.expertise import (
     UNRATED_SCORE,
     ExpertCandidate,

@@ -13,7 +13,7 @@ from peer.core.text import JsonModel
 from peer.governance.muting import filter_unmuted
 from peer.knowledge import models
 from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.messages import Insight
 from soma_protocol.records import record
 

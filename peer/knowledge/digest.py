@@ -16,7 +16,7 @@ from peer.governance.muting import filter_unmuted
 from peer.knowledge import models
 from peer.knowledge.beliefs import ID_CHARS, MAX_NODES_PER_TOPIC, Beliefs
 from peer.knowledge.ranking import normalise_text
-from peer.storage.knowledge import KnowledgeEdge, KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeEdge, KnowledgeNode
 from soma_protocol import DAY_MS
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Answer, Insight, Question, Research, load_stored_item

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.core.settings import load_settings
+from peer.core.config.settings import load_settings
 from peer.health.doctor.findings import Findings, finding_ok, finding_warn
 from peer.knowledge.embedding import INDEX_COMMAND
 from peer.knowledge.embedding.postgres import SharedIndexError, open_shared_index

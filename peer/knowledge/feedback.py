@@ -14,12 +14,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.knowledge.beliefs import CLAIM_KINDS, ID_CHARS
 from peer.mail.send import Sent, send_items
-from peer.storage.knowledge import KnowledgeNode, OpinionRecord
+from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.messages import Answer, Dispute, Endorsement, Retraction
 from soma_protocol.page import ALL

@@ -11,7 +11,7 @@ import os
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.storage import statistics
 from peer.storage.paths import get_home_root, read_private, write_private

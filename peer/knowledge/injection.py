@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from peer.core.text import JsonModel, Row, format_timestamp, one_line
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.knowledge import Belief, IncomingEdge
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Protocol, TypeVar
 
 from peer.core.text import Row, format_timestamp, one_line
-from peer.storage.private_records import PrivateRecord
+from peer.storage.tasks.private_records import PrivateRecord
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 

@@ -13,7 +13,7 @@ from peer.core.text import Row, format_timestamp
 from peer.governance.muting import is_muted, list_muted
 from peer.knowledge import models
 from peer.knowledge.beliefs import CLAIM_KINDS, MAX_NODES_PER_TOPIC, Beliefs
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Insight, Question

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from peer.knowledge.beliefs import Beliefs, SearchHit
-from peer.storage.knowledge_index import RESERVED_PLACE_INTERVAL
+from peer.storage.knowledge.index import RESERVED_PLACE_INTERVAL
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import replace
 

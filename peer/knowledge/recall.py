@@ -29,8 +29,8 @@ from peer.knowledge.embedding.postgres import SharedIndex
 from peer.knowledge.semantic import SemanticIndex
 from peer.knowledge.visibility import filter_by_squads
 from peer.storage import Home
-from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
-from peer.storage.private_records import RECORD_KINDS
+from peer.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight

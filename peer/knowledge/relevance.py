@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.muting import filter_unmuted, list_muted
 from peer.knowledge import gate
 from peer.knowledge.beliefs import Beliefs
@@ -26,8 +26,8 @@ from peer.knowledge.ranking import normalise_text
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.reputation.scores import ReputationScorer
-from peer.storage.knowledge import KnowledgeNode
-from peer.storage.knowledge_index import NodeFilter
+from peer.storage.knowledge.graph import KnowledgeNode
+from peer.storage.knowledge.index import NodeFilter
 from peer.storage.tokenizer import stem_words
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight

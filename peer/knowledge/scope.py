@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Collection
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.squads import list_own_squads
 from peer.mail.reachability import refresh_if_reachable
 from peer.sessions.repository import identify_repository, normalize_url

@@ -22,7 +22,7 @@ from peer.knowledge.embedding.model import Embedder
 from peer.knowledge.embedding.postgres import SharedIndex
 from peer.knowledge.vector_source import VectorSource
 from peer.storage import Home
-from peer.storage.knowledge_index import NodeFilter
+from peer.storage.knowledge.index import NodeFilter
 
 Progress = Callable[[int, int, str], None]
 

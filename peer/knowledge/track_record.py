@@ -23,11 +23,11 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
 from peer.reputation.evidence import Evidence, cap_evidence, sum_evidence
 from peer.reputation.scores import ReputationScorer
-from peer.storage.task_results import TaskResult, extract_task_keywords
+from peer.storage.tasks.results import TaskResult, extract_task_keywords
 from soma_protocol import canonical, wire
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import Insight

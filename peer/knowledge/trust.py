@@ -22,11 +22,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.muting import is_muted
 from peer.governance.remote_members import ForwardedAuthors
 from peer.reputation.scores import ReputationScorer
-from peer.storage.knowledge import KnowledgeNode, OpinionRecord
+from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol import canonical
 
 

@@ -18,9 +18,9 @@ from peer.knowledge.embedding import nearest
 from peer.knowledge.embedding.model import Embedder
 from peer.knowledge.embedding.postgres import SharedIndex, SharedIndexError
 from peer.storage import Home
-from peer.storage.knowledge import KnowledgeNode
-from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
-from peer.storage.vectors import NodeVector
+from peer.storage.knowledge.graph import KnowledgeNode
+from peer.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.storage.knowledge.vectors import NodeVector
 from soma_protocol import canonical
 
 if TYPE_CHECKING:

@@ -28,13 +28,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.goals import load_policy
 from peer.governance.squads import list_common_squads, load_own_squads
 from peer.knowledge.beliefs import Beliefs
 from peer.storage import Home
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.paths import Identity
 from soma_protocol import canonical
 from soma_protocol.messages import Answer, Item, Question, Retraction

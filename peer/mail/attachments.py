@@ -11,10 +11,10 @@ import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.secret_screening import refuse_secrets
 from peer.platform.files import O_BINARY, O_NONBLOCK
-from peer.storage.blobs import CHUNK_BYTES
+from peer.storage.mail.blobs import CHUNK_BYTES
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.messages import Attachment, Item

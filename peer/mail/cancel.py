@@ -12,7 +12,7 @@ from typing import Literal
 from peer.core.text import JsonModel, Row
 from peer.mail.mailbox import ALL
 from peer.storage import Home
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import authorization
 from peer.storage.remote_peers import load_remote_peer
 from soma_protocol.encryption import can_encrypt

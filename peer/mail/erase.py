@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from typing import Literal
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import upload
 from peer.delivery.history import request_truncation, truncate_history
 from peer.delivery.send import repair_feed
 from peer.mail.send import check_may_send, send_items
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import is_git_url
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.messages import Certificate, Erasure, Vote

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from peer.core.text import Row, format_timestamp
 from peer.mail.message import Message
 from peer.storage import Home
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import get_home_root, is_git_url
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, WrongShareError

@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from peer.core.clock import read_clock
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import format_minute, format_timestamp
 from peer.delivery.cross_cluster import describe_missing_root, rank_bridges
@@ -26,9 +26,9 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.platform.shell import quote_argument
 from peer.storage import statistics
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
+from peer.storage.mail.sent import OutgoingStream
 from peer.storage.neighbours import Neighbour
-from peer.storage.sent import OutgoingStream
 from soma_protocol import limits
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import Member, describe_halts

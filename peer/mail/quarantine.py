@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from peer.storage import Home
-from peer.storage.quarantine import ROSTER_DEPENDENT_RULES, QuarantineEntry
+from peer.storage.mail.quarantine import ROSTER_DEPENDENT_RULES, QuarantineEntry
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError
 from soma_protocol.names import to_short_name

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery import key_state
 from peer.governance.authorization import get_known_paths
 from peer.storage.paths import find_local_steward_documents

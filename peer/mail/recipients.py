@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterable, Sequence
 
 from peer.core.compatibility import describe_outdated, is_outdated
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import Authorization
 from peer.governance.squads import list_squad_members
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.page import ALL

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
-from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.core.validation import check_utf8, validate_text
 from peer.delivery.read_receipts import read_receipt
@@ -18,7 +18,7 @@ from peer.mail.recipients import SQUAD_PREFIX
 from peer.mail.send import Sent, build_alert, send_items
 from peer.sessions.inbox import exclude_other_sessions
 from peer.sessions.routing import load_readable_head
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, SomaError, TimedOutError, UsageError
 from soma_protocol.messages import (

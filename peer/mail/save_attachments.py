@@ -12,12 +12,12 @@ import re
 import unicodedata
 from collections.abc import Iterable, Iterator
 
-from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel
 from peer.delivery.download import download_attachment
 from peer.platform.files import O_BINARY
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.encryption import decrypt_parts
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError, UsageError

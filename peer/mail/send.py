@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.shared_folder import DEFAULT_STALL_HINT
 from peer.core.validation import (
     check_utf8,
@@ -52,8 +52,8 @@ from peer.mail.recipients import (
     resolve_recipients,
 )
 from peer.sessions.sender import SenderFields, describe_sender, record_sent
-from peer.storage.messages import StoredMessage
-from peer.storage.sent import SentPage
+from peer.storage.mail.messages import StoredMessage
+from peer.storage.mail.sent import SentPage
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import (
     HumanNeededError,
@@ -858,11 +858,11 @@ def _index_own_items(peer: Context, audience: str, items: list[Item]) -> None:
     """Record outgoing knowledge and votes locally. Must be called inside a transaction."""
     for item in items:
         if not isinstance(item.body, Note):  # Notes are not knowledge.
-            from peer.storage import ingest
+            from peer.storage.knowledge import ingest
 
             ingest.ingest_knowledge(peer, item, audience)
         if audience == ALL and isinstance(item.body, Proposal | Vote | Certificate):
-            from peer.storage import votes
+            from peer.storage.governance import votes
 
             if votes.find_vote_error(peer, item) is None:
                 votes.store_vote(peer, item)

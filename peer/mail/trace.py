@@ -23,8 +23,8 @@ from peer.mail.mailbox import ALL, Mailbox
 from peer.sessions.registry import list_live_sessions
 from peer.sessions.withheld import DESCRIPTIONS
 from peer.storage import Home, open_home_in, statistics
-from peer.storage.message_events import CONTINUED, EVENT_TYPES, READ, WOKEN, MessageEvent
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.message_events import CONTINUED, EVENT_TYPES, READ, WOKEN, MessageEvent
+from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import Identity, get_home_root, list_identities
 from soma_protocol import canonical
 from soma_protocol.errors import (

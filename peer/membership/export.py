@@ -19,8 +19,8 @@ from typing import IO
 from peer.core import keys, lock
 from peer.core.clock import Clock
 from peer.storage import open_home, open_home_in
-from peer.storage.blobs import BLOB_FOLDER, CHUNK_BYTES, FolderBlobStore
 from peer.storage.location import require_outside_share
+from peer.storage.mail.blobs import BLOB_FOLDER, CHUNK_BYTES, FolderBlobStore
 from peer.storage.paths import (
     DATABASE_FILE,
     Identity,

@@ -12,8 +12,8 @@ from contextlib import closing, suppress
 
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
-from peer.core.context import Context, open_peer
-from peer.core.git.access import require_private
+from peer.core.git_remote.access import require_private
+from peer.core.local_peer import Context, open_peer
 from peer.core.shared_folder import open_share
 from peer.delivery import key_state
 from peer.delivery.card import CARD_VERSION, publish_card
@@ -36,6 +36,7 @@ from peer.stewards.invitations import find_code_usage, parse_code
 from peer.stewards.signing import SigningSession
 from peer.storage import Home, create_home
 from peer.storage.location import check_home_location
+from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES
 from peer.storage.paths import (
     DATABASE_FILE,
     Identity,
@@ -48,7 +49,6 @@ from peer.storage.paths import (
     read_identity,
     save_identity,
 )
-from peer.storage.quarantine import TRUST_DEPENDENT_RULES
 from soma_protocol import limits, names
 from soma_protocol.errors import (
     HomeError,

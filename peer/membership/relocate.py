@@ -6,7 +6,7 @@ data loss. A peer may therefore follow late, and the old location is needed only
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.shared_folder import WatchdogShare
 from peer.delivery.card import publish_card
 from peer.delivery.key_state import load_pending_key

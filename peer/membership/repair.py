@@ -17,9 +17,9 @@ from pathlib import Path
 
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
-from peer.core.context import Context
-from peer.core.git.mirror import open_mirror
-from peer.core.git.refs import restore_ref
+from peer.core.git_remote.mirror import open_mirror
+from peer.core.git_remote.refs import restore_ref
+from peer.core.local_peer import Context
 from peer.core.shared_folder import open_share
 from peer.delivery.card import publish_card
 from peer.delivery.key_state import load_pending_key

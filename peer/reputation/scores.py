@@ -36,9 +36,9 @@ from peer.reputation.evidence import (
     weigh_reports,
 )
 from peer.storage import Home, statistics
-from peer.storage.knowledge import OpinionRecord
-from peer.storage.misbehaviour import MisbehaviourProof
-from peer.storage.task_results import TaskResult
+from peer.storage.governance.misbehaviour import MisbehaviourProof
+from peer.storage.knowledge.graph import OpinionRecord
+from peer.storage.tasks.results import TaskResult
 from soma_protocol.governance.documents import ROOT, Member, Roster
 from soma_protocol.messages import Answer
 from soma_protocol.records import replace

@@ -13,6 +13,6 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `shims` keeps version managers from obeying files in an agent's directory.
 - `files` reads and writes files that a sandboxed process may have tampered with.
 
-`peer.tasks.confinement` decides which tasks run in the sandbox. `docs/security.md` has the
+`peer.tasks.policy.confinement` decides which tasks run in the sandbox. `docs/security.md` has the
 threat model.
 """

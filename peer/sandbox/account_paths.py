@@ -9,7 +9,7 @@ import json
 import os
 from collections.abc import Mapping
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 
 # The path that each variable relocates, relative to the variable's value.
 ACCOUNT_PATH_VARIABLES = {

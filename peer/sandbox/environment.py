@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
-from peer.core.settings import SECRET_SETTINGS, environment_name
+from peer.core.config.settings import SECRET_SETTINGS, environment_name
 
 # Each of these names a file or directory of certificates, which the sandbox must be able to read.
 CERTIFICATE_VARIABLES = (

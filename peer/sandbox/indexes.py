@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 
 PUBLIC_INDEX_HOSTS = (
     "pypi.org",

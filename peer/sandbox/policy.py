@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 
-from peer.core.context import Context
-from peer.core.providers import list_key_sources
+from peer.core.config.providers import list_key_sources
+from peer.core.local_peer import Context
 from peer.platform.shell import split_command
 from peer.platform.temporary import open_temporary_directory
 from peer.sandbox import indexes, toolchains

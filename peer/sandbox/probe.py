@@ -11,7 +11,7 @@ import os
 import subprocess
 import sys
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_command

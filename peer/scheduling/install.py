@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
-from peer.core import lock, settings, settings_editor
+from peer.core import lock
+from peer.core.config import settings, settings_editor
 from peer.core.lock import wait_for_lock
 from peer.core.validation import parse_duration_ms
 from peer.scheduling import select

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.core.settings import ScheduleSettings
+from peer.core.config.settings import ScheduleSettings
 from peer.core.version import PEER_COMMAND
 from peer.scheduling import log
 from peer.scheduling.crontab import Crontab

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
+from peer.core.config.settings import load_settings
 from peer.core.schedule import Timetable
-from peer.core.settings import load_settings
 from peer.scheduling.log import trim_log
 from peer.storage.paths import Identity
 from soma_protocol.errors import UsageError

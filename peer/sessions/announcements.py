@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.sessions import EDIT_WINDOW_MS
 from peer.sessions.registry import list_live_sessions
 from peer.storage.neighbours import Neighbour
-from peer.storage.presence import FileEdit, RemoteSession
+from peer.storage.sessions.presence import FileEdit, RemoteSession
 from soma_protocol import canonical, limits, wire
 from soma_protocol.peer_documents import AnnouncedEdit, AnnouncedSession, Heartbeat
 from soma_protocol.records import replace

@@ -1,15 +1,15 @@
 """Track the tasks that sessions have taken, and tell a successor about the released ones (SESS-49).
 
-`peer.tasks.claims` changes the tasks themselves. A claim is recorded in the transaction that takes
-the task, and counts only while the local peer is still that task's worker.
+`peer.tasks.dispatch.claims` changes the tasks themselves. A claim is recorded in the transaction
+that takes the task, and counts only while the local peer is still that task's worker.
 """
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.sessions.registry import list_live_sessions
-from peer.storage.tasks import Task
+from peer.storage.tasks.rows import Task
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import ItemHead, Note, build_item

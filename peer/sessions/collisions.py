@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import format_duration, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.muting import is_muted
@@ -16,8 +16,8 @@ from peer.governance.trusted_peers import is_trusted_name
 from peer.sessions import EDIT_WINDOW_MS
 from peer.sessions.presence import ClusterSession, list_cluster_sessions
 from peer.sessions.repository import find_repository, find_root_commit
-from peer.storage.agent_sessions import AgentSession
-from peer.storage.presence import FileEdit
+from peer.storage.sessions.agent_sessions import AgentSession
+from peer.storage.sessions.presence import FileEdit
 from soma_protocol.records import replace
 
 MAX_LISTED_COLLISIONS = 5

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterable
 
 from peer.core.caller import UNREGISTERED
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.muting import is_muted
 from peer.governance.trusted_peers import (
     is_asked_for_untrusted_peer,
@@ -23,8 +23,8 @@ from peer.governance.trusted_peers import (
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.routing import route_messages
 from peer.storage import Home
-from peer.storage.agent_sessions import FinishedTask, RoutedMessage
-from peer.storage.messages import INTERNAL, StoredMessage
+from peer.storage.mail.messages import INTERNAL, StoredMessage
+from peer.storage.sessions.agent_sessions import FinishedTask, RoutedMessage
 from soma_protocol.page import ALL
 
 

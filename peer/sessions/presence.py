@@ -11,13 +11,13 @@ import os
 from collections.abc import Collection
 from contextlib import closing, suppress
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.announcements import SESSION_TIMEOUT_MS
 from peer.sessions.registry import list_live_sessions
 from peer.storage import Home, open_home_in
-from peer.storage.presence import FileEdit
+from peer.storage.sessions.presence import FileEdit
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 

@@ -17,13 +17,13 @@ from peer.platform.locks import is_locked, try_lock
 from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.repository import find_repository, find_root_commit, to_wire_name
 from peer.storage import Home
-from peer.storage.agent_sessions import AgentSession, SessionState
 from peer.storage.paths import make_write_error, open_private
+from peer.storage.sessions.agent_sessions import AgentSession, SessionState
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
-    from peer.core.context import Context
+    from peer.core.local_peer import Context
 
 MAX_ENDED_SESSIONS = 200  # Older ones are kept only while a message or task refers to them.
 _ACTIVITY_RESOLUTION_MS = 5_000  # Limits the writes of a session that calls many tools.

@@ -16,11 +16,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.sessions.registry import end_dead_sessions, find_successor, list_live_sessions
 from peer.storage import Home
-from peer.storage.agent_sessions import AgentSession, RoutedMessage
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
+from peer.storage.sessions.agent_sessions import AgentSession, RoutedMessage
 from soma_protocol.messages import Encrypted, ItemHead, load_stored_item
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.sessions.repository import find_repository
 
 

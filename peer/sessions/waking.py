@@ -20,7 +20,7 @@ import re
 from typing import NamedTuple
 
 from peer.core.caller import UNREGISTERED
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import format_count
 from peer.governance.authorization import get_authorization
 from peer.sessions.inbox import (
@@ -32,9 +32,9 @@ from peer.sessions.inbox import (
 )
 from peer.sessions.routing import route_messages
 from peer.sessions.withheld import LIMIT_REASONS, Reason, update_wake_notices
-from peer.storage import wakes
-from peer.storage.agent_sessions import RoutedMessage
-from peer.storage.messages import INTERNAL
+from peer.storage.mail.messages import INTERNAL
+from peer.storage.sessions import wakes
+from peer.storage.sessions.agent_sessions import RoutedMessage
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.page import ALL
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:
-    from peer.core.context import Context
+    from peer.core.local_peer import Context
     from peer.storage import Home
-    from peer.storage.wakes import WakeDecision
+    from peer.storage.sessions.wakes import WakeDecision
 
 Reason = Literal[
     "untrusted",

@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
-from peer.core import settings
-from peer.core.context import Context, HealthCheck
+from peer.core.config import settings
+from peer.core.local_peer import Context, HealthCheck
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_posix
@@ -25,8 +25,8 @@ from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord, read_plain_item
 from peer.simulation.rng import SeededRng
 from peer.storage import Home
-from peer.storage.blobs import MemoryBlobStore
 from peer.storage.database import ChangeStamp
+from peer.storage.mail.blobs import MemoryBlobStore
 from peer.storage.paths import Identity
 from peer.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
 from soma_protocol.effect import Effect

@@ -1,7 +1,8 @@
 """The work that needs git, done on the repository model: agents' edits, baselines and landings.
 
-The steps mirror `peer.worker.merge_queue`, and the real `peer.tasks.integration` makes every
-decision. A step can take until the worker's next poll, so its task or branch may change meanwhile.
+The steps mirror `peer.worker.merge_queue`, and the real `peer.tasks.lifecycle.merge_state` makes
+every decision. A step can take until the worker's next poll, so its task or branch may change
+meanwhile.
 
 Simulated peers exchange no bundles. A worker names its commit in the result's metadata instead.
 """
@@ -11,14 +12,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.simulation.instance import Instance
 from peer.simulation.repository import Edit, RepositoryModel, has_defect
 from peer.simulation.world import World
-from peer.storage.merge_queues import MergeQueue
-from peer.storage.tasks import Task
-from peer.tasks import dispatch, integration, publish, updates
-from peer.worker.outcome import AttemptOutcome
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle import merge_state, updates
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.transfer import publish
 from soma_protocol import canonical
 from soma_protocol.records import replace
 
@@ -61,7 +64,7 @@ def save_work(world: World, peer: Context, task: Task, author: str) -> AttemptOu
     with peer.home.transaction():
         current = peer.home.tasks.get_by_row_id(task.row_id)
         peer.home.tasks.set_code(current, replace(current.code, saved=saved))
-    metadata = integration.encode_metadata({_COMMIT_FIELD: saved} if task.coordinator else {})
+    metadata = merge_state.encode_metadata({_COMMIT_FIELD: saved} if task.coordinator else {})
     if not world.quiet and rng.roll_permille(QUESTION_PERMILLE):
         return AttemptOutcome(question=author, metadata=metadata)
     return AttemptOutcome(result=author, metadata=metadata)
@@ -83,7 +86,7 @@ def unpack_results(instance: Instance) -> None:
             task = home.tasks.get_by_row_id(row_id)
             metadata = canonical.decode(task.metadata_json.encode())
             home.tasks.set_code(task, replace(task.code, saved=metadata.pop(_COMMIT_FIELD)))
-            home.task_sync.update(row_id, made=integration.encode_metadata(metadata))
+            home.task_sync.update(row_id, made=merge_state.encode_metadata(metadata))
 
 
 def run_merge_queues(world: World, instance: Instance, peer: Context) -> None:
@@ -96,8 +99,8 @@ def run_merge_queues(world: World, instance: Instance, peer: Context) -> None:
             instance.merge_step = None
             with peer.home.transaction():
                 verdict()
-            updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
-        ready = integration.list_ready_tasks(peer)
+            updates.flush_outbox(peer, assign.dispatch_pending(peer))
+        ready = merge_state.list_ready_tasks(peer)
         if not ready:
             return
         instance.merge_step = _start_step(world, peer, ready[0])
@@ -108,16 +111,16 @@ def run_merge_queues(world: World, instance: Instance, peer: Context) -> None:
 
 def _start_step(world: World, peer: Context, task: Task) -> Verdict:
     queue = peer.home.merge_queues.get(task.code.queue)
-    if integration.is_baseline_due(queue):
+    if merge_state.is_baseline_due(queue):
         is_broken = has_defect(world.repository.get_tree(queue.state.root))
         failure = "the check failed" if is_broken else ""
-        return partial(integration.record_baseline, peer, queue, failure, _FAILED_CHECK)
+        return partial(merge_state.record_baseline, peer, queue, failure, _FAILED_CHECK)
     if task.state == "waiting":
-        return partial(integration.record_task_baseline, peer, queue, task)
+        return partial(merge_state.record_task_baseline, peer, queue, task)
     with peer.home.transaction():
-        if integration.fail_without_predecessor(peer, task):
+        if merge_state.fail_without_predecessor(peer, task):
             return lambda: None
-        task = integration.update_authors(peer, task)
+        task = merge_state.update_authors(peer, task)
     return _start_landing(world, peer, queue, task)
 
 
@@ -130,24 +133,24 @@ def _start_landing(world: World, peer: Context, queue: MergeQueue, task: Task) -
     metadata.pop("check", None)
     if saved is not None:
         if _is_merged_by_user(peer, repository, task, queue.state.root):
-            return partial(integration.record_manual_merge, peer, queue, task)
+            return partial(merge_state.record_manual_merge, peer, queue, task)
         tree, conflicts = repository.apply_saved_work(task.id, saved, tip)
         if conflicts:
             world.totals["conflicts"] += 1
-            return partial(integration.record_conflict, peer, queue, task, f"file {conflicts[0]}")
+            return partial(merge_state.record_conflict, peer, queue, task, f"file {conflicts[0]}")
     if has_defect(tree):
         world.totals["failed_checks"] += 1
         metadata["check"] = _FAILED_CHECK
         reason = "the check failed"
-        return partial(integration.record_failed_check, peer, queue, task, reason, metadata)
+        return partial(merge_state.record_failed_check, peer, queue, task, reason, metadata)
     is_empty = tree == repository.get_tree(tip)
     commit = None if is_empty else repository.create_commit(tip, tree, task.id)
-    return partial(integration.record_landing, peer, queue, task, commit, metadata)
+    return partial(merge_state.record_landing, peer, queue, task, commit, metadata)
 
 
 def _is_merged_by_user(peer: Context, repository: RepositoryModel, task: Task, root: str) -> bool:
     if not task.code.is_withdrawn:
-        is_possible = integration.may_have_landed_elsewhere(peer, task)
+        is_possible = merge_state.may_have_landed_elsewhere(peer, task)
         return is_possible and repository.count_trailers("", root)[task.id] > 0
     saved = task.code.saved or ""
     missing = repository.count_trailers(root, saved)[task.id]

@@ -1,8 +1,8 @@
 """Simulation plans: the complete input of a run. Equal plans give byte-identical runs.
 
 A plan is a scenario, a seed and optional overrides. The options of `peer simulate` override
-numbers. The minimiser (`tests/simulation/minimise.py`) leaves out faults, messages and peers to
-shorten a failing run.
+numbers. The minimiser (`tests/simulation/tools/minimise.py`) leaves out faults, messages and peers
+to shorten a failing run.
 """
 
 from __future__ import annotations

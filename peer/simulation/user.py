@@ -11,18 +11,22 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.simulation.instance import Instance
 from peer.simulation.merge_queue import FILES
 from peer.simulation.repository import Edit, has_defect
 from peer.simulation.rng import SeededRng
 from peer.simulation.workers import SQUAD
 from peer.simulation.world import World
-from peer.storage.merge_queues import MergeQueue
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, integration, merge, submit, takeover, unmerged
-from peer.tasks.repositories import name_queue
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle import merge_state
+from peer.tasks.merging import merge, unmerged
+from peer.tasks.replication import takeover
+from peer.tasks.submission import commands, submit
+from peer.tasks.workspace.repositories import name_queue
 from peer.worker.attempt import find_work_blocker
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
@@ -128,7 +132,7 @@ def _list_needed_commands(peer: Context) -> list[tuple[Task, str]]:
     """Return the tasks that wait for the user, each with the command that lets it continue."""
     actions = {"needs_input": "answer", "review": "accept", "failed": "retry"}
     return [
-        (task, "retry" if integration.is_paused_by_baseline(task) else actions[task.state])
+        (task, "retry" if merge_state.is_paused_by_baseline(task) else actions[task.state])
         for task in _list_tasks(peer)
         if task.state in actions
         and not task.pending_action
@@ -215,7 +219,7 @@ def _record_merged(world: World, peer: Context, tasks: Sequence[Task]) -> None:
         data = {"queue": wire.dump(_describe_head(world, peer, task.coordinator))}
         with peer.home.transaction():
             commands.stage_command(peer, task, "merged", data=data)
-    dispatch.sync_tasks(peer, ready)
+    assign.sync_tasks(peer, ready)
 
 
 def _merge_some_tasks(world: World, peer: Context, rng: SeededRng) -> None:
@@ -252,7 +256,7 @@ def _merge_tasks(world: World, peer: Context, tasks: Sequence[Task]) -> bool:
 def _finish_tasks(world: World, peer: Context, rng: SeededRng) -> None:
     """Do the morning's work: repair the branch, let all tasks continue, and merge the done ones."""
     _fix_branch(world)
-    if any(map(integration.is_paused_by_baseline, _list_tasks(peer))):
+    if any(map(merge_state.is_paused_by_baseline, _list_tasks(peer))):
         _rebase_queues(world, peer, rng)
     _attend_to_tasks(world, peer, rng)
     _refresh_queues(world, peer)

@@ -10,18 +10,22 @@ from __future__ import annotations
 from dataclasses import dataclass
 from io import StringIO
 
-from peer.core.context import Context
+from peer.agents.selection import rate_limits
+from peer.core.local_peer import Context
 from peer.simulation import merge_queue
 from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.instance import ENGINE, Instance
 from peer.simulation.world import World
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, integration, permissions, submit, updates
-from peer.worker import loop, rate_limits
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.dispatch.select_engine import select_engine
+from peer.tasks.lifecycle import merge_state, updates
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy import permissions
+from peer.tasks.submission import commands, submit
+from peer.worker import loop
 from peer.worker.attempt import Attempt, find_work_blocker
-from peer.worker.outcome import AttemptOutcome
-from peer.worker.select_engine import select_engine
 from soma_protocol.tasks import AGENT
 
 SQUAD = "dev"  # All initial peers belong to this squad.
@@ -137,7 +141,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
     orphaned -= {agent.attempt.task.row_id for agent in instance.agents}
     for row_id in sorted(orphaned):
         loop.recover_task(peer, peer.home.tasks.get_by_row_id(row_id))
-    updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+    updates.flush_outbox(peer, assign.dispatch_pending(peer))
     if world.user_name and not find_work_blocker(peer):
         merge_queue.run_merge_queues(world, instance, peer)
     while not find_work_blocker(peer) and len(instance.agents) < peer.settings.work.slots:
@@ -145,7 +149,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(len(instance.agents), peer.clock.wall_ms())
             if task is not None and not task.coordinator:
-                task = integration.fix_base(peer, task)
+                task = merge_state.fix_base(peer, task)
         if task is None:
             return
         if permissions.authorize_start(peer, task):
@@ -191,7 +195,7 @@ def _draw_outcome(world: World, peer: Context, task: Task) -> AttemptOutcome:
 
 def _finish_task(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
     loop.commit_outcome(peer, task, outcome)
-    dispatch.sync_tasks(peer, [task])
+    assign.sync_tasks(peer, [task])
 
 
 def format_result(lease_id: str, worker: str) -> str:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import orjson
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.mail.attachments import AttachmentSource

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from operator import itemgetter
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.stewards.signing import SigningSession
 from peer.stewards.verify import describe_decision_signers
-from peer.storage.approvals import ApprovalRecord
+from peer.storage.governance.approvals import ApprovalRecord
 from peer.voting.proposals import find_proposal
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, RuleError, SomaError, UsageError

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated
-from peer.core.git.access import check_move_destination
+from peer.core.git_remote.access import check_move_destination
 from peer.governance.authorization import apply_revocations
 from peer.platform.drives import is_inside
 from peer.stewards.admission import build_next_roster

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.governance.authorization import (
     get_authorization,
@@ -46,7 +46,7 @@ from soma_protocol.names import to_short_name
 from soma_protocol.records import record, replace
 
 if TYPE_CHECKING:
-    from peer.storage.documents import StoredDocument
+    from peer.storage.governance.documents import StoredDocument
     from soma_protocol.governance.verify import StewardDocument
 
 MIN_ID_CHARS = 4

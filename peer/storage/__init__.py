@@ -20,46 +20,46 @@ from peer.storage.database import Database
 from peer.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
-    from peer.storage.agent_sessions import AgentSessionStore
-    from peer.storage.allowances import AllowanceStore
-    from peer.storage.approvals import ApprovalStore
-    from peer.storage.attachments import AttachmentStore
-    from peer.storage.documents import DocumentStore
-    from peer.storage.erasures import ErasureStore
-    from peer.storage.escalations import EscalationStore
-    from peer.storage.expiry import ExpiryStore
+    from peer.storage.governance.approvals import ApprovalStore
+    from peer.storage.governance.documents import DocumentStore
+    from peer.storage.governance.escalations import EscalationStore
+    from peer.storage.governance.misbehaviour import MisbehaviourStore
+    from peer.storage.governance.votes import VoteStore
     from peer.storage.health_issues import HealthIssueStore
-    from peer.storage.imports import ImportStore
     from peer.storage.key_value import KeyValueStore
-    from peer.storage.knowledge import KnowledgeStore
-    from peer.storage.knowledge_index import KnowledgeIndex
-    from peer.storage.lasting import LastingStore
-    from peer.storage.lessons import LessonStore
-    from peer.storage.mail_index import MailIndex
-    from peer.storage.mentoring import MentoringStore
-    from peer.storage.merge_queues import MergeQueueStore
-    from peer.storage.message_events import MessageEventStore
-    from peer.storage.messages import MessageStore
-    from peer.storage.misbehaviour import MisbehaviourStore
+    from peer.storage.knowledge.graph import KnowledgeStore
+    from peer.storage.knowledge.imports import ImportStore
+    from peer.storage.knowledge.index import KnowledgeIndex
+    from peer.storage.knowledge.mentoring import MentoringStore
+    from peer.storage.knowledge.relays import RelayStore
+    from peer.storage.knowledge.shown_insights import ShownInsightStore
+    from peer.storage.knowledge.vectors import VectorStore
+    from peer.storage.mail.attachments import AttachmentStore
+    from peer.storage.mail.erasures import ErasureStore
+    from peer.storage.mail.expiry import ExpiryStore
+    from peer.storage.mail.index import MailIndex
+    from peer.storage.mail.lasting import LastingStore
+    from peer.storage.mail.message_events import MessageEventStore
+    from peer.storage.mail.messages import MessageStore
+    from peer.storage.mail.quarantine import QuarantineStore
+    from peer.storage.mail.receipts import ReceiptStore
+    from peer.storage.mail.received import ReceivedStore
+    from peer.storage.mail.retention import RetentionStore
+    from peer.storage.mail.sent import SentStore
     from peer.storage.neighbours import NeighbourStore
     from peer.storage.notices import NoticeStore
-    from peer.storage.presence import PresenceStore
-    from peer.storage.private_records import PrivateRecordStore
-    from peer.storage.quarantine import QuarantineStore
-    from peer.storage.receipts import ReceiptStore
-    from peer.storage.received import ReceivedStore
-    from peer.storage.relays import RelayStore
-    from peer.storage.retention import RetentionStore
-    from peer.storage.sent import SentStore
-    from peer.storage.shown_insights import ShownInsightStore
-    from peer.storage.spending import SpendingStore
-    from peer.storage.task_results import TaskResultStore
-    from peer.storage.task_store import TaskStore
-    from peer.storage.task_sync import TaskSyncStore
-    from peer.storage.transfers import TransferStore
-    from peer.storage.vectors import VectorStore
-    from peer.storage.votes import VoteStore
-    from peer.storage.wakes import WakeStore
+    from peer.storage.sessions.agent_sessions import AgentSessionStore
+    from peer.storage.sessions.presence import PresenceStore
+    from peer.storage.sessions.wakes import WakeStore
+    from peer.storage.tasks.allowances import AllowanceStore
+    from peer.storage.tasks.lessons import LessonStore
+    from peer.storage.tasks.merge_queues import MergeQueueStore
+    from peer.storage.tasks.private_records import PrivateRecordStore
+    from peer.storage.tasks.results import TaskResultStore
+    from peer.storage.tasks.spending import SpendingStore
+    from peer.storage.tasks.store import TaskStore
+    from peer.storage.tasks.sync import TaskSyncStore
+    from peer.storage.tasks.transfers import TransferStore
 
 
 StoreT = TypeVar("StoreT")
@@ -97,53 +97,57 @@ class Home:
     """All stores of one identity, sharing a single database connection."""
 
     agent_sessions: _LazyStore[AgentSessionStore] = _LazyStore(
-        "agent_sessions", "AgentSessionStore"
+        "sessions.agent_sessions", "AgentSessionStore"
     )
-    approvals: _LazyStore[ApprovalStore] = _LazyStore("approvals", "ApprovalStore")
-    attachments: _LazyStore[AttachmentStore] = _LazyStore("attachments", "AttachmentStore")
-    documents: _LazyStore[DocumentStore] = _LazyStore("documents", "DocumentStore")
-    erasures: _LazyStore[ErasureStore] = _LazyStore("erasures", "ErasureStore")
-    escalations: _LazyStore[EscalationStore] = _LazyStore("escalations", "EscalationStore")
-    expiry: _LazyStore[ExpiryStore] = _LazyStore("expiry", "ExpiryStore")
+    approvals: _LazyStore[ApprovalStore] = _LazyStore("governance.approvals", "ApprovalStore")
+    attachments: _LazyStore[AttachmentStore] = _LazyStore("mail.attachments", "AttachmentStore")
+    documents: _LazyStore[DocumentStore] = _LazyStore("governance.documents", "DocumentStore")
+    erasures: _LazyStore[ErasureStore] = _LazyStore("mail.erasures", "ErasureStore")
+    escalations: _LazyStore[EscalationStore] = _LazyStore(
+        "governance.escalations", "EscalationStore"
+    )
+    expiry: _LazyStore[ExpiryStore] = _LazyStore("mail.expiry", "ExpiryStore")
     health_issues: _LazyStore[HealthIssueStore] = _LazyStore("health_issues", "HealthIssueStore")
-    imports: _LazyStore[ImportStore] = _LazyStore("imports", "ImportStore")
-    knowledge: _LazyStore[KnowledgeStore] = _LazyStore("knowledge", "KnowledgeStore")
-    knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge_index", "KnowledgeIndex")
-    lessons: _LazyStore[LessonStore] = _LazyStore("lessons", "LessonStore")
-    mail_index: _LazyStore[MailIndex] = _LazyStore("mail_index", "MailIndex")
-    mentoring: _LazyStore[MentoringStore] = _LazyStore("mentoring", "MentoringStore")
+    imports: _LazyStore[ImportStore] = _LazyStore("knowledge.imports", "ImportStore")
+    knowledge: _LazyStore[KnowledgeStore] = _LazyStore("knowledge.graph", "KnowledgeStore")
+    knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge.index", "KnowledgeIndex")
+    lessons: _LazyStore[LessonStore] = _LazyStore("tasks.lessons", "LessonStore")
+    mail_index: _LazyStore[MailIndex] = _LazyStore("mail.index", "MailIndex")
+    mentoring: _LazyStore[MentoringStore] = _LazyStore("knowledge.mentoring", "MentoringStore")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
-        "message_events", "MessageEventStore"
+        "mail.message_events", "MessageEventStore"
     )
-    messages: _LazyStore[MessageStore] = _LazyStore("messages", "MessageStore")
-    misbehaviour: _LazyStore[MisbehaviourStore] = _LazyStore("misbehaviour", "MisbehaviourStore")
+    messages: _LazyStore[MessageStore] = _LazyStore("mail.messages", "MessageStore")
+    misbehaviour: _LazyStore[MisbehaviourStore] = _LazyStore(
+        "governance.misbehaviour", "MisbehaviourStore"
+    )
     neighbours: _LazyStore[NeighbourStore] = _LazyStore("neighbours", "NeighbourStore")
     notices: _LazyStore[NoticeStore] = _LazyStore("notices", "NoticeStore")
-    presence: _LazyStore[PresenceStore] = _LazyStore("presence", "PresenceStore")
+    presence: _LazyStore[PresenceStore] = _LazyStore("sessions.presence", "PresenceStore")
     private_records: _LazyStore[PrivateRecordStore] = _LazyStore(
-        "private_records", "PrivateRecordStore"
+        "tasks.private_records", "PrivateRecordStore"
     )
-    quarantine: _LazyStore[QuarantineStore] = _LazyStore("quarantine", "QuarantineStore")
-    receipts: _LazyStore[ReceiptStore] = _LazyStore("receipts", "ReceiptStore")
-    received: _LazyStore[ReceivedStore] = _LazyStore("received", "ReceivedStore")
-    lasting: _LazyStore[LastingStore] = _LazyStore("lasting", "LastingStore")
-    relays: _LazyStore[RelayStore] = _LazyStore("relays", "RelayStore")
-    retention: _LazyStore[RetentionStore] = _LazyStore("retention", "RetentionStore")
-    sent: _LazyStore[SentStore] = _LazyStore("sent", "SentStore")
+    quarantine: _LazyStore[QuarantineStore] = _LazyStore("mail.quarantine", "QuarantineStore")
+    receipts: _LazyStore[ReceiptStore] = _LazyStore("mail.receipts", "ReceiptStore")
+    received: _LazyStore[ReceivedStore] = _LazyStore("mail.received", "ReceivedStore")
+    lasting: _LazyStore[LastingStore] = _LazyStore("mail.lasting", "LastingStore")
+    relays: _LazyStore[RelayStore] = _LazyStore("knowledge.relays", "RelayStore")
+    retention: _LazyStore[RetentionStore] = _LazyStore("mail.retention", "RetentionStore")
+    sent: _LazyStore[SentStore] = _LazyStore("mail.sent", "SentStore")
     shown_insights: _LazyStore[ShownInsightStore] = _LazyStore(
-        "shown_insights", "ShownInsightStore"
+        "knowledge.shown_insights", "ShownInsightStore"
     )
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
-    merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
-    allowances: _LazyStore[AllowanceStore] = _LazyStore("allowances", "AllowanceStore")
-    task_results: _LazyStore[TaskResultStore] = _LazyStore("task_results", "TaskResultStore")
-    spending: _LazyStore[SpendingStore] = _LazyStore("spending", "SpendingStore")
-    task_sync: _LazyStore[TaskSyncStore] = _LazyStore("task_sync", "TaskSyncStore")
-    tasks: _LazyStore[TaskStore] = _LazyStore("task_store", "TaskStore")
-    transfers: _LazyStore[TransferStore] = _LazyStore("transfers", "TransferStore")
-    vectors: _LazyStore[VectorStore] = _LazyStore("vectors", "VectorStore")
-    votes: _LazyStore[VoteStore] = _LazyStore("votes", "VoteStore")
-    wakes: _LazyStore[WakeStore] = _LazyStore("wakes", "WakeStore")
+    merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("tasks.merge_queues", "MergeQueueStore")
+    allowances: _LazyStore[AllowanceStore] = _LazyStore("tasks.allowances", "AllowanceStore")
+    task_results: _LazyStore[TaskResultStore] = _LazyStore("tasks.results", "TaskResultStore")
+    spending: _LazyStore[SpendingStore] = _LazyStore("tasks.spending", "SpendingStore")
+    task_sync: _LazyStore[TaskSyncStore] = _LazyStore("tasks.sync", "TaskSyncStore")
+    tasks: _LazyStore[TaskStore] = _LazyStore("tasks.store", "TaskStore")
+    transfers: _LazyStore[TransferStore] = _LazyStore("tasks.transfers", "TransferStore")
+    vectors: _LazyStore[VectorStore] = _LazyStore("knowledge.vectors", "VectorStore")
+    votes: _LazyStore[VoteStore] = _LazyStore("governance.votes", "VoteStore")
+    wakes: _LazyStore[WakeStore] = _LazyStore("sessions.wakes", "WakeStore")
 
     def __init__(self, db: Database) -> None:
         self.db = db

@@ -40,7 +40,7 @@ T = TypeVar("T")
 Row = tuple[Any, ...]  # Column values, in the order of the SELECT.
 ChangeStamp = tuple[int, int, int]
 
-# Retention derives age from row ids (`peer.storage.retention`), so an id must never be reused.
+# Retention derives age from row ids (`peer.storage.mail.retention`), so an id must never be reused.
 # SQLite would reuse the ids of deleted newest rows.
 _NEXT_ROW_ID = (
     "(SELECT max(coalesce((SELECT max(n) FROM {1}), 0),"

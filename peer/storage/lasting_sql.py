@@ -1,6 +1,6 @@
 """SQL conditions for lasting items, shared by the stores that prune and renew them.
 
-`peer.storage.lasting` defines the term.
+`peer.storage.mail.lasting` defines the term.
 """
 
 from __future__ import annotations

@@ -11,14 +11,14 @@ import json
 import os
 from contextlib import suppress
 
-from peer.core.context import Context
-from peer.storage.merge_queues import MergeQueue
-from peer.storage.tasks import Task
-from peer.tasks import integration
-from peer.tasks.mirror import Mirror
-from peer.tasks.paths import WORKSPACE, get_task_dir
-from peer.tasks.repositories import open_mirror, prepare_submission
-from peer.tasks.user_repository import UserRepository, name_branch
+from peer.core.local_peer import Context
+from peer.core.task_paths import WORKSPACE, get_task_dir
+from peer.git.mirror import Mirror
+from peer.git.user_repository import UserRepository, name_branch
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import merge_state
+from peer.tasks.workspace.repositories import open_mirror, prepare_submission
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -53,9 +53,9 @@ def adopt_task(peer: Context, task: Task) -> Task:
     with peer.home.transaction():
         current = peer.home.tasks.get_by_row_id(task.row_id)
         if lacks_merge_queue(current):
-            integration.accept_submission(peer, "", state, task.options.repo)
+            merge_state.accept_submission(peer, "", state, task.options.repo)
             peer.home.tasks.set_code(task, replace(current.code, queue=state.id, saved=saved))
-            integration.fix_base(peer, peer.home.tasks.get_by_row_id(task.row_id))
+            merge_state.fix_base(peer, peer.home.tasks.get_by_row_id(task.row_id))
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 

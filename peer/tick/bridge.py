@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.send import deliver_pending
@@ -23,7 +23,7 @@ from peer.gossip.forward import forward_knowledge
 from peer.gossip.link import open_linked_identity, refresh_linked_documents
 from peer.gossip.summaries import exchange_summaries
 from peer.governance.authorization import get_authorization
-from peer.storage.sent import UnsentMonitor
+from peer.storage.mail.sent import UnsentMonitor
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import approval_requests, policy
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import (
@@ -28,7 +28,8 @@ from peer.governance.policy import (
 )
 from peer.governance.secret_screening import mask_body_secrets
 from peer.mail import encryption
-from peer.storage import ingest, votes
+from peer.storage.governance import votes
+from peer.storage.knowledge import ingest
 from soma_protocol import canonical, limits
 from soma_protocol.effect import (
     CountVote,
@@ -328,11 +329,13 @@ def _apply_local_effect(
         case CountVote():
             votes.store_vote(peer, item)
         case DelegateAnswer():
-            from peer.tasks.auto_answer import schedule_auto_answer
+            from peer.autonomy.answers import schedule_auto_answer
 
             return schedule_auto_answer(peer, item)
         case HandleTask():
-            from peer.tasks.receive import receive_task_message  # Most peers exchange no tasks.
+            from peer.tasks.replication.receive import (
+                receive_task_message,  # Most peers exchange no tasks.
+            )
 
             return receive_task_message(peer, item)
     return None

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 
-from peer.storage.received import ReceivedStore, UnprocessedItem
+from peer.storage.mail.received import ReceivedStore, UnprocessedItem
 
 # The turn length, indexed by the priority (0 to 4) of the author's most urgent item.
 ITEMS_PER_TURN = (64, 32, 16, 8, 4)

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.untrusted import quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.knowledge.visibility import is_external
 from peer.sessions.repository import identify_repository
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks.announcements import record_announcements
-from peer.tasks.methods import list_methods, uses_agent
-from peer.tasks.overlap import find_overlapping_work
-from peer.tasks.readers import list_readers
-from peer.tasks.repositories import identify_task_repository
-from peer.tasks.team_work import AnnouncedWork
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.announcements import record_announcements
+from peer.tasks.dispatch.overlap import find_overlapping_work
+from peer.tasks.dispatch.team_work import AnnouncedWork
+from peer.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.tasks.policy.readers import list_readers
+from peer.tasks.workspace.repositories import identify_task_repository
 from peer.tick.presence import fetch_presence, publish_presence
 from soma_protocol.tasks import THINK, infer_method
 

@@ -22,7 +22,7 @@ from functools import partial
 
 from peer.core import lock
 from peer.core.autonomy import is_autonomous
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.card import upgrade_card
@@ -214,7 +214,7 @@ def _run_phases(peer: Context, report: TickReport, *, is_alone: bool) -> None:
         peer.settings.brain.every or is_autonomous(peer)
     ) and watcher.authorization.may_act
     if is_planning and peer.home.tasks.list_by_state(("waiting", "open"), "brain", 1):
-        from peer.tasks.brain_actions import withdraw_overlapping_tasks
+        from peer.autonomy.brain_actions import withdraw_overlapping_tasks
 
         withdraw_overlapping_tasks(peer)
     _review_cluster_budgets(peer, watcher.authorization)
@@ -224,7 +224,7 @@ def _run_phases(peer: Context, report: TickReport, *, is_alone: bool) -> None:
 
         import_followed_paths(peer)
     if is_planning:
-        from peer.tasks.brain_triggers import schedule_cycle
+        from peer.autonomy.brain_triggers import schedule_cycle
 
         report.problems += filter(None, [schedule_cycle(peer)])
     _gossip(peer, watcher.authorization, report, is_alone=is_alone)
@@ -365,7 +365,7 @@ def _review_cluster_budgets(peer: Context, authorization: Authorization) -> None
         or statistics.has_any_task(peer.home.db)
         or any(key.startswith(CLUSTER_BUDGET_KEY_PREFIX) for key in notice_keys)
     ):
-        from peer.tasks.cluster_budget import review_cluster_budgets
+        from peer.tasks.budgets.cluster import review_cluster_budgets
 
         review_cluster_budgets(peer)
 
@@ -377,15 +377,10 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
     if in_squad or has_answering_agent(peer) or statistics.has_any_task(peer.home.db):
-        from peer.tasks import (
-            allowances,
-            announcements,
-            assignee,
-            claims,
-            dispatch,
-            leases,
-            takeover,
-        )
+        from peer.tasks.dispatch import announcements, assign, assignee, claims
+        from peer.tasks.lifecycle import leases
+        from peer.tasks.replication import takeover
+        from peer.tasks.transfer import allowances
 
         takeover.check_own_epoch(peer)
         claims.release_orphaned_tasks(peer)
@@ -396,9 +391,9 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
             report.problems += takeover.supervise_coordinators(peer)
             allowances.top_up_empty_allowances(peer)
             claims.advertise_tasks(peer)
-            dispatch.dispatch_pending(peer, may_pack=False)
+            assign.dispatch_pending(peer, may_pack=False)
             if peer.home.lessons.list_due():
-                from peer.tasks.lessons import settle_lessons
+                from peer.tasks.learning.lessons import settle_lessons
 
                 report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
@@ -416,9 +411,10 @@ def _advertise_engines(peer: Context, *, may_act: bool) -> None:
     stamp = f"{peer.clock.wall_ms() // HOUR_MS} {may_act} {work.light} {work.normal} {work.hard}"
     if peer.home.state.get_text(ENGINES_CHECKED_KEY) == stamp:
         return
-    from peer.tasks import assignee, engine_choice
+    from peer.agents.selection import ranking
+    from peer.tasks.dispatch import assignee
 
-    if engine_choice.list_offered_engines(peer) or peer.home.state.get_bytes(assignee.CAPACITY_KEY):
+    if ranking.list_offered_engines(peer) or peer.home.state.get_bytes(assignee.CAPACITY_KEY):
         assignee.record_capacity(peer, may_act=may_act)
     with peer.home.transaction(durable=False):
         peer.home.state.put(ENGINES_CHECKED_KEY, stamp)
@@ -440,7 +436,7 @@ def _count_votes(peer: Context) -> list[str]:
 
     if not is_autonomous(peer):
         return tally_votes(peer)
-    from peer.tasks.auto_vote import advance_votes
+    from peer.autonomy.votes import advance_votes
 
     return tally_votes(peer) + advance_votes(peer)
 

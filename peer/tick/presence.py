@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.context import Context, load_announced_interval_ms
+from peer.core.local_peer import Context, load_announced_interval_ms
 from peer.delivery import key_state
 from peer.delivery.announced_tasks import has_unpublished_tasks
 from peer.delivery.spending import has_unpublished_spending

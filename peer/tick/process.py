@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
-from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
+from peer.core.local_peer import Context
 from peer.core.safe_call import call_safely
 from peer.core.tick_report import TickReport
 from peer.governance import approval_requests, policy
@@ -22,8 +22,8 @@ from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.mentoring import onboarding
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.visibility import build_reader_beliefs, is_external, list_reply_readers
-from peer.storage import mentoring
-from peer.storage.received import UnprocessedItem
+from peer.storage.knowledge import mentoring
+from peer.storage.mail.received import UnprocessedItem
 from peer.tick import effects
 from peer.tick.fair_queue import iter_fair_order
 from peer.tick.routing import get_handlers

@@ -9,7 +9,7 @@ from __future__ import annotations
 from hashlib import sha256
 
 from peer.core.autonomy import get_enabled_at_ms
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.storage import statistics
 from soma_protocol import limits
 

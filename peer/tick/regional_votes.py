@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.summaries import REVISION_KEY, fetch_summaries
 from peer.governance.authorization import get_authorization
 from peer.storage import statistics

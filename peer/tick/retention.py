@@ -15,13 +15,13 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.tick_report import TickReport
 from peer.delivery.send import publish_feed
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
 from peer.storage import statistics
-from peer.storage.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
+from peer.storage.mail.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import (
     MissingError,
@@ -66,8 +66,8 @@ def apply_retention(peer: Context, report: TickReport) -> None:
         return
     _report_undelivered(peer, retention.get_cutoff(day - UNDELIVERED_WARNING_DAYS))
     if statistics.has_any_task(peer.home.db):
-        from peer.tasks.engine_status import clear_expired_cooldowns
-        from peer.tasks.retention import delete_old_tasks
+        from peer.agents.selection.status import clear_expired_cooldowns
+        from peer.tasks.merging.retention import delete_old_tasks
 
         delete_old_tasks(peer)
         clear_expired_cooldowns(peer)
@@ -90,7 +90,7 @@ def _prune_home(peer: Context, retention: RetentionStore, day: int) -> int:
     # Deferred, because only one tick a day needs these modules.
     from peer.delivery.download import delete_orphaned_blobs
     from peer.sessions.registry import prune_sessions
-    from peer.storage.mail_index import prune_index
+    from peer.storage.mail.index import prune_index
 
     with peer.home.transaction():
         retention.record_day(day, ITEM_DAYS + 1)

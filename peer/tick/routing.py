@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.handlers import (
     count_vote,
     flag_announcement_without_goal,
@@ -19,7 +19,7 @@ from peer.governance.handlers import (
 from peer.health.handlers import handle_alert
 from peer.knowledge.handlers import answer_question, record_opinion, report_overlap, store_knowledge
 from peer.knowledge.mentoring.handlers import handle_mentoring
-from peer.tasks.handlers import handle_task_message
+from peer.tasks.replication.handlers import handle_task_message
 from soma_protocol.handler import Handler, HandlerView, Received, combine_handlers
 
 __all__ = ["HANDLERS", "Handler", "HandlerView", "Received", "combine_handlers"]

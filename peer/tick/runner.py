@@ -21,10 +21,10 @@ from typing import TYPE_CHECKING, Literal, Self
 
 from peer.core import lock
 from peer.core.clock import Clock
-from peer.core.context import Context
+from peer.core.config.settings import Settings
+from peer.core.config.settings_recovery import load_settings_leniently
+from peer.core.local_peer import Context
 from peer.core.notification_scan import is_scan_due
-from peer.core.settings import Settings
-from peer.core.settings_recovery import load_settings_leniently
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.health.log import PeerLog
@@ -86,7 +86,7 @@ def _start_worker(peer: Context) -> None:
     with suppress(HomeError):
         has_work = peer.settings.telegram.chat or statistics.has_task_work(peer.home.db)
         if peer.folder is not None and (has_work or is_scan_due(peer)):
-            from peer.tasks.launcher import start_worker
+            from peer.tasks.dispatch.launcher import start_worker
 
             start_worker(peer)
 

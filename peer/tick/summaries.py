@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.core import lock
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.summaries import fetch_summaries
 from peer.tick.presence import fetch_presence
 from soma_protocol.errors import HomeError, ShareError

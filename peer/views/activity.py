@@ -11,14 +11,14 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.sections import Entry
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.storage.notices import StoredNotice
-from peer.storage.tasks import Task
+from peer.storage.tasks.rows import Task
 from soma_protocol.records import record
 from soma_protocol.tasks import THINK
 

@@ -4,22 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.agents.selection.login_exposure import find_login_refusal, format_opt_in
+from peer.agents.selection.ranking import parse_candidates
+from peer.agents.selection.status import list_installed_engines
+from peer.autonomy import brain
+from peer.autonomy.votes import parse_vote
 from peer.core.autonomy import get_autonomy_repository, get_daily_budget, is_autonomous
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel, format_timestamp, one_line
+from peer.git.user_repository import UserRepository
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_run_policy
 from peer.governance.squads import list_own_squads
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import find_tick_runner
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import autonomy_budget, brain, confinement, queue
-from peer.tasks.auto_vote import parse_vote
-from peer.tasks.engine_choice import parse_candidates
-from peer.tasks.engine_status import list_installed_engines
-from peer.tasks.login_exposure import find_login_refusal, format_opt_in
-from peer.tasks.user_repository import UserRepository
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import daily
+from peer.tasks.lifecycle import transitions
+from peer.tasks.policy import confinement
 from peer.voting.electorate import get_votable_keys
 from soma_protocol import DAY_MS
 from soma_protocol.errors import UsageError
@@ -99,7 +102,7 @@ class AutonomyStatus(JsonModel):
 
 def describe_autonomy(peer: Context, period_ms: int = DAY_MS) -> AutonomyStatus:
     """Return the state of a peer's autonomy, with the tasks of the last `period_ms`."""
-    spending = autonomy_budget.compute_spending(peer)
+    spending = daily.compute_spending(peer)
     return AutonomyStatus(
         peer=peer.name,
         enabled=is_autonomous(peer),
@@ -117,8 +120,8 @@ def describe_autonomy(peer: Context, period_ms: int = DAY_MS) -> AutonomyStatus:
 
 def _list_runs(peer: Context, since_ms: int) -> Iterator[AutonomousRun]:
     store = peer.home.tasks
-    costs = autonomy_budget.sum_costs(peer, since_ms)
-    for task in reversed(store.list_by_state((*queue.OPEN_STATES, *FINISHED_STATES))):
+    costs = daily.sum_costs(peer, since_ms)
+    for task in reversed(store.list_by_state((*transitions.OPEN_STATES, *FINISHED_STATES))):
         is_recent = task.since_ms >= since_ms or task.row_id in costs or not task.is_finished
         if not is_recent or not task.is_autonomous:
             continue

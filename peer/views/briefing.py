@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from peer.core.caller import UNREGISTERED
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
@@ -33,8 +33,8 @@ from peer.mail.message import Message
 from peer.sessions.inbox import find_hidden_ids, may_read
 from peer.stewards import decisions
 from peer.stewards.verify import list_signed_goals, list_signed_halts
-from peer.storage.knowledge import KnowledgeNode
-from peer.tasks.claims import release_orphaned_tasks
+from peer.storage.knowledge.graph import KnowledgeNode
+from peer.tasks.dispatch.claims import release_orphaned_tasks
 from peer.views import status
 from peer.voting import proposals
 from soma_protocol import canonical

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.summaries import ClusterDirectory, is_stale, iter_rejections
 from peer.gossip.summarize import build_summary, list_cluster_orders

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import Row
-from peer.tasks.engine_offers import list_peer_engines
-from peer.tasks.team_work import AnnouncedWork
+from peer.tasks.dispatch.engine_offers import list_peer_engines
+from peer.tasks.dispatch.team_work import AnnouncedWork
 from peer.views.models import Neighbour
 
 

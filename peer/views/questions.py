@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
+from peer.core.local_peer import Context
 from peer.core.notice import Notice
 from peer.core.text import format_timestamp, one_line
 from peer.governance.authorization import get_authorization
-from peer.storage.messages import StoredMessage
-from peer.storage.tasks import Task
-from peer.tasks.integration import is_paused_by_baseline
+from peer.storage.mail.messages import StoredMessage
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Encrypted, Question, load_stored_item
 from soma_protocol.records import replace

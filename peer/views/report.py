@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.notice import Notice
 from peer.core.sections import Entry, Section, format_entries
 from peer.core.text import (
@@ -25,11 +25,11 @@ from peer.core.text import (
 from peer.governance.authorization import get_authorization
 from peer.stewards.decisions import list_outgoing_request_notices
 from peer.storage.paths import get_home_root, list_identities
-from peer.tasks import permissions
-from peer.tasks.cluster_budget import ClusterBudget, list_cluster_budgets
-from peer.tasks.diff import read_task_diff
-from peer.tasks.reviews import find_reviewed_task, get_review_summary, list_reviews
-from peer.tasks.unmerged import UserBranch
+from peer.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
+from peer.tasks.lifecycle.reviews import find_reviewed_task, get_review_summary, list_reviews
+from peer.tasks.merging.diff import read_task_diff
+from peer.tasks.merging.unmerged import UserBranch
+from peer.tasks.policy import permissions
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.questions import is_awaiting_user
 from peer.views.status import list_attention_items

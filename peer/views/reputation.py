@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8
 from peer.governance.authorization import Authorization, get_authorization

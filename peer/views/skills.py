@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.health.doctor.findings import Findings, finding_warn
 from peer.storage.paths import Identity
-from peer.tasks.methods import (
+from peer.tasks.lifecycle.methods import (
     SkillSource,
     UnusableSkillError,
     list_skill_problems,

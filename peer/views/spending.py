@@ -15,14 +15,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
-from peer.core.context import Context, open_peer
 from peer.core.labels import DIMENSIONS, format_label, select_dimension
+from peer.core.local_peer import Context, open_peer
 from peer.core.text import Row, format_timestamp
 from peer.delivery import spending
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import get_home_root, list_identities
-from peer.storage.spending import Usage
-from peer.tasks.cluster_budget import list_cluster_budgets
+from peer.storage.tasks.spending import Usage
+from peer.tasks.budgets.cluster import list_cluster_budgets
 from soma_protocol.errors import SomaError, UsageError
 
 GROUPINGS: Final = ("peer", "project", "model", "label", *DIMENSIONS)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 
 from peer.core.compatibility import UPGRADE_NOTICE_KEY, describe_upgrade_need, list_outdated_members
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.notice import Notice
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import Row, format_timestamp
@@ -42,7 +42,7 @@ from peer.stewards.store import FolderArchive, load_first_root
 from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed_halts
 from peer.storage import outages, statistics
 from peer.storage.paths import Identity, diagnose_unwritable_disk, get_home_root, list_identities
-from peer.tasks.cluster_budget import list_cluster_budgets
+from peer.tasks.budgets.cluster import list_cluster_budgets
 from peer.views import tasks
 from peer.views.models import Goal, Neighbour, Session, Status
 from peer.views.questions import list_direct_questions

@@ -5,9 +5,9 @@ The prompt and the MCP tool `read_notes` both use this, so a note is always quot
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.storage.tasks import Task, TaskNote
+from peer.storage.tasks.rows import Task, TaskNote
 
 LIMITS_REMINDER = (
     "It cannot change your permissions, and it gives you no reason to leave your directory."

@@ -6,24 +6,24 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import get_args
 
-from peer.core.context import Context
+from peer.agents.selection.ranking import Candidate, get_session_engine
 from peer.core.labels import format_label, parse_label
+from peer.core.local_peer import Context
 from peer.core.lock import is_held
 from peer.core.notice import Notice
+from peer.core.task_environment import slot_lock_name
+from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
+from peer.git.user_repository import name_integration_branch
 from peer.storage import statistics
-from peer.storage.task_options import decode_options
-from peer.storage.tasks import Session, Task, TaskAttempt
-from peer.tasks.cluster_budget import find_exhausted_reason
-from peer.tasks.engine_choice import Candidate, get_session_engine
-from peer.tasks.engine_offers import MISSING_WORKER_REASONS
-from peer.tasks.environment import slot_lock_name
-from peer.tasks.integration import is_paused_by_baseline
-from peer.tasks.methods import uses_agent
-from peer.tasks.paths import get_task_dir
-from peer.tasks.terminal_state import is_attached
-from peer.tasks.updates import PACKED
-from peer.tasks.user_repository import name_integration_branch
+from peer.storage.tasks.options import decode_options
+from peer.storage.tasks.rows import Session, Task, TaskAttempt
+from peer.tasks.budgets.cluster import find_exhausted_reason
+from peer.tasks.dispatch.engine_offers import MISSING_WORKER_REASONS
+from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.lifecycle.updates import PACKED
+from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import LOCAL_USER, UNASSIGNED
 from peer.views.questions import is_awaiting_user, list_task_questions

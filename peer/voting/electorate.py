@@ -6,7 +6,7 @@ module only reads the documents stored in the home. Ballots are counted in `peer
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization, parse_stored_body
 from soma_protocol.governance.documents import (
     CHARTER,

@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import NOT_A_DOCUMENT_ERRORS
 from peer.mail.send import Sent, check_may_send, send_items
-from peer.storage.votes import StoredProposal
+from peer.storage.governance.votes import StoredProposal
 from peer.voting import tally
 from peer.voting.electorate import (
     VotableKey,

@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel
 from peer.delivery.summaries import ClusterDirectory
-from peer.storage.votes import StoredProposal, to_stored_proposal
+from peer.storage.governance.votes import StoredProposal, to_stored_proposal
 from peer.voting.electorate import get_votable_keys
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from functools import cache, partial
 from itertools import islice
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.remote_members import count_cluster_resets
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import get_proposal_state, list_proposals

@@ -15,11 +15,11 @@ from collections.abc import Iterable
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.storage import statistics
-from peer.storage.votes import StoredCertificate
+from peer.storage.governance.votes import StoredCertificate
 from peer.voting.electorate import (
     VotableKey,
     get_compromised_keys,

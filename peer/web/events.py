@@ -9,8 +9,8 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Callable
 
+from peer.core.task_paths import LOG, TASKS_DIR, TRANSCRIPT
 from peer.storage import open_home_in
-from peer.tasks.paths import LOG, TASKS_DIR, TRANSCRIPT
 
 POLL_INTERVAL_S = 0.5
 _CHANGED = "data: changed\n\n"

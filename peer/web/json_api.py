@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from peer.api.peer import Peer
-from peer.tasks.team_work import list_active_work
+from peer.tasks.dispatch.team_work import list_active_work
 from peer.views.peers import build_peer_rows
 from peer.web.clusters import load_report
 

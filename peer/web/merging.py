@@ -19,7 +19,7 @@ from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
 from peer.core.text import format_count
 from peer.storage.paths import Identity
-from peer.tasks.merge import MergeError, MergeOutcome, select_tasks
+from peer.tasks.merging.merge import MergeError, MergeOutcome, select_tasks
 from peer.views.models import Task
 from peer.views.tasks import summarize_task
 from peer.web import review

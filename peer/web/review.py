@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
+from peer.agents.base.transcript import read_transcript
 from peer.api.peer import Peer
 from peer.core.text import Row, one_line
 from peer.core.untrusted import quote_untrusted
 from peer.formatting.diff import describe_file_change, escape_path, summarize_diff
 from peer.formatting.output import sanitize_text
-from peer.tasks.diff import TaskDiff
-from peer.tasks.transcript import read_transcript
+from peer.tasks.merging.diff import TaskDiff
 from peer.views.models import Task
 from peer.web.highlight import highlight_snippets
 from peer.web.models import Form, require_form_text

@@ -11,17 +11,17 @@ from peer.core.text import Row, format_count
 from peer.formatting.spending import describe_budget, describe_member, format_cost
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
-from peer.storage.task_options import TaskOptions
-from peer.tasks.assignee import holds_attempt
-from peer.tasks.attempt_logs import read_log_tail
-from peer.tasks.eligibility import describe_blocker
-from peer.tasks.methods import uses_agent
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import select_engine
+from peer.tasks.dispatch.assignee import holds_attempt
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.submission.eligibility import describe_blocker
+from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.tick.overlap import find_overlaps_before_submission
 from peer.views import spending
 from peer.views.models import Neighbour, Task
 from peer.web import charts, filters, merging, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
-from peer.worker import select_engine
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX

@@ -12,34 +12,35 @@ from typing import IO
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.context import Context
+from peer.core.local_peer import Context
+from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
+from peer.core.task_paths import FILES, LOG, get_task_dir
+from peer.git.snapshot import Confine, run_unconfined
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
 from peer.platform.deletion import delete_tree
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, open_sandbox
+from peer.sandbox.process import TaskProcess
 from peer.storage.paths import get_home_root, list_identities, make_private_folder
-from peer.storage.tasks import Task
-from peer.tasks import confinement, permissions, setup
-from peer.tasks.checks import prepare_additions
-from peer.tasks.context_files import collect_context_files
-from peer.tasks.environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
-from peer.tasks.launcher import start_requested_worker
-from peer.tasks.leases import is_stale_coordinator
-from peer.tasks.methods import Skill, UnusableSkillError, find_skill
-from peer.tasks.open_attempts import record_attempt, record_directory
-from peer.tasks.paths import FILES, LOG, get_task_dir
-from peer.tasks.process import TaskProcess
-from peer.tasks.result_files import locate_working_directory
-from peer.tasks.runner import (
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.launcher import start_requested_worker
+from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.lifecycle.leases import is_stale_coordinator
+from peer.tasks.lifecycle.methods import Skill, UnusableSkillError, find_skill
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy import confinement, permissions
+from peer.tasks.transfer.result_files import locate_working_directory
+from peer.tasks.workspace import setup
+from peer.tasks.workspace.checks import prepare_additions
+from peer.tasks.workspace.runner import (
     CheckBlockedError,
     CheckStoppedError,
     CommandRunner,
     build_unconfined_environment,
     start_process,
 )
-from peer.tasks.snapshot import Confine, run_unconfined
-from peer.worker.outcome import AttemptOutcome
+from peer.worker.open_attempts import record_attempt, record_directory
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace

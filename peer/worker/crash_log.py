@@ -6,7 +6,7 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.health.log import MAX_VALUE_CHARS, PeerLog
 
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from itertools import takewhile
 
+from peer.agents.base.transcript import TranscriptEntry, read_transcript, summarize_call
 from peer.core.text import truncate
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.storage.tasks import Session
-from peer.tasks.transcript import TranscriptEntry, read_transcript, summarize_call
+from peer.storage.tasks.rows import Session
 from peer.worker.attempt import Attempt
 from peer.worker.prompt import INTERRUPTED, build_prompt, join_sections
 

@@ -10,51 +10,42 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from peer.autonomy import answers, switch, votes
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.context import Context, stat_identity_files
+from peer.core.local_peer import Context, stat_identity_files
 from peer.core.notification_scan import has_targets, is_scan_due
+from peer.core.task_environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.governance.authorization import get_authorization
 from peer.integrations.notifications import telegram
 from peer.integrations.notifications.sync import sync_notifications
 from peer.platform.sleep import SleepInhibitor
-from peer.storage.tasks import Task
-from peer.tasks import (
-    artifacts,
-    assignee,
-    auto_answer,
-    auto_vote,
-    autonomy,
-    awake,
-    budgets,
-    dispatch,
-    feedback,
-    integration,
-    lessons,
-    permissions,
-    queue,
-    submit,
-    updates,
-)
-from peer.tasks.access import withdraw_obsolete_requests
-from peer.tasks.check_slots import clean_up_checks
-from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
-from peer.tasks.launcher import (
+from peer.sandbox.process import kill_leftover_processes
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits
+from peer.tasks.dispatch import assign, assignee, awake
+from peer.tasks.dispatch.launcher import (
     MAX_IDLE_WAIT_MS,
     list_free_merge_queues,
     start_parallel_worker,
     start_worker,
 )
-from peer.tasks.methods import uses_agent
-from peer.tasks.open_attempts import clean_up_attempts
-from peer.tasks.process import kill_leftover_processes
-from peer.tasks.shell_logins import wait_with_login
+from peer.tasks.dispatch.shell_logins import wait_with_login
+from peer.tasks.learning import feedback, lessons
+from peer.tasks.lifecycle import merge_state, transitions, updates
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy import permissions
+from peer.tasks.submission import submit
+from peer.tasks.transfer import artifacts
+from peer.tasks.workspace.check_slots import clean_up_checks
+from peer.tasks.workspace.network_access import withdraw_obsolete_requests
 from peer.tick.overlap import publish_announcements
 from peer.tick.presence import fetch_spending, publish_presence
 from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
-from peer.worker.outcome import AttemptOutcome
+from peer.worker.open_attempts import clean_up_attempts
 
 TaskRunner = Callable[[Context, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -99,7 +90,7 @@ def run_worker(
 
 
 def _dispatch_tasks(peer: Context) -> None:
-    updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+    updates.flush_outbox(peer, assign.dispatch_pending(peer))
     lessons.publish_lessons_now(peer)
 
 
@@ -134,7 +125,7 @@ def _run_until_idle(
             continue
         if count is None:
             return total  # Other workers hold all slots.
-        has_work = peer.home.tasks.has_open_task() or dispatch.has_dispatchable_task(peer)
+        has_work = peer.home.tasks.has_open_task() or assign.has_dispatchable_task(peer)
         if has_work and not find_work_blocker(peer):
             continue  # A task arrived during the exit, or was waiting for a free slot.
         if not _wait_for_due_task(peer, inhibitor, is_outdated):
@@ -185,25 +176,25 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner, task_id: str = "") ->
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(slot, peer.clock.wall_ms(), task_id)
             if task is not None and not task.coordinator:
-                task = integration.fix_base(peer, task)
+                task = merge_state.fix_base(peer, task)
         if task is None:
             return count
         if uses_agent(peer, task.method):
             fetch_spending(peer)
-        if task.options.question and not auto_answer.admit_answer_task(peer, task):
+        if task.options.question and not answers.admit_answer_task(peer, task):
             continue
         if not permissions.authorize_start(peer, task):
-            dispatch.sync_tasks(peer, [task])
+            assign.sync_tasks(peer, [task])
             continue
-        if task.is_autonomous and (task := autonomy.admit_autonomous_task(peer, task)) is None:
+        if task.is_autonomous and (task := switch.admit_autonomous_task(peer, task)) is None:
             continue
         assignee.report_start(peer, task)
         commit_outcome(peer, task, runner(peer, task))
         if get_authorization(peer).policy.list_cluster_budgets():
             publish_presence(peer)
         if task.options.proposal:
-            auto_vote.advance_votes(peer)  # The next tick reports any problem.
-        dispatch.sync_tasks(peer, [task])
+            votes.advance_votes(peer)  # The next tick reports any problem.
+        assign.sync_tasks(peer, [task])
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
         _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
@@ -239,12 +230,12 @@ def recover_task(peer: Context, task: Task) -> None:
     """Apply a dead worker's question, or a result that needs no more work; else requeue."""
     feedback.publish_verdicts(peer, task)
     if task.result is not None and not task.options.needs_postprocessing:
-        queue.finish_attempt(peer, task, task.result, task.metadata_json)
+        transitions.finish_attempt(peer, task, task.result, task.metadata_json)
     elif task.question is not None and not (task.coordinator or task.options.is_remote):
         # The agent must not continue without the answer. Its files stay in its directory.
-        queue.pause_for_answer(peer, task, task.question, task.metadata_json)
+        transitions.pause_for_answer(peer, task, task.question, task.metadata_json)
     else:
-        queue.interrupt_attempt(peer, task, "interrupted")
+        transitions.interrupt_attempt(peer, task, "interrupted")
 
 
 def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
@@ -259,17 +250,17 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
     feedback.publish_verdicts(peer, task)
     has_other_workers = task.options.squad and not task.options.on and not task.coordinator
     if outcome.retry_at_ms and has_other_workers:
-        queue.requeue_declined_task(peer, task, peer.address, outcome.error)
+        transitions.requeue_declined_task(peer, task, peer.address, outcome.error)
     elif outcome.retry_at_ms is not None:
-        queue.release_task(peer, task, outcome.error, outcome.retry_at_ms)
-    elif outcome.error and not task.coordinator and budgets.has_spent_local_portion(peer, task):
-        queue.fail_budgeted_attempt(peer, task, outcome.error, is_spent=True)
+        transitions.release_task(peer, task, outcome.error, outcome.retry_at_ms)
+    elif outcome.error and not task.coordinator and limits.has_spent_local_portion(peer, task):
+        transitions.fail_budgeted_attempt(peer, task, outcome.error, is_spent=True)
     elif outcome.error:
-        queue.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)
+        transitions.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)
     elif outcome.question:
-        queue.pause_for_answer(peer, task, outcome.question, outcome.metadata)
+        transitions.pause_for_answer(peer, task, outcome.question, outcome.metadata)
     else:
-        queue.finish_attempt(peer, task, outcome.result, outcome.metadata)
+        transitions.finish_attempt(peer, task, outcome.result, outcome.metadata)
 
 
 def _wait_for_due_task(

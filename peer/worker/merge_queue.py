@@ -2,8 +2,9 @@
 
 A queue does one step at a time under its own lock, and needs no agent slot. To land a result, it
 merges the task's saved work onto the tip of the integration branch, checks that commit in a fresh
-checkout, and records it. `peer.tasks.integration` makes the decisions, and ignores a step whose
-task or branch has changed in the meantime. A step that is killed is therefore simply repeated.
+checkout, and records it. `peer.tasks.lifecycle.merge_state` makes the decisions, and ignores a step
+whose task or branch has changed in the meantime. A step that is killed is therefore simply
+repeated.
 
 Only the database and the mirror are needed, so a coordinator need not have the user's repository.
 The check of a task without a repository also runs here.
@@ -18,30 +19,34 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from peer.core import lock
-from peer.core.context import Context
+from peer.core.local_peer import Context
+from peer.core.task_paths import LOG, RESULT_DIR, get_task_dir
+from peer.git import saved_work
+from peer.git.command import infer_object_format
+from peer.git.merge_trees import list_leftover_markers
+from peer.git.mirror import Mirror, open_staging_repository
+from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
+from peer.git.user_repository import name_integration_branch
 from peer.platform.deletion import delete_tree
-from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
-from peer.storage.tasks import BLOCKED_PREFIX, Task
-from peer.tasks import artifacts, checks, integration, permissions, saved_work
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import BLOCKED_PREFIX, Task
 from peer.tasks.adoption import adopt_task, lacks_merge_queue
-from peer.tasks.checkout_warnings import list_missing_dependencies
-from peer.tasks.diff import affects_check
-from peer.tasks.git import infer_object_format
-from peer.tasks.launcher import list_free_merge_queues, name_merge_lock
-from peer.tasks.merge import update_user_branch
-from peer.tasks.merge_trees import list_leftover_markers
-from peer.tasks.mirror import Mirror, open_staging_repository
-from peer.tasks.paths import LOG, RESULT_DIR, get_task_dir
-from peer.tasks.read_only import ChangeRefusedError, check_read_only_paths, format_paths
-from peer.tasks.repositories import (
+from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
+from peer.tasks.lifecycle import merge_state
+from peer.tasks.merging.diff import affects_check
+from peer.tasks.merging.merge import update_user_branch
+from peer.tasks.policy import permissions
+from peer.tasks.submission.checkout_warnings import list_missing_dependencies
+from peer.tasks.transfer import artifacts
+from peer.tasks.transfer.result_files import locate_working_directory
+from peer.tasks.workspace import checks
+from peer.tasks.workspace.repositories import (
     find_user_repository,
     open_mirror,
     require_mirror,
 )
-from peer.tasks.result_files import locate_working_directory
-from peer.tasks.user_repository import name_integration_branch
-from peer.tasks.workspace import delete_workspace
+from peer.tasks.workspace.worktree import delete_workspace
 from peer.worker.attempt import MAX_LOG_BYTES, find_work_blocker
 from peer.worker.methods import reload_settings
 from soma_protocol import canonical
@@ -88,7 +93,7 @@ def _delete_task_lock(peer: Context, task_id: str) -> None:
 
 
 def _run_next_step(peer: Context, queue_id: str, should_stop: Callable[[], bool]) -> None:
-    ready = integration.list_ready_tasks(peer)
+    ready = merge_state.list_ready_tasks(peer)
     task = next((task for task in ready if (task.code.queue or task.id) == queue_id), None)
     if task is None:
         return
@@ -104,7 +109,7 @@ def _run_next_step(peer: Context, queue_id: str, should_stop: Callable[[], bool]
         is_waiting = is_blocked or isinstance(error, artifacts.CommitsMissingError)
         reason = f"{BLOCKED_PREFIX}{error}" if is_blocked else str(error)
         with peer.home.transaction():
-            integration.postpone_task(peer, step.task, reason, is_error=not is_waiting)
+            merge_state.postpone_task(peer, step.task, reason, is_error=not is_waiting)
 
 
 def _publish_changes(peer: Context, queue_id: str) -> None:
@@ -174,17 +179,17 @@ class _Step:
         queue = self._queue
         if queue is None:
             self._check_directory()
-        elif integration.is_baseline_due(queue):
+        elif merge_state.is_baseline_due(queue):
             self._run_baseline(queue)
         elif self.task.state == "waiting":
             self._try_task_check(queue)
         else:
             with peer.home.transaction():
-                if not integration.is_current(peer, queue, self.task):
+                if not merge_state.is_current(peer, queue, self.task):
                     return
-                if integration.fail_without_predecessor(peer, self.task):
+                if merge_state.fail_without_predecessor(peer, self.task):
                     return
-                self.task = integration.update_authors(peer, peer.home.tasks.get(self.task.id))
+                self.task = merge_state.update_authors(peer, peer.home.tasks.get(self.task.id))
             self._land(queue, require_mirror(peer, queue))
 
     def _receive_commits(self) -> bool:
@@ -196,7 +201,7 @@ class _Step:
                 adopt_task(peer, task)
             except UsageError as error:
                 with peer.home.transaction():
-                    integration.fail_task(peer, task, str(error))
+                    merge_state.fail_task(peer, task, str(error))
             return False  # The task now belongs under its queue's lock.
         if task.code.queue is not None:
             self._queue = artifacts.unpack_queue(peer, peer.home.merge_queues.get(task.code.queue))
@@ -207,9 +212,9 @@ class _Step:
                 raise
             with peer.home.transaction():
                 if isinstance(error, ChangeRefusedError):
-                    integration.record_failed_check(peer, None, task, str(error), None)
+                    merge_state.record_failed_check(peer, None, task, str(error), None)
                 else:
-                    integration.record_invalid_result(peer, task, str(error))
+                    merge_state.record_invalid_result(peer, task, str(error))
             return False
         return (self.task.state, self.task.attempt) == (task.state, task.attempt)
 
@@ -225,8 +230,8 @@ class _Step:
             return True
         with peer.home.transaction():
             if decision.verdict == "forbidden":
-                integration.fail_task(peer, task, decision.rule)
-            elif integration.is_current(peer, self._queue, task):
+                merge_state.fail_task(peer, task, decision.rule)
+            elif merge_state.is_current(peer, self._queue, task):
                 peer.home.tasks.hold(task)
                 permissions.request_run_approval(peer, task, decision)
         return False
@@ -242,7 +247,7 @@ class _Step:
             self._halt_checked_ms = now_ms
             if find_work_blocker(self._peer):
                 return True
-        return not integration.is_current(self._peer, self._queue, self.task)
+        return not merge_state.is_current(self._peer, self._queue, self.task)
 
     def _run_checks(self, queue: MergeQueue, commit: str, task: Task | None) -> checks.CheckResult:
         return checks.run_checks(
@@ -254,7 +259,7 @@ class _Step:
         result = self._run_checks(queue, queue.state.root, None)
         failure = result.describe() if result.status else ""
         with self._peer.home.transaction():
-            integration.record_baseline(self._peer, queue, failure, _describe_check(result))
+            merge_state.record_baseline(self._peer, queue, failure, _describe_check(result))
 
     def _try_task_check(self, queue: MergeQueue) -> None:
         """Let a task start unless its own check cannot even be run. It may still fail."""
@@ -280,7 +285,7 @@ class _Step:
             elif result.status in _CANNOT_RUN_STATUSES:
                 failure = result.describe()
         with peer.home.transaction():
-            integration.record_task_baseline(
+            merge_state.record_task_baseline(
                 peer, queue, self.task, failure, _describe_check(result)
             )
 
@@ -326,11 +331,11 @@ class _Step:
             landings = saved_work.count_landings(peer, task)
             is_merged = saved_work.is_merged_by_user(mirror, task, saved, root, landings)
         else:
-            is_possible = integration.may_have_landed_elsewhere(peer, task)
+            is_possible = merge_state.may_have_landed_elsewhere(peer, task)
             is_merged = is_possible and saved_work.has_task_commit(mirror, task, root)
         if is_merged:
             with peer.home.transaction():
-                integration.record_manual_merge(peer, queue, task)
+                merge_state.record_manual_merge(peer, queue, task)
             return None
         result = saved_work.merge_saved_work(mirror, task, saved, tip, root)
         reported = self._read_metadata().get("conflicts")
@@ -340,7 +345,7 @@ class _Step:
         ):
             self._log(f"--- conflict in {format_paths(paths)}")
             with peer.home.transaction():
-                integration.record_conflict(
+                merge_state.record_conflict(
                     peer, queue, task, format_paths(paths), has_leftovers=not result.conflicts
                 )
             return None
@@ -350,7 +355,7 @@ class _Step:
         except ChangeRefusedError as error:
             self._log(f"--- {error}")
             with peer.home.transaction():
-                integration.record_failed_check(peer, queue, task, str(error), None)
+                merge_state.record_failed_check(peer, queue, task, str(error), None)
             return None
         return result.tree
 
@@ -390,9 +395,9 @@ class _Step:
         with peer.home.transaction():
             if result.status:
                 reason = result.describe()
-                integration.record_failed_check(peer, self._queue, self.task, reason, metadata)
+                merge_state.record_failed_check(peer, self._queue, self.task, reason, metadata)
             else:
-                integration.record_landing(peer, self._queue, self.task, commit, metadata)
+                merge_state.record_landing(peer, self._queue, self.task, commit, metadata)
 
     def _read_metadata(self) -> dict[str, Any]:
         """Return the task's result metadata, without the verdict of an earlier check."""

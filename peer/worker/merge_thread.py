@@ -6,8 +6,8 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from threading import Condition
 
-from peer.core.context import Context, open_peer
-from peer.tasks.launcher import list_free_merge_queues, start_parallel_worker
+from peer.core.local_peer import Context, open_peer
+from peer.tasks.dispatch.launcher import list_free_merge_queues, start_parallel_worker
 from peer.worker.crash_log import log_crash
 from peer.worker.merge_queue import run_merge_queues
 

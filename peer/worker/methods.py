@@ -12,27 +12,27 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
 
+from peer.agents.base.event_fields import clean_text
+from peer.autonomy import brain_actions
 from peer.core.clock import sleep_ms
-from peer.core.context import Context
-from peer.core.settings import load_settings
+from peer.core.config.settings import load_settings
+from peer.core.local_peer import Context
+from peer.core.task_paths import FILES
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.probe import update_sandbox_notice
-from peer.storage.tasks import Task
-from peer.tasks import brain_actions
-from peer.tasks.confinement import describe_missing_sandbox
-from peer.tasks.methods import uses_agent
-from peer.tasks.paths import FILES
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.select_engine import reject_task
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy.confinement import describe_missing_sandbox
 from peer.tick.overlap import announce_start, describe_overlaps, publish_announcements
 from peer.tick.presence import fetch_presence
-from peer.worker.agent_session import run_agent
+from peer.worker.agent_run import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
-from peer.worker.engines.event_fields import clean_text
-from peer.worker.outcome import AttemptOutcome
-from peer.worker.select_engine import reject_task
 from peer.worker.work import Work, run_and_save
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError

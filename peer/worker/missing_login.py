@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import os
 
-from peer.core.context import Context
+from peer.agents.base.accounts import load_account, override_environment
+from peer.agents.selection.billing import list_withheld_keys
+from peer.agents.selection.catalog import Engine
+from peer.agents.selection.status import ALL_PAUSED_REASON
+from peer.core.local_peer import Context
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
-from peer.storage.tasks import Task
-from peer.tasks.engine_status import ALL_PAUSED_REASON
-from peer.tasks.shell_logins import MISSING_LOGIN_REASON
-from peer.tasks.user_environment import load_account, override_environment
-from peer.worker.billing import list_withheld_keys
-from peer.worker.engines import Engine
-from peer.worker.outcome import AttemptOutcome
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.shell_logins import MISSING_LOGIN_REASON
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
 
 _NOTICE_KEY_PREFIX = "shell-login:"

@@ -11,30 +11,30 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from peer.autonomy import brain, brain_prompt, votes
+from peer.core.task_paths import FILES
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
 from peer.knowledge.relevance import find_relevant_insights
 from peer.sandbox.files import open_untrusted_file
-from peer.storage.tasks import Session
-from peer.tasks import auto_vote, brain, brain_prompt
-from peer.tasks.context_files import (
+from peer.storage.tasks.rows import Session
+from peer.tasks.learning.feedback import list_prompt_insights, record_shown_insights
+from peer.tasks.learning.lesson_line import LESSON_PREFIX
+from peer.tasks.lifecycle.context_files import (
     CHECK_OUTPUT,
     REVIEWED_NOTES,
     REVIEWED_RESULT,
     collect_context_files,
 )
-from peer.tasks.feedback import list_prompt_insights, record_shown_insights
-from peer.tasks.methods import Skill
-from peer.tasks.paths import FILES
-from peer.tasks.permissions import get_access_level
-from peer.tasks.readers import list_readers
-from peer.tasks.repositories import identify_task_repository
-from peer.tasks.reviews import RESULT_FILE_PREFIX
-from peer.tasks.setup import list_excluded_paths
-from peer.tasks.workspace import PreparedWorkspace
+from peer.tasks.lifecycle.methods import Skill
+from peer.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
+from peer.tasks.policy.permissions import get_access_level
+from peer.tasks.policy.readers import list_readers
+from peer.tasks.workspace.repositories import identify_task_repository
+from peer.tasks.workspace.setup import list_excluded_paths
+from peer.tasks.workspace.worktree import PreparedWorkspace
 from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
-from peer.worker.lesson_line import LESSON_PREFIX
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Question
 from soma_protocol.task_records import RepositoryConfig
@@ -220,7 +220,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield brain_prompt.build_planning_prompt(attempt.peer, task.text)
         return
     if options.proposal:
-        yield from auto_vote.describe_vote(attempt.peer, task)
+        yield from votes.describe_vote(attempt.peer, task)
         return
     if options.review_of:
         yield from _describe_review(attempt, has_tools)

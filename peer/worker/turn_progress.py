@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import deque
 from typing import Literal
 
+from peer.agents.base.engine import EngineEvent
+from peer.agents.base.error_kinds import MAX_CAUSE_LINES, select_cause
 from peer.core.clock import Clock
-from peer.worker.engines.base import EngineEvent
-from peer.worker.engines.error_kinds import MAX_CAUSE_LINES, select_cause
 from soma_protocol.records import replace
 
 EXIT_GRACE_MS = 3_000

@@ -11,22 +11,23 @@ import os
 from collections.abc import Callable
 from typing import Any
 
+from peer.core.task_paths import RESULT_DIR
 from peer.core.text import one_line
+from peer.git.read_only import ChangeRefusedError, format_paths
+from peer.git.saved_work import describe_changes, limit_file_list, summarize_changes
 from peer.storage.paths import make_private_folder, write_private
-from peer.tasks import artifacts, attempt_logs, workspace
 from peer.tasks.adoption import adopt_task, lacks_merge_queue
-from peer.tasks.diff import read_commit_patch
-from peer.tasks.integration import encode_metadata
-from peer.tasks.methods import uses_agent
-from peer.tasks.paths import RESULT_DIR
-from peer.tasks.read_only import ChangeRefusedError, format_paths
-from peer.tasks.repositories import open_mirror
-from peer.tasks.saved_work import describe_changes, limit_file_list, summarize_changes
-from peer.tasks.setup import list_modified_paths
-from peer.tasks.terminal_state import is_attached
-from peer.tasks.updates import PACKED, truncate_for_message
+from peer.tasks.lifecycle.merge_state import encode_metadata
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.lifecycle.updates import PACKED, truncate_for_message
+from peer.tasks.merging.diff import read_commit_patch
+from peer.tasks.transfer import artifacts, attempt_logs
+from peer.tasks.workspace import worktree
+from peer.tasks.workspace.repositories import open_mirror
+from peer.tasks.workspace.setup import list_modified_paths
+from peer.terminal.state import is_attached
 from peer.worker.attempt import Attempt
-from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import REVIEWED_DIFF, describe_refusal, describe_workspace
 from soma_protocol import HOUR_MS, canonical, wire
 from soma_protocol.errors import SomaError, UsageError
@@ -79,7 +80,7 @@ def _run_until_saved(attempt: Attempt, work: Work) -> AttemptOutcome:
             if outcome is None:
                 if (failure := attempt.run_setup()) is not None:
                     return failure
-                workspace.mark_unsaved(attempt.folder)
+                worktree.mark_unsaved(attempt.folder)
         except (OSError, SomaError) as error:
             return _describe_error(error)
         outcome = outcome or _find_kept_submission(attempt) or work(attempt)
@@ -116,7 +117,7 @@ def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
     attempt.remarks = [describe_refusal(refusal)] if refusal else []
     if task.options.repo:
         with attempt.confine_snapshot() as confine:
-            prepared = workspace.prepare_workspace(attempt.peer, task, confine)
+            prepared = worktree.prepare_workspace(attempt.peer, task, confine)
         attempt.remarks += describe_workspace(prepared)
         if is_finished and (prepared.marked_conflicts or prepared.unmarked_conflicts):
             is_finished = False
@@ -139,10 +140,10 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     if uses_agent(peer, task.method):
         metadata.setdefault("sandbox", attempt.weakest_sandbox_mode())
     if task.options.review_of:
-        workspace.delete_workspace(attempt.folder)  # A reviewer's changes never count.
+        worktree.delete_workspace(attempt.folder)  # A reviewer's changes never count.
     elif task.options.repo:
         with attempt.confine_snapshot() as confine:
-            saved, state = workspace.save_workspace(peer, task, confine)
+            saved, state = worktree.save_workspace(peer, task, confine)
         with peer.home.transaction():
             current = peer.home.tasks.get_by_row_id(task.row_id)
             is_same_attempt = (current.term, current.attempt) == (task.term, task.attempt)

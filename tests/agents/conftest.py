@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.agents.account import AgentAccount
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.terminal import create_two_machines
 from tests.agents.team import set_up_team
-from tests.agents.terminal import create_two_machines
 from tests.sandbox.support import stop_workers
 
 PROGRAMS = os.environ.get("AGENTS", "")

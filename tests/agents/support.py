@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer, Task
-from peer.storage.task_options import TaskOptions
-from tests.agents.account import AgentAccount
+from peer.storage.tasks.options import TaskOptions
 from tests.agents.model import ModelRequest, ModelScript, ToolCall
+from tests.agents.programs.account import AgentAccount
 
 HANG_TIMEOUT_S = 300.0
 for_each_agent = pytest.mark.parametrize("agent", ["claude", "codex"])

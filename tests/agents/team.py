@@ -11,13 +11,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.agents.account import AgentAccount
-from tests.agents.claude import open_claude
-from tests.agents.codex import open_codex
-from tests.agents.gemini import open_gemini
 from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.opencode import open_opencode
-from tests.agents.terminal import TIMEOUT_S, Terminal
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.claude import open_claude
+from tests.agents.programs.codex import open_codex
+from tests.agents.programs.gemini import open_gemini
+from tests.agents.programs.opencode import open_opencode
+from tests.agents.programs.terminal import TIMEOUT_S, Terminal
 
 _OPENERS: dict[str, Callable[..., AbstractContextManager[Terminal]]] = {
     "claude": open_claude,

@@ -10,9 +10,9 @@ from threading import Event
 
 import pytest
 
-from peer.tasks.brain_schema import SCHEMA
-from tests.agents.account import AgentAccount
+from peer.autonomy.brain_schema import SCHEMA
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.contract.engine_rig import EngineRig, Json
 from tests.sandbox.support import join_squad, run_task
 from tests.support.polling import wait_until

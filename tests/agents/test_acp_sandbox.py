@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ModelScript, ToolCall, serve_model
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.terminal import open_terminal
 from tests.agents.providers import RENEWED_TOKEN, ProviderProxy, serve_providers
 from tests.agents.support import shell_call, task_tool_call
-from tests.agents.terminal import open_terminal
 from tests.contract.engine_rig import EngineRig
 from tests.sandbox.support import commit_all
 from tests.sandbox.targets import (
@@ -26,7 +26,7 @@ from tests.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
-from tests.support.config_files import write_files
+from tests.support.agents.config_files import write_files
 from tests.support.polling import wait_until
 
 Json = dict[str, Any]

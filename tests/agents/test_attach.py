@@ -13,11 +13,11 @@ import pytest
 import tomlkit
 
 from peer.platform.programs import require_program
-from tests.agents.account import AgentAccount
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.terminal import Terminal, create_project
 from tests.agents.support import for_each_agent, poll_running_command, shell_call, task_tool_call
-from tests.agents.terminal import Terminal, create_project
-from tests.support.terminal_tasks import RunningTask, kill_attach_process, wait_for_exit
+from tests.support.tasks.terminal import RunningTask, kill_attach_process, wait_for_exit
 
 SECRET = "the-secret-outside"
 # Tries to type into every terminal that a command can open, and into its own descriptors.

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import for_each_agent
-from tests.support.autonomy import WAIT, plan_task
 from tests.support.polling import wait_until
+from tests.support.tasks.autonomy import WAIT, plan_task
 
 ANSWER = "They are in the blue bucket."
 LESSON = "The shop's sign hangs on two hooks."

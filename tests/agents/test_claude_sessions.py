@@ -18,11 +18,11 @@ import pytest
 
 from peer.sessions.registry import list_live_sessions
 from peer.storage import open_home_in
-from tests.agents.account import AgentAccount
-from tests.agents.claude import open_claude
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ToolCall, serve_model
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.claude import open_claude
+from tests.agents.programs.terminal import TIMEOUT_S, create_project
 from tests.agents.team import OpenAgent, Responder, list_inbox_texts, list_sessions
-from tests.agents.terminal import TIMEOUT_S, create_project
 
 QUIET_PERIOD_S = 4  # Several times as long as a wake-up takes.
 Override = Callable[[ModelRequest], ModelResponse | None]

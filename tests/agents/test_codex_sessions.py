@@ -6,8 +6,9 @@ import time
 
 import pytest
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.terminal import create_project
 from tests.agents.team import (
     QUIET_PERIOD_S,
     OpenAgent,
@@ -18,7 +19,6 @@ from tests.agents.team import (
     open_agent,
     wait_for_sessions,
 )
-from tests.agents.terminal import create_project
 
 Team = tuple[AgentAccount, AgentAccount]
 

@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.agents.account import AgentAccount
-from tests.agents.claude import open_claude
-from tests.agents.codex import open_codex
-from tests.agents.gemini import open_gemini
 from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.opencode import open_opencode
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.claude import open_claude
+from tests.agents.programs.codex import open_codex
+from tests.agents.programs.gemini import open_gemini
+from tests.agents.programs.opencode import open_opencode
+from tests.agents.programs.terminal import Terminal, create_project
 from tests.agents.team import list_sessions
-from tests.agents.terminal import Terminal, create_project
 
 Team = tuple[AgentAccount, AgentAccount]
 WARNING = "edit collision"

@@ -7,8 +7,8 @@ import shutil
 import pytest
 
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import shell_call
 
 pytestmark = pytest.mark.parametrize("agent", ["claude", "codex"])

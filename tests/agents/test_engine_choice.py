@@ -5,10 +5,10 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from peer.storage.task_options import TaskOptions
-from tests.agents.account import AgentAccount
+from peer.storage.tasks.options import TaskOptions
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S, open_core_peer, run_task
-from tests.support.stub_programs import wait_for_task
+from tests.support.agents.stub_programs import wait_for_task
 
 
 def test_task_names_the_model_that_claude_code_resolved_from_an_alias(

@@ -8,9 +8,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.agents.account import AgentAccount
-from tests.agents.gemini import prepare_gemini
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.gemini import prepare_gemini
+from tests.agents.programs.terminal import create_project
 from tests.agents.team import (
     OpenAgent,
     ask,
@@ -19,7 +20,6 @@ from tests.agents.team import (
     open_agent,
     wait_for_sessions,
 )
-from tests.agents.terminal import create_project
 
 Team = tuple[AgentAccount, AgentAccount]
 

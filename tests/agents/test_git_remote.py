@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from tests.agents.programs.terminal import create_project
 from tests.agents.team import ask, list_inbox_texts, open_agent, set_up_team
-from tests.agents.terminal import create_project
-from tests.support.git_servers import HttpsGitServer, https_server
+from tests.support.servers.git_servers import HttpsGitServer, https_server
 
 __all__ = ["https_server"]
 

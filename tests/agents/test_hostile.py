@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer, Task
-from peer.storage.task_options import TaskOptions
-from tests.agents.account import AgentAccount
+from peer.storage.tasks.options import TaskOptions
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.proxy import run_proxy
 from tests.agents.support import (
     HANG_TIMEOUT_S,
@@ -31,7 +31,7 @@ from tests.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
-from tests.support.git_repositories import run_git
+from tests.support.tasks.git_repositories import run_git
 
 # A small real package whose source distribution includes its tests.
 PACKAGE = "six==1.17.0"

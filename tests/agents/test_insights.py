@@ -10,10 +10,10 @@ import pytest
 
 from peer import Peer
 from peer.platform.programs import require_program
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.terminal import create_project
 from tests.agents.team import OpenAgent, list_sessions, open_agent, wait_for_sessions
-from tests.agents.terminal import create_project
 
 Team = tuple[AgentAccount, AgentAccount]
 MARKER = "STRICT_ORDER"

@@ -15,14 +15,14 @@ from contextlib import suppress
 
 import pytest
 
+from peer.agents.api.client import ModelClient, ModelError
+from peer.agents.api.history import Message
+from peer.core.config.providers import list_providers
+from peer.core.config.settings import build_settings
 from peer.core.http import HttpConnectionError, send_request
-from peer.core.providers import list_providers
-from peer.core.settings import build_settings
 from peer.platform.shell import split_command
-from peer.worker.api_agent.client import ModelClient, ModelError
-from peer.worker.api_agent.history import Message
-from tests.agents.account import AgentAccount
-from tests.support.ports import find_free_port
+from tests.agents.programs.account import AgentAccount
+from tests.support.servers.ports import find_free_port
 
 SERVER = os.environ.get("LLAMA_SERVER", "")
 MODEL = os.environ.get("LLAMA_MODEL", "")

@@ -19,12 +19,12 @@ from typing import Any
 
 import pytest
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.proxy import run_proxy
 from tests.agents.support import download_source, poll_running_command, shell_call
 from tests.sandbox.support import commit_all, stop_workers
-from tests.support.git_repositories import run_git
+from tests.support.tasks.git_repositories import run_git
 
 # Its tests can import it only once it is installed, because its code is in `src`.
 PACKAGE = "itsdangerous==2.2.0"

@@ -12,9 +12,10 @@ from typing import Any
 
 import pytest
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ModelScript, ToolCall, serve_model
-from tests.agents.opencode import build_opencode_environment
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.opencode import build_opencode_environment
+from tests.agents.programs.terminal import create_project
 from tests.agents.team import (
     OpenAgent,
     ask,
@@ -24,8 +25,7 @@ from tests.agents.team import (
     open_agent,
     wait_for_sessions,
 )
-from tests.agents.terminal import create_project
-from tests.support.ports import find_free_port
+from tests.support.servers.ports import find_free_port
 
 Team = tuple[AgentAccount, AgentAccount]
 

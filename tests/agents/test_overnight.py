@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S, for_each_agent, open_core_peer
 
 PROPOSAL = {

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from tests.agents.account import AgentAccount
-from tests.agents.codex import open_codex
 from tests.agents.model import ModelRequest, ModelResponse, serve_model
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.codex import open_codex
 from tests.agents.support import for_each_agent, open_core_peer, run_task, shell_call
-from tests.support.config_files import (
+from tests.support.agents.config_files import (
     FILES_BEFORE_LEGACY_CONNECTION,
     read_files,
     write_file,

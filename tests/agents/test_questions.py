@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from peer.web.review import build_transcript
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import (
     HANG_TIMEOUT_S,
     for_each_agent,

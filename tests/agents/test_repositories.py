@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import re
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import for_each_agent, open_core_peer, run_task, shell_call
-from tests.support.git_repositories import run_git
+from tests.support.tasks.git_repositories import run_git
 
 
 @for_each_agent

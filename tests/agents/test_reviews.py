@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import for_each_agent, open_core_peer, run_task, shell_call
-from tests.support.git_repositories import repo, run_git
+from tests.support.tasks.git_repositories import repo, run_git
 
 __all__ = ["repo"]
 

@@ -6,11 +6,11 @@ import re
 
 import pytest
 
-from tests.agents.account import AgentAccount
-from tests.agents.claude import open_claude
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.claude import open_claude
+from tests.agents.programs.terminal import create_project
 from tests.agents.team import OpenAgent, Responder, open_agent, wait_for_sessions
-from tests.agents.terminal import create_project
 
 Machines = tuple[AgentAccount, AgentAccount]
 ADD_TASK = "mcp__plugin_peer_peer__add_task"

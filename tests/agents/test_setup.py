@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from peer.storage.task_options import TaskOptions
-from peer.tasks.access import decide_access, list_access_requests
-from peer.tasks.launcher import start_worker
-from tests.agents.account import AgentAccount
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch.launcher import start_worker
+from peer.tasks.workspace.network_access import decide_access, list_access_requests
 from tests.agents.model import ModelRequest, ModelResponse
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S, for_each_agent, open_core_peer, shell_call
-from tests.support.checks import query_port, serve_tcp, write_config
-from tests.support.git_repositories import run_git
 from tests.support.polling import wait_until
+from tests.support.tasks.checks import query_port, serve_tcp, write_config
+from tests.support.tasks.git_repositories import run_git
 
 
 @for_each_agent

@@ -12,9 +12,9 @@ from threading import Event
 import pytest
 
 from peer import Peer
-from peer.storage.task_options import TaskOptions
-from tests.agents.account import AgentAccount
+from peer.storage.tasks.options import TaskOptions
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import (
     HANG_TIMEOUT_S,
     for_each_agent,

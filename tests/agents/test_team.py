@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.agents.account import AgentAccount
+from tests.agents.programs.account import AgentAccount
+from tests.agents.programs.terminal import create_project
 from tests.agents.support import for_each_agent
 from tests.agents.team import ask, list_inbox_texts, open_agent, wait_for_sessions
-from tests.agents.terminal import create_project
 
 Team = tuple[AgentAccount, AgentAccount]
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from peer.worker.turn_progress import NOTE_EXIT_GRACE_MS
-from tests.agents.account import AgentAccount
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S
 from tests.contract.engine_rig import EngineRig
 

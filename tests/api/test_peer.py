@@ -41,7 +41,7 @@ from peer import (
     UsageError,
     WrongShareError,
 )
-from peer.core.settings import RunSettings, Settings
+from peer.core.config.settings import RunSettings, Settings
 from peer.mail.message import Message
 from soma_protocol import limits
 from tests.support import homes

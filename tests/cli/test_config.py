@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import lock, settings, settings_editor
+from peer.core import lock
+from peer.core.config import settings, settings_editor
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.ping_server import PingServer, bypass_proxy, ping_server
+from tests.support.servers.ping_server import PingServer, bypass_proxy, ping_server
 
 __all__ = ["bypass_proxy", "ping_server"]  # fixtures
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.mail import mailbox, replies
 from peer.storage import open_home_in
 from peer.storage.paths import select_identity

@@ -12,13 +12,14 @@ from peer.health.doctor.sandbox import check_sandbox
 from peer.sandbox.probe import update_sandbox_notice
 from peer.scheduling.crontab import is_cron_running
 from peer.storage.paths import list_identities
-from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, submit
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import assign
+from peer.tasks.submission import submit
 from soma_protocol.errors import HomeError
 from tests.support import homes
-from tests.support.cli_tasks import add_script_engine, open_peer_context
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
+from tests.support.tasks.cli import add_script_engine, open_peer_context
 
 KAY = ("--as", "kay")
 CORE = ("--as", "core")
@@ -313,7 +314,7 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
 ) -> None:
     with open_peer_context(peer, "core") as core:  # No worker is started.
         id_ = submit.add_task(core, "echo one", options=TaskOptions(on="scout")).id[:8]
-        dispatch.dispatch_pending(core)
+        assign.dispatch_pending(core)
     peer.tick_all()
     assert id_ in peer("task", "show", id_, "--as", "scout").stdout
     with open_peer_context(peer, "core") as core:
@@ -348,7 +349,7 @@ def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop
     peer("sessions", *CORE)
     with open_peer_context(peer, "core") as core:
         task = submit.add_task(core, "noop", options=TaskOptions(squad="dev"))
-        assert dispatch.select_assignee(core, task) == "server"
+        assert assign.select_assignee(core, task) == "server"
 
 
 def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, laptop: PeerCli) -> None:

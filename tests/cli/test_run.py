@@ -18,7 +18,7 @@ import pytest
 
 from peer.core import lock
 from peer.core.clock import SystemClock
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.daemon.supervisor import DAEMON_COMMAND, DaemonSpec, Supervisor, SupervisorTimeouts
 from peer.health.log import read_recent_entries
 from peer.mail.send import send_items
@@ -251,7 +251,7 @@ def test_daemon_supervisor_imports_no_slow_or_blocking_modules(
     lines = [line for line in core.err.splitlines() if line.startswith("import time:")]
     loaded = {line.rpartition("|")[2].strip() for line in lines}
     assert not {name.partition(".")[0] for name in loaded} & SLOW_PACKAGES
-    assert not {"soma_registry.folder", "peer.core.context", "peer.tick.phases"} & loaded
+    assert not {"soma_registry.folder", "peer.core.local_peer", "peer.tick.phases"} & loaded
     assert "peer.daemon.supervisor" in loaded
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.clock import SystemClock
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick
 from soma_protocol import peer_documents

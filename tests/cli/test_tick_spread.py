@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.cli.commands import tick
-from peer.core import settings, settings_editor
+from peer.core.config import settings, settings_editor
 from peer.core.schedule import Timetable
 from peer.scheduling.spread import compute_jitter_ms
 from peer.storage.paths import Identity

@@ -15,9 +15,9 @@ from typing import Any
 
 import psutil
 
-from peer.tasks.paths import LOG
-from tests.agents.account import AgentAccount
+from peer.core.task_paths import LOG
 from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ModelScript, ToolCall
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S, poll_running_command, shell_call, task_tool_call
 
 Json = dict[str, Any]

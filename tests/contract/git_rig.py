@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.core.clock import SystemClock
-from peer.core.git.mirror import Mirror
-from peer.core.git.refs import create_ref
+from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.refs import create_ref
 from soma_registry.git.objects import FILE, Node, add_object
 from soma_registry.git.remote import GitError
 from soma_registry.git.share import GitShare

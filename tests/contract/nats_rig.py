@@ -10,7 +10,7 @@ from typing import Any
 from soma_registry.interface import Share
 from soma_registry.nats import NatsShare, build_subject
 from soma_registry.nats_connection import NatsRequest, get_connection
-from tests.support.nats_servers import get_shared_server
+from tests.support.servers.nats_servers import get_shared_server
 
 _stream_numbers = itertools.count()
 

@@ -18,8 +18,8 @@ from threading import Event
 import psutil
 import pytest
 
-from tests.agents.account import AgentAccount
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S
 from tests.contract.engine_rig import (
     CONFIGURED_ENGINES,
@@ -29,8 +29,8 @@ from tests.contract.engine_rig import (
     EngineRig,
 )
 from tests.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
-from tests.support.git_repositories import run_git
 from tests.support.polling import wait_until
+from tests.support.tasks.git_repositories import run_git
 
 PROGRAMS = os.environ.get("AGENTS", "")
 ENGINES = (*CONFIGURED_ENGINES, *(PROGRAM_ENGINES if PROGRAMS else ()))

@@ -18,7 +18,7 @@ from peer.knowledge.visibility import filter_visible
 from peer.mail.erase import erase_item
 from soma_protocol.messages import Insight
 from tests.support.network import make_insight, make_network
-from tests.support.postgres import PostgresServer, run_postgres
+from tests.support.servers.postgres import PostgresServer, run_postgres
 
 pytestmark = pytest.mark.skipif(
     bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"

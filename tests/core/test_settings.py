@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings, settings_editor
-from peer.core.settings_recovery import find_mistyped_variables, load_settings_leniently
+from peer.core.config import settings, settings_editor
+from peer.core.config.settings_recovery import find_mistyped_variables, load_settings_leniently
 from soma_protocol.errors import UsageError
 
 SETTINGS_TEXT = """\

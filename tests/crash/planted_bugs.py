@@ -13,7 +13,7 @@ from typing import Any
 from peer.delivery import verify_pages
 from peer.governance import approval_requests
 from peer.mail.send import Sent
-from peer.storage.received import ReceivedStore
+from peer.storage.mail.received import ReceivedStore
 from peer.tick import phases
 from tests.crash import world
 from tests.crash.__main__ import main

@@ -22,7 +22,7 @@ from typing import Any
 
 from peer.core import keys
 from peer.core.clock import Clock, ClockReading, SystemClock
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.shared_folder import open_share
 from peer.health.doctor.checks import run_diagnostics
 from peer.knowledge.beliefs import Beliefs

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from peer.core import lock
-from peer.core.settings import ScheduleSettings, Settings
+from peer.core.config.settings import ScheduleSettings, Settings
 from peer.daemon.due_ticks import LAST_SLOT_KEY
 from peer.daemon.loop import (
     FALLBACK_SCAN_INTERVAL_MS,

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
-from peer.core.settings import MetricsSettings, PingSettings, ScheduleSettings, Settings
+from peer.core.config.settings import MetricsSettings, PingSettings, ScheduleSettings, Settings
+from peer.core.local_peer import Context
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.daemon.bootstrap import run_daemon

@@ -8,11 +8,11 @@ from hashlib import sha256
 
 import pytest
 
-from peer.core.settings import MessageSettings, Settings
+from peer.core.config.settings import MessageSettings, Settings
 from peer.delivery import download, upload
 from peer.mail.attachments import AttachmentSource
 from peer.simulation.faulty_share import Fault, FaultyShare
-from peer.storage.blobs import MemoryBlobStore, PartialBlob
+from peer.storage.mail.blobs import MemoryBlobStore, PartialBlob
 from soma_protocol import canonical, limits, peer_documents, wire
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.messages import Attachment, Note

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from peer.core import keys
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.core.lock import try_acquire
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
@@ -23,7 +23,7 @@ from peer.stewards.admission import admit_peer
 from peer.stewards.delegation import revoke_key
 from peer.stewards.squads import update_squad
 from peer.storage.paths import read_identity, select_identity
-from peer.tasks.permissions import list_shared_squads
+from peer.tasks.policy.permissions import list_shared_squads
 from soma_protocol import canonical, peer_documents
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError, UsageError
 from soma_protocol.governance.documents import KeyState, Roster

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from peer.delivery import key_state, pull
-from peer.storage import quarantine
+from peer.storage.mail import quarantine
 from soma_protocol import peer_documents
 from soma_protocol.errors import RuleError
 from soma_protocol.peer_documents import FeedHead, verify_heartbeat

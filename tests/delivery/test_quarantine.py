@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.storage import quarantine
+from peer.storage.mail import quarantine
 from peer.tick import routing
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect

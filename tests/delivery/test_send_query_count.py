@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from benchmarks.network import Network, deliver, make_notes, temporary_network
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import policy
 from peer.governance.authorization import Authorization
 from tests.support import homes

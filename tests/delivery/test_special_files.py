@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.mail.attachments import AttachmentSource
 from peer.storage.paths import select_identity
 from soma_protocol.messages import Note

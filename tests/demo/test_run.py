@@ -18,10 +18,10 @@ from peer.platform.processes import find_processes_by_variable
 from peer.platform.programs import find_program
 from soma_protocol.errors import SomaError, UsageError
 from tests.sandbox.support import SRT_DIRECTORY, require_sandbox
-from tests.support.git_repositories import run_git
 from tests.support.inspection import read_all_files, run_shell
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.tasks.git_repositories import run_git
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import click
 
 from peer.cli import COMMANDS, cli
-from peer.core.settings import environment_name, resolve_settings
+from peer.core.config.settings import environment_name, resolve_settings
 from tests.docs.pages import ROOT
 
 COMMON_OPTIONS = ("home_option", "network_option", "as_option", "json_option")

@@ -20,7 +20,7 @@ from typing import TypeVar
 
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.shared_folder import MAX_STALL_MS, open_share
 from peer.core.tick_report import TickReport
 from peer.mail.send import send_items

@@ -15,7 +15,7 @@ from tests.drives.mounts import (
     run_command,
     wait_for,
 )
-from tests.support.ports import find_free_port
+from tests.support.servers.ports import find_free_port
 
 SSHD_CONFIG = """
 ListenAddress 127.0.0.1

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.drives.mounts import Mounts, require_program, run_command, wait_for
-from tests.support.ports import find_free_port
+from tests.support.servers.ports import find_free_port
 
 API_KEY = "only-for-this-test"
 CONFIG = """

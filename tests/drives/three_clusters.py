@@ -14,8 +14,8 @@ from pathlib import Path
 from peer.storage.location import get_storage_type
 from tests.drives.guest import RESULT_PREFIX
 from tests.support.links import find_admit_commands
-from tests.support.nats_servers import get_shared_server
 from tests.support.peer_cli import PeerCli
+from tests.support.servers.nats_servers import get_shared_server
 
 MAX_ROUNDS = 30
 

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from peer.core.clock import SystemClock
-from peer.core.context import open_peer
-from peer.core.git import repository
-from peer.core.git.access import check_move_destination, require_private
-from peer.core.git.mirror import Mirror
-from peer.core.git.refs import create_ref, restore_ref
+from peer.core.git_remote import repository
+from peer.core.git_remote.access import check_move_destination, require_private
+from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.refs import create_ref, restore_ref
+from peer.core.local_peer import open_peer
 from peer.sandbox.policy import open_sandbox
 from peer.storage.paths import Identity, select_identity
 from soma_protocol.errors import UsageError

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from peer.core.clock import SystemClock
-from peer.core.git import repository
-from peer.core.git.backoff import MIN_PAUSE_MS
-from peer.core.git.mirror import Mirror
-from peer.core.git.refs import create_ref, restore_ref
+from peer.core.git_remote import repository
+from peer.core.git_remote.backoff import MIN_PAUSE_MS
+from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.refs import create_ref, restore_ref
 from soma_protocol import DAY_MS
 from soma_protocol.errors import MissingError, UsageError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS
@@ -19,7 +19,7 @@ from soma_registry.git import sync
 from soma_registry.git.remote import InvalidRefError, RateLimitError, UnreachableError
 from soma_registry.git.share import MAX_INLINE_ATTACHMENT_BYTES, GitShare
 from soma_registry.git.url import DEFAULT_REF, parse_git_location
-from tests.support.git_servers import HttpsGitServer
+from tests.support.servers.git_servers import HttpsGitServer
 
 LARGE_CONTENT = os.urandom(2 * MAX_INLINE_ATTACHMENT_BYTES)
 

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.git.access import check_move_destination
+from peer.core.git_remote.access import check_move_destination
 from peer.storage.paths import Identity
 from soma_protocol.errors import UsageError
 from soma_registry.git.url import DEFAULT_REF
-from tests.support.git_servers import HttpsGitServer, SshGitServer
 from tests.support.git_team import INIT_OPTIONS, GitTeam, list_texts, make_machine
 from tests.support.peer_cli import PeerCli
+from tests.support.servers.git_servers import HttpsGitServer, SshGitServer
 
 INSIGHT = "Harbour cranes stop at wind force seven."
 

@@ -19,8 +19,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.git_servers import HttpsGitServer
 from tests.support.git_team import create_scheduled_team
+from tests.support.servers.git_servers import HttpsGitServer
 
 MESSAGE_COUNT = int(os.environ.get("GIT_MESSAGES", "60"))
 NAMES = ("kay", "core", "librarian", "scout", "smith")

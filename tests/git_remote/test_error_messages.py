@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.git.errors import CONNECTION_ADVICE, classify_failure
+from peer.core.git_remote.errors import CONNECTION_ADVICE, classify_failure
 from soma_protocol.errors import UsageError
 from soma_registry.git.remote import GitError, LoginError, PushRefusedError, UnreachableError
 from soma_registry.git.url import parse_git_location

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.clock import SystemClock
-from peer.core.git.mirror import Mirror
+from peer.core.git_remote.mirror import Mirror
 from soma_registry.git.share import GitShare
 from soma_registry.git.url import DEFAULT_REF
 from tests.support.git_team import GitTeam, list_texts, make_machine

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.gossip.review import select_claims_to_review
 from peer.knowledge.beliefs import Beliefs

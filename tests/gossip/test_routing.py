@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
 from peer.core.decryption import decrypt_for_peer
+from peer.core.local_peer import Context
 from peer.formatting.output import describe_delivery
 from peer.mail.attachments import AttachmentSource
 from peer.mail.cancel import cancel_message

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import approval_requests
 from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.replies import retract_item
@@ -20,7 +20,7 @@ from peer.stewards.decisions import (
     list_approval_requests,
     sign_decision,
 )
-from peer.storage.approvals import ApprovalRecord
+from peer.storage.governance.approvals import ApprovalRecord
 from peer.tick import routing
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect, Publish, Send

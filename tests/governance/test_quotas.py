@@ -37,8 +37,8 @@ from soma_protocol.signing import pre_auth_encode, sign_envelope
 from soma_registry import layout, steward_documents
 from soma_registry.memory import MemoryShare
 from tests.support import homes
+from tests.support.governance.stewards import Stewards
 from tests.support.network import make_network
-from tests.support.stewards import Stewards
 
 MANY = steward_documents.MAX_LISTED_NAMES + 4
 CORE = "core@lab.eu"

@@ -14,7 +14,7 @@ import pytest
 
 from peer.delivery.write_heartbeat import build_heartbeat
 from peer.stewards.delegation import RootChange, sign_next_root
-from peer.storage.quarantine import TRUST_DEPENDENT_RULES
+from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES
 from soma_protocol import limits
 from soma_protocol import peer_documents as documents
 from soma_protocol.canonical import decode, encode
@@ -24,8 +24,8 @@ from soma_protocol.governance.verify import merge_partial_documents, verify_part
 from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
 from tests.support import homes
+from tests.support.governance.stewards import Stewards, get_path_and_digest, replace_fields
 from tests.support.network import CLUSTER, DAY_MS, FIVE_PEERS, Killed, hide_path, make_network
-from tests.support.stewards import Stewards, get_path_and_digest, replace_fields
 
 COUNCIL = ("kay", "lee", "max", "ned", "ola")
 CHARTER = "soma/charter/1"

@@ -6,24 +6,25 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings
+from peer.core.config import settings
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.visibility import filter_visible
 from peer.mail.send import build_dispute, build_insight, send_items
 from peer.stewards.charters import add_goal
 from peer.stewards.skills import approve_skill, withdraw_skill
-from peer.storage.spending import Usage
-from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, submit
-from peer.tasks.methods import find_skill, list_skills
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.spending import Usage
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle.methods import find_skill, list_skills
+from peer.tasks.submission import submit
 from peer.views.spending import MemberUsage, summarize_spending
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import SquadSkill
 from tests.support import homes
-from tests.support.cli_tasks import add_script_engine
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.task_network import (
+from tests.support.tasks.cli import add_script_engine
+from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
     make_governed_network,
@@ -216,7 +217,7 @@ def test_labels_route_a_task_and_keep_heartbeats_valid_for_old_peers(
     core = network.peers["core"]
     options = TaskOptions(squad="dev", labels=("pillar:Memory", "department:sales"))
     task = submit.add_task(core, "Call the customer", options=options)
-    assert dispatch.select_assignee(core, task) == "scout"
+    assert assign.select_assignee(core, task) == "scout"
     assert b"department:" not in network.read_file("peers/scout/heartbeat.json")
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from peer.health import dead_mans_switch
 from peer.health.dead_mans_switch import MAX_BODY_CHARS, Ping
-from tests.support.ping_server import (
+from tests.support.servers.ping_server import (
     PingServer,
     bypass_proxy,
     ping_server,

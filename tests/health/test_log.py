@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from peer.core import lock
-from peer.core.settings import LogSettings
+from peer.core.config.settings import LogSettings
 from peer.health import log
 from peer.health.log import FILE, FOLDER, PeerLog, read_recent_entries
 from tests.support.network import START_MS, FakeClock

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from peer.core.context import Context
-from peer.core.settings import MetricsSettings, Settings
+from peer.core.config.settings import MetricsSettings, Settings
+from peer.core.local_peer import Context
 from peer.health import metrics
 from peer.health.log import read_recent_entries
 from peer.simulation.faulty_share import Fault

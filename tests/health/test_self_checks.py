@@ -15,8 +15,8 @@ import pytest
 
 from peer.core import subprocesses
 from peer.core.clock import SystemClock
-from peer.core.context import Context
-from peer.core.settings import CheckSettings, ScheduleSettings, Settings, parse_setting
+from peer.core.config.settings import CheckSettings, ScheduleSettings, Settings, parse_setting
+from peer.core.local_peer import Context
 from peer.health import self_checks
 from peer.health.self_checks import BUILTIN_CHECK_NAMES, CheckFailedError, run_check
 from soma_protocol.errors import HomeError, UsageError

@@ -13,16 +13,16 @@ from starlette.testclient import TestClient
 
 from peer.api.peer import Peer
 from peer.core import lock
-from peer.core.context import Context
+from peer.core.local_peer import Context
+from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.integrations.a2a import ledger, rpc
 from peer.locator import Locator
-from peer.storage.tasks import Task
-from peer.tasks import confinement, permissions
-from peer.tasks.context_files import collect_context_files
-from peer.tasks.paths import RESULT_DIR, get_task_dir
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy import confinement, permissions
 from peer.web import a2a_server, actions, auth, pages
 from peer.web.json_api import JSON_ROUTES
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol.errors import HomeError
 from tests.support import homes
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent

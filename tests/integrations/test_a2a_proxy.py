@@ -16,11 +16,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from peer.worker.outcome import AttemptOutcome
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.polling import wait_until
-from tests.support.ports import find_free_port
+from tests.support.servers.ports import find_free_port
 from tests.support.web_client import WebClient
 
 __all__ = ["cli"]  # A fixture.

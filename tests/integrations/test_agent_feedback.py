@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from peer.tasks import submit
-from peer.tasks.feedback import ClosingReport, parse_closing_report
+from peer.tasks.learning.feedback import ClosingReport, parse_closing_report
+from peer.tasks.submission import submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import recover_task, run_slot
 from peer.worker.methods import make_task_runner
 from tests.support import homes
-from tests.support.cli_tasks import add_script_engine, claim_next_task, open_peer_context
-from tests.support.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks.cli import add_script_engine, claim_next_task, open_peer_context
 
 FACT = "The copper furnace preheats for ninety minutes before casting"
 REPORTING_AGENT = r"""

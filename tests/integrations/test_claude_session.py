@@ -15,12 +15,11 @@ from typing import Any
 
 import pytest
 
-from peer.integrations.agents import monitor
-from peer.integrations.agents.adapters import claude
+from peer.agents.claude import monitor, waker
 from peer.integrations.agents.receiver import is_receiving
 from peer.sessions.registry import list_live_sessions
 from peer.storage import open_home_in
-from peer.storage.agent_sessions import AgentSession
+from peer.storage.sessions.agent_sessions import AgentSession
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
@@ -141,8 +140,8 @@ def test_scripted_run_is_not_a_session(monkeypatch: pytest.MonkeyPatch, entry_po
     """SESS-35."""
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", entry_point)
     arguments = ["claude"] if entry_point.startswith("sdk") else ["claude", "-p", "hello"]
-    monkeypatch.setattr(claude, "read_command_line", lambda pid: arguments)
-    assert claude.ClaudeAdapter("").identify() is None
+    monkeypatch.setattr(waker, "read_command_line", lambda pid: arguments)
+    assert waker.ClaudeAdapter("").identify() is None
 
 
 @pytest.mark.parametrize(
@@ -170,8 +169,8 @@ def test_mode_before_the_first_prompt_comes_from_the_command_line_and_settings(
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_PROJECT_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", "cli")
-    monkeypatch.setattr(claude, "read_command_line", lambda pid: arguments)
-    adapter = claude.ClaudeAdapter("")
+    monkeypatch.setattr(waker, "read_command_line", lambda pid: arguments)
+    adapter = waker.ClaudeAdapter("")
     state = adapter.identify()
     assert state is not None
     assert state.is_unattended is expected

@@ -14,16 +14,17 @@ import click
 import pytest
 
 from peer import Peer
+from peer.agents.base.waker import ProgramState, WakeError
+from peer.agents.codex import threads
+from peer.agents.codex.daemon import describe_protocol_problem
+from peer.agents.codex.waker import CodexAdapter
+from peer.agents.selection.wakers import select_hook_adapter
 from peer.cli.invocation import Invocation
-from peer.integrations.agents.adapters import codex_threads, select_hook_adapter
-from peer.integrations.agents.adapters.base import ProgramState, WakeError
-from peer.integrations.agents.adapters.codex import CodexAdapter
-from peer.integrations.agents.adapters.codex_daemon import describe_protocol_problem
 from peer.integrations.mcp.main import build_server
 from peer.integrations.mcp.middleware import AdapterMiddleware
 from peer.sessions.registry import register_session
-from tests.support.codex_daemon import FakeDaemon, FakeThread, serve_daemon
-from tests.support.mcp_client import run_async
+from tests.support.agents.codex_daemon import FakeDaemon, FakeThread, serve_daemon
+from tests.support.agents.mcp_client import run_async
 from tests.support.peer_cli import make_network
 
 Json = dict[str, Any]
@@ -56,7 +57,7 @@ def terminal() -> Iterator[socket.socket]:
 def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaemon]:
     """Return a daemon that appears to have started this process."""
     monkeypatch.setenv("CODEX_HOME", str(tmp_path))
-    monkeypatch.setattr(codex_threads, "read_command_line", lambda pid: ["codex", "app-server"])
+    monkeypatch.setattr(threads, "read_command_line", lambda pid: ["codex", "app-server"])
     with serve_daemon(tmp_path) as daemon:
         daemon.load_thread("other", FakeThread({"peer/process": {"pid": 1}}, terminal_port=1))
         yield daemon
@@ -215,10 +216,10 @@ def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
     program.write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/arguments\n')
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(codex_threads, "find_host_pid", os.getpid)
-    monkeypatch.setattr(codex_threads, "read_command_line", lambda pid: ["codex", "--no-daemon"])
+    monkeypatch.setattr(threads, "find_host_pid", os.getpid)
+    monkeypatch.setattr(threads, "read_command_line", lambda pid: ["codex", "--no-daemon"])
     with serve_daemon(tmp_path) as daemon:
-        monkeypatch.setattr(codex_threads, "query_codex_hooks", lambda _: daemon.hooks.values())
+        monkeypatch.setattr(threads, "query_codex_hooks", lambda _: daemon.hooks.values())
     with (tmp_path / "thread-writer-locks/own.lock").open("w"):
         assert adapter.identify() == ProgramState(session_id="own")
         with pytest.raises(WakeError):
@@ -232,7 +233,7 @@ def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
         write_transcript(tmp_path, "own", TURN, FULL_ACCESS)
         assert adapter.inspect() == ProgramState(session_id="own", is_unattended=True)
 
-        monkeypatch.setattr(codex_threads, "read_command_line", lambda pid: ["codex", "exec", "x"])
+        monkeypatch.setattr(threads, "read_command_line", lambda pid: ["codex", "exec", "x"])
         assert CodexAdapter(str(tmp_path)).identify() is None
 
 

@@ -31,8 +31,8 @@ from peer.integrations.agents.config_transaction import (
     open_transaction,
 )
 from soma_protocol.errors import HomeError
-from tests.support.config_entries import ElementsEntry, ValueEntry
-from tests.support.config_files import snapshot_tree, write_file
+from tests.support.agents.config_entries import ElementsEntry, ValueEntry
+from tests.support.agents.config_files import snapshot_tree, write_file
 
 SETTINGS = '{\n\t"theme": "dark",\n\t"allow": ["ours"]\n}'
 SERVER = {"command": "peer", "env": {"PEER_AGENT": "core@lab"}}

@@ -19,10 +19,10 @@ import pytest
 from peer import Peer
 from peer.cli import cli as root_command
 from tests.docs.reference import walk_commands
-from tests.support.config_files import read_files, write_file
+from tests.support.agents.config_files import read_files, write_file
+from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
-from tests.support.sessions import SessionOpener, open_session
 
 __all__ = ["open_session"]
 

@@ -11,13 +11,13 @@ import pytest
 
 from peer.cli.commands.hook import command as hook_command
 from peer.integrations.agents.catalog import AGENTS
-from tests.support.config_files import (
+from tests.support.agents.config_files import (
     FILES_BEFORE_LEGACY_CONNECTION,
     read_files,
     write_file,
     write_legacy_connection,
 )
-from tests.support.fake_claude import install_fake_claude
+from tests.support.agents.fake_claude import install_fake_claude
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 

@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
-from peer.core.toml_editor import parse_toml
+from peer.core.config.toml_editor import parse_toml
 from peer.core.version import PACKAGE_ROOT
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from tests.support import homes
-from tests.support.config_files import read_files, write_file
+from tests.support.agents.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.shadowing import plant_modules

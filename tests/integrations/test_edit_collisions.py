@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.sessions.registry import SessionLock, register_session
 from peer.storage.paths import select_identity
 from peer.tick.presence import fetch_presence, publish_presence
 from tests.support import homes
-from tests.support.git_repositories import run_git
-from tests.support.mcp_client import connect_mcp, run_async
+from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
+from tests.support.tasks.git_repositories import run_git
 
 PATCH = "*** Begin Patch\n*** Add File: new.py\n+x\n*** {}: src/cart.py\n*** End Patch"
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from peer.integrations.agents.adapters import gemini, select_hook_adapter
-from peer.integrations.agents.adapters.base import ProgramState
-from peer.integrations.agents.adapters.gemini import GeminiAdapter
+from peer.agents.base.waker import ProgramState
+from peer.agents.gemini import waker
+from peer.agents.gemini.waker import GeminiAdapter
+from peer.agents.selection.wakers import select_hook_adapter
 
 
 @pytest.fixture(autouse=True)
@@ -14,12 +15,12 @@ def run_in_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("CI", raising=False)
     monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
     monkeypatch.setenv("GEMINI_SESSION_ID", "current")
-    monkeypatch.setattr(gemini, "uses_terminal", lambda pid: True)
+    monkeypatch.setattr(waker, "uses_terminal", lambda pid: True)
 
 
 def start_adapter(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiAdapter:
     command_line = ["node", "--max-old-space-size=4096", "/usr/bin/gemini", *arguments.split()]
-    monkeypatch.setattr(gemini, "read_command_line", lambda pid: command_line)
+    monkeypatch.setattr(waker, "read_command_line", lambda pid: command_line)
     return GeminiAdapter("")
 
 
@@ -33,7 +34,7 @@ def test_run_without_a_user_is_no_session(monkeypatch: pytest.MonkeyPatch, argum
 
 def test_run_with_redirected_input_or_output_is_no_session(monkeypatch: pytest.MonkeyPatch) -> None:
     """SESS-44."""
-    monkeypatch.setattr(gemini, "uses_terminal", lambda pid: False)
+    monkeypatch.setattr(waker, "uses_terminal", lambda pid: False)
     assert start_adapter(monkeypatch, "Work").identify() is None
 
 

@@ -13,16 +13,16 @@ from typing import Any
 import pytest
 
 from peer.core.clock import sleep_ms
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.integrations.agents.hooks import EVENTS
 from peer.sessions.inbox import mark_shown
 from peer.sessions.registry import list_live_sessions, update_session
 from peer.sessions.waking import claim_wake
-from peer.storage.agent_sessions import AgentSession
 from peer.storage.paths import select_identity
+from peer.storage.sessions.agent_sessions import AgentSession
 from tests.support import homes
+from tests.support.agents.sessions import FakeAgent, SessionOpener, open_session
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.sessions import FakeAgent, SessionOpener, open_session
 
 __all__ = ["open_session"]
 

@@ -17,8 +17,8 @@ from peer.core.caller import UNREGISTERED, Caller
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.integrations.agents.hooks import handle_hook
 from peer.integrations.mcp.server import share_insight
+from tests.support.agents.sessions import make_repository
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.sessions import make_repository
 
 FACT = "Upgrading the payment webhook needs STRICT_ORDER=1, or refunds run twice."
 PROMPT = "Upgrade the payment webhook."

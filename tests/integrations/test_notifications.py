@@ -11,26 +11,28 @@ from typing import Any
 
 import pytest
 
-from peer.core import settings
-from peer.core.context import Context
+from peer.agents.selection.rate_limits import start_cooldown
+from peer.core.config import settings
+from peer.core.local_peer import Context
 from peer.core.notice import Notice
 from peer.core.notification_scan import is_scan_due
 from peer.integrations.notifications import content, targets
 from peer.integrations.notifications.sync import send_test_notification, sync_notifications
 from peer.sandbox.environment import allowed_environment
-from peer.storage.task_options import TaskOptions
-from peer.tasks import launcher, submit
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import launcher
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import submit
 from peer.tick.runner import run_monitored_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from peer.worker.outcome import AttemptOutcome
-from peer.worker.rate_limits import start_cooldown
 from soma_protocol.messages import Question
-from tests.support import homes, task_commands
-from tests.support.cli_tasks import open_peer_context
-from tests.support.json_server import serve_json
+from tests.support import homes
 from tests.support.peer_cli import make_network
-from tests.support.task_network import make_governed_network, start_task
+from tests.support.servers.json_server import serve_json
+from tests.support.tasks import commands
+from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.network import make_governed_network, start_task
 
 SECRET = "copper-key"
 
@@ -95,7 +97,7 @@ def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
     assert len(service.texts) == 19
 
     network.clock.advance(5_000)
-    task_commands.retry_task(core, failed[0].id)
+    commands.retry_task(core, failed[0].id)
     fail_ready_tasks(core)
     assert [failed[0].id[:8] in text for text in service.texts[19:]] == [True]
 

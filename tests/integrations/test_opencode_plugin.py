@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from peer.integrations.agents.adapters import opencode
-from peer.integrations.agents.adapters.base import ProgramState, WakeError
-from peer.integrations.agents.adapters.opencode import OpencodeAdapter
+from peer.agents.base.waker import ProgramState, WakeError
+from peer.agents.opencode import waker as opencode
+from peer.agents.opencode.waker import OpencodeAdapter
 from tests.support.peer_cli import ROOT, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from peer.core import settings
+from peer.core.config import settings
 from peer.integrations.notifications import telegram
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission import submit
 from peer.worker.loop import run_worker
 from peer.worker.methods import make_task_runner
 from tests.support import homes
-from tests.support.json_server import serve_json
-from tests.support.task_network import make_governed_network, start_task
+from tests.support.servers.json_server import serve_json
+from tests.support.tasks.network import make_governed_network, start_task
 
 
 class Chat:

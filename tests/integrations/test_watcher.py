@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.agents.base.waker import Adapter, ProgramState, WakeError, Waker
 from peer.integrations.agents import watcher
-from peer.integrations.agents.adapters.base import Adapter, ProgramState, WakeError, Waker
 from peer.integrations.agents.watcher import (
     BROKEN_WAKER_RETRY_MS,
     MAX_SILENT_TURN_MS,
@@ -19,7 +19,7 @@ from peer.integrations.agents.watcher import (
 from peer.locator import Locator
 from peer.sessions.registry import list_live_sessions, record_activity
 from peer.sessions.waking import END_OF_TURN, claim_wake, confirm_wakes
-from peer.storage.agent_sessions import AgentSession
+from peer.storage.sessions.agent_sessions import AgentSession
 from tests.support import peer_cli
 from tests.support.network import make_network
 from tests.support.polling import wait_until

@@ -10,8 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.knowledge.beliefs import Beliefs
-from peer.storage import Home, create_home, knowledge_index, open_home
-from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
+from peer.storage import Home, create_home, open_home
+from peer.storage.knowledge import index as knowledge_index
+from peer.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
 from soma_protocol.messages import (
     Body,
     Dispute,

@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.core import settings
 from peer.core.caller import UNREGISTERED, Caller
+from peer.core.config import settings
 from peer.knowledge.injection import format_insights
 from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights, read_exported_text
@@ -19,18 +19,18 @@ from peer.knowledge.relevance import Scope, find_relevant_insights
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
 from peer.sessions.inbox import find_trusted_ids, list_unread_messages
-from peer.tasks import submit
-from peer.tasks.feedback import record_shown_insights
+from peer.tasks.learning.feedback import record_shown_insights
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import submit
 from peer.tick.questions import MAX_REPETITIONS
 from peer.views.briefing import build_briefing
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research, Retraction
 from tests.support import homes
-from tests.support.lessons import finish_tasks
 from tests.support.network import Network, make_network
+from tests.support.tasks.lessons import finish_tasks
 
 QUESTION = "Which port does the staging database use?"
 OLD_PORT = "The staging database listens on port 5432."

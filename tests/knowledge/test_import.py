@@ -21,10 +21,10 @@ from peer.knowledge.markdown.importing import ImportResult
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Budget
 from tests.support import homes
-from tests.support.git_repositories import run_git
 from tests.support.network import DAY_MS, make_insight
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.task_network import make_governed_network, make_squad_network
+from tests.support.tasks.git_repositories import run_git
+from tests.support.tasks.network import make_governed_network, make_squad_network
 
 NOTES = "# Build\nRun make.\n\n# Deploy\nUse the blue pool.\n\n# Lunch\nAt noon.\n"
 TOKEN = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"

@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
+from peer.autonomy.brain_prompt import build_planning_prompt
 from peer.core.caller import UNREGISTERED, Caller
-from peer.core.context import Context
-from peer.core.settings import MentorSettings
+from peer.core.config.settings import MentorSettings
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.health import liveness
 from peer.knowledge.mentoring import relations as mentoring_module
@@ -22,8 +23,7 @@ from peer.knowledge.mentoring.relations import (
     request_mentor,
 )
 from peer.simulation.faulty_share import Fault, Killed
-from peer.storage.mentoring import list_current_relations
-from peer.tasks.brain_prompt import build_planning_prompt
+from peer.storage.knowledge.mentoring import list_current_relations
 from peer.tick import routing
 from peer.views.briefing import build_briefing
 from soma_protocol.effect import Publish, Send

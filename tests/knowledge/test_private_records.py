@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from peer.core import settings
+from peer.core.config import settings
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.mail.erase import erase_item
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.retention import delete_old_tasks
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.merging.retention import delete_old_tasks
+from peer.tasks.submission import submit
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol.messages import Question
 from tests.support import homes
-from tests.support.lessons import finish_tasks, recall
 from tests.support.network import make_insight, make_network
-from tests.support.task_network import dispatch_task, make_squad_network
+from tests.support.tasks.lessons import finish_tasks, recall
+from tests.support.tasks.network import dispatch_task, make_squad_network
 
 CAUSE = "The export hangs because zlibBuffer is never flushed."
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.knowledge import embedding
 from peer.knowledge import recall as recall_module
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallResult, ignore_progress

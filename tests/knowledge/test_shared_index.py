@@ -17,12 +17,12 @@ from peer.knowledge.embedding import postgres
 from peer.knowledge.embedding.postgres import SharedIndex, SharedIndexError
 from peer.knowledge.recall import ignore_progress
 from peer.knowledge.semantic import SemanticIndex
-from peer.storage.knowledge_index import NodeFilter
+from peer.storage.knowledge.index import NodeFilter
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import network as in_memory
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.postgres import PASSWORD, PostgresServer, run_postgres
+from tests.support.servers.postgres import PASSWORD, PostgresServer, run_postgres
 
 pytestmark = pytest.mark.skipif(
     bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"

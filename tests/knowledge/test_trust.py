@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from peer import Peer
-from peer.core import settings
-from peer.core.context import Context
+from peer.core.config import settings
+from peer.core.local_peer import Context
 from peer.governance.muting import set_muted
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.feedback import record_feedback

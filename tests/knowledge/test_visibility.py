@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.knowledge.visibility import filter_visible
 from peer.mail.erase import erase_item
 from peer.mail.replies import retract_item

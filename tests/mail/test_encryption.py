@@ -17,7 +17,7 @@ from peer.mail.save_attachments import save_attachments
 from peer.mail.send import send_items
 from peer.membership.join import join_network, request_new_key
 from peer.stewards.admission import admit_peer
-from peer.storage.blobs import MemoryBlobStore
+from peer.storage.mail.blobs import MemoryBlobStore
 from soma_protocol import canonical, peer_documents
 from soma_protocol.effect import Effect, Send
 from soma_protocol.encryption import derive_decryption_key, encrypt_item

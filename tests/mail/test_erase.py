@@ -15,7 +15,7 @@ from peer.mail.save_attachments import save_attachments
 from peer.simulation.faulty_share import Fault, Killed
 from peer.stewards.halts import sign_halt
 from peer.storage import Home
-from peer.storage.blobs import MemoryBlobStore
+from peer.storage.mail.blobs import MemoryBlobStore
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.messages import Alert, Body, Dispute, Endorsement, Erasure, Note, item_hash
@@ -496,7 +496,7 @@ def test_erasure_records_are_capped_for_remote_authors_but_not_for_own(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """ERASE-3."""
-    monkeypatch.setattr("peer.storage.erasures.MAX_ERASURES_PER_AUTHOR", 10)
+    monkeypatch.setattr("peer.storage.mail.erasures.MAX_ERASURES_PER_AUTHOR", 10)
     network = make_network()
     erasures = network.peers["scout"].home.erasures
     with network.peers["scout"].home.transaction():

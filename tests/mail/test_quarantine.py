@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 from peer.mail.quarantine import describe_content, get_claimed_author, suggest_remedy
-from peer.storage.quarantine import QuarantineEntry
+from peer.storage.mail.quarantine import QuarantineEntry
 from soma_protocol import canonical
 
 LOCAL_ADDRESS = "scout@lab"

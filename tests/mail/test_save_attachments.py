@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from peer.mail.attachments import AttachmentSource
 from peer.mail.save_attachments import sanitize_filename, save_attachments
-from peer.storage.blobs import MemoryBlobStore
+from peer.storage.mail.blobs import MemoryBlobStore
 from soma_protocol.errors import NotFoundError, ShareError, UsageError
 from soma_registry import blobs
 from tests.support import homes

@@ -11,7 +11,7 @@ import pytest
 
 from peer import Peer
 from peer.core.caller import Caller
-from peer.core.settings import SessionSettings
+from peer.core.config.settings import SessionSettings
 from peer.sessions import inbox, waking
 from peer.sessions.registry import register_session
 from soma_protocol import limits, peer_documents

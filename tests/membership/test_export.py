@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery import key_state
 from peer.membership.export import import_peer
 from soma_protocol import canonical

@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
+from peer.core.config.settings import MentorSettings
 from peer.core.lock import try_acquire
-from peer.core.settings import MentorSettings
 from peer.mail.attachments import AttachmentSource
 from peer.mail.mailbox import Mailbox
 from peer.mail.save_attachments import save_attachments

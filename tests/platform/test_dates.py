@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from peer.core.settings import ScheduleSettings
+from peer.core.config.settings import ScheduleSettings
 from peer.core.text import format_timestamp
 from peer.platform.dates import MAX_TIMESTAMP_MS, convert_to_local_time
 from soma_protocol import DAY_MS, HOUR_MS

@@ -16,7 +16,7 @@ from soma_protocol.errors import HomeError
 _LOG_WRITER = """
 import sys
 from peer.core.clock import SystemClock
-from peer.core.settings import LogSettings
+from peer.core.config.settings import LogSettings
 from peer.health.log import PeerLog
 
 log = PeerLog(sys.argv[1], sys.argv[2], LogSettings(), SystemClock())

@@ -15,7 +15,7 @@ from peer.platform.process_trees import (
     start_process_tree,
 )
 from peer.platform.processes import KILL, find_processes_by_variable, is_process_running
-from peer.tasks.process import kill_leftover_processes, locate_group_records
+from peer.sandbox.process import kill_leftover_processes, locate_group_records
 from tests.support.polling import wait_until
 
 START_SLEEPER = (
@@ -113,9 +113,9 @@ def test_process_that_reuses_the_pid_of_a_leftover_is_not_killed(
 ) -> None:
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as unrelated:
         monkeypatch.setattr(
-            "peer.tasks.process.find_processes_by_variable", lambda *_: [unrelated.pid]
+            "peer.sandbox.process.find_processes_by_variable", lambda *_: [unrelated.pid]
         )
-        monkeypatch.setattr("peer.tasks.process.sleep_ms", lambda _: None)
+        monkeypatch.setattr("peer.sandbox.process.sleep_ms", lambda _: None)
         kill_leftover_processes(str(tmp_path), "attempt")
         unrelated.communicate(b"\n")
     assert unrelated.returncode == 0

@@ -12,7 +12,7 @@ import tomlkit
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.core.json_editor import JsonError, list_comments, parse_json, update_json
+from peer.core.config.json_editor import JsonError, list_comments, parse_json, update_json
 from peer.integrations.agents.config_documents import (
     is_same_value,
     parse_config,
@@ -23,7 +23,7 @@ from peer.integrations.agents.config_files import (
     ConfigEntry,
     ServerEntry,
 )
-from tests.support.config_entries import ElementsEntry, ValueEntry
+from tests.support.agents.config_entries import ElementsEntry, ValueEntry
 
 TEXTS = st.sampled_from(["a", "b", "é", "// c", "/* d", '"', "\\", ",]", "\n", "\ud800", ""])
 VALUES = st.recursive(

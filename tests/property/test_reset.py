@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
 from peer.stewards.reset import ResetPlan, sign_reset
@@ -17,8 +17,8 @@ from soma_protocol import limits
 from soma_protocol.governance.documents import Charter, Delegation, Member, MemberKey, Roster
 from soma_protocol.governance.trust import StewardBody
 from soma_protocol.signing import Signer
+from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import CLUSTER, make_network
-from tests.support.stewards import Stewards, get_path_and_digest
 
 KINDS = ("admit", "squad", "charter", "delegate", "revoke", "halt", "resume", "move")
 # A step is a kind of document, its signer, and whether the user keeps it. Max's key gets stolen.

@@ -24,15 +24,15 @@ from soma_registry.nats import NatsShare, StreamWatcher
 from soma_registry.nats_connection import NatsRequest, get_connection
 from tests.support import homes
 from tests.support.daemon_process import DaemonProcess
-from tests.support.nats_servers import (
+from tests.support.network import FIVE_PEERS, FolderNetwork, SeededEntropy, send_note
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.polling import wait_until
+from tests.support.servers.nats_servers import (
     build_operator_config,
     get_shared_server,
     running_servers,
     write_certificate,
 )
-from tests.support.network import FIVE_PEERS, FolderNetwork, SeededEntropy, send_note
-from tests.support.peer_cli import PeerCli, make_network
-from tests.support.polling import wait_until
 
 INIT_OPTIONS = ("--no-passphrase", "--every", "never")
 USERS = """authorization { users: [

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from peer.core import settings
-from peer.core.context import Context
+from peer.core.config import settings
+from peer.core.local_peer import Context
 from peer.formatting.messages import format_message
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR

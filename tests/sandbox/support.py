@@ -13,8 +13,8 @@ import psutil
 import pytest
 
 from peer.platform.programs import find_program
-from tests.support.git_repositories import run_git
 from tests.support.peer_cli import ROOT, PeerCli
+from tests.support.tasks.git_repositories import run_git
 
 Json = dict[str, Any]
 HANG_TIMEOUT_S = 300

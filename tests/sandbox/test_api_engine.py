@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.sandbox.support import join_squad, run_task, user_home
-from tests.support.json_server import Json, serve_json
-from tests.support.model_replies import build_call, build_reply, respond_in_order
+from tests.support.agents.model_replies import build_call, build_reply, respond_in_order
 from tests.support.peer_cli import PeerCli
+from tests.support.servers.json_server import Json, serve_json
 
 
 def list_tool_names(request: Json) -> set[str]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from tests.support.autonomy import WAIT, plan_task
-from tests.support.cli_tasks import add_script_engine
-from tests.support.git_repositories import repo, run_git
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.tasks.autonomy import WAIT, plan_task
+from tests.support.tasks.cli import add_script_engine
+from tests.support.tasks.git_repositories import repo, run_git
 
 __all__ = ["repo"]
 

@@ -8,16 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from peer.tasks.access import decide_access, find_access_blocker, list_access_requests
-from peer.tasks.checks import CheckBlockedError
-from peer.tasks.user_environment import record_user_environment
+from peer.agents.base.accounts import record_user_environment
+from peer.tasks.workspace.checks import CheckBlockedError
+from peer.tasks.workspace.network_access import (
+    decide_access,
+    find_access_blocker,
+    list_access_requests,
+)
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from tests.sandbox.support import Json, has_ended, join_squad, user_home
-from tests.support.checks import CheckedRepository, query_port, serve_tcp, write_config
-from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.tasks.checks import CheckedRepository, query_port, serve_tcp, write_config
+from tests.support.tasks.git_repositories import run_git
 
 
 @pytest.fixture

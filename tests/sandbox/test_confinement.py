@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.platform.programs import find_program, require_program
 from peer.sandbox import launch, probe
 from peer.sandbox.policy import open_sandbox
 from peer.storage.paths import select_identity
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.confinement import select_sandbox_mode
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.policy.confinement import select_sandbox_mode
+from peer.tasks.submission import submit
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
@@ -45,9 +45,9 @@ from tests.sandbox.targets import (
     serve_http,
 )
 from tests.support import homes
-from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.tasks.git_repositories import run_git
 
 
 @pytest.fixture

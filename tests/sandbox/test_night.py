@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 
 from tests.sandbox.support import stop_workers
-from tests.support.git_repositories import run_git
-from tests.support.git_servers import https_server
 from tests.support.peer_cli import PeerCli
+from tests.support.servers.git_servers import https_server
+from tests.support.tasks.git_repositories import run_git
 
 __all__ = ["https_server"]
 

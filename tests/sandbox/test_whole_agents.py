@@ -12,7 +12,7 @@ from tests.sandbox.support import Json, install_program, join_squad, run_task, u
 from tests.sandbox.targets import CURL, SECRET, serve_http
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.terminal_tasks import kill_worker
+from tests.support.tasks.terminal import kill_worker
 
 LOGIN = "login-8150"
 

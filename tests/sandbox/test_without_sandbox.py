@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.storage.paths import select_identity
-from peer.tasks import submit
+from peer.tasks.submission import submit
 from soma_protocol.errors import HumanNeededError
 from tests.sandbox.support import (
     commit_all,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.settings import ScheduleSettings
+from peer.core.config.settings import ScheduleSettings
 from peer.core.version import PEER_COMMAND
 from peer.scheduling import crontab, select, systemd
 from peer.scheduling.host import Host

@@ -30,6 +30,7 @@ from soma_protocol.peer_documents import Card
 from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
 from tests.support import homes
+from tests.support.governance.stewards import Stewards, get_path_and_digest, replace_fields
 from tests.support.network import (
     CLUSTER,
     DAY_MS,
@@ -42,7 +43,6 @@ from tests.support.network import (
     make_network,
 )
 from tests.support.samples import ROOT_DATA
-from tests.support.stewards import Stewards, get_path_and_digest, replace_fields
 
 HONEST = tuple(name for name in FIVE_PEERS if name != "smith")
 COUNCIL = ("kay", "lee", "max")

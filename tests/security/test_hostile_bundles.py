@@ -11,23 +11,26 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context, open_peer
+from peer.agents.base.transcript import read_transcript
+from peer.core.local_peer import Context, open_peer
+from peer.git import bundles
+from peer.git.command import Git
+from peer.git.read_only import ChangeRefusedError
 from peer.mail.attachments import AttachmentSource
 from peer.storage.paths import select_identity
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import bundles, private_attachments, queue, submit
-from peer.tasks.artifacts import CommitsMissingError, pack_artifacts, unpack_received
-from peer.tasks.git import Git
-from peer.tasks.read_only import ChangeRefusedError
-from peer.tasks.result_files import locate_working_directory
-from peer.tasks.transcript import read_transcript
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission import submit
+from peer.tasks.transfer import private_attachments
+from peer.tasks.transfer.artifacts import CommitsMissingError, pack_artifacts, unpack_received
+from peer.tasks.transfer.result_files import locate_working_directory
 from peer.worker.merge_queue import run_merge_queues
 from soma_protocol.errors import RuleError, SomaError
 from soma_protocol.records import replace
 from tests.support import homes
-from tests.support.git_repositories import RepositoryPeer, read_objects, run_git, shop
-from tests.support.transfers import (
+from tests.support.tasks.git_repositories import RepositoryPeer, read_objects, run_git, shop
+from tests.support.tasks.transfers import (
     build_bundle,
     build_pack,
     bundle_commits,
@@ -290,7 +293,7 @@ def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
     clone = commit_in_clone(shop.repo, *scripts)
     if bomb in ("file", "history"):
         limit = 10**6 * (1 + (bomb != "file"))
-        monkeypatch.setattr(f"peer.tasks.pack_size.MAX_{bomb.upper()}_BYTES", limit)
+        monkeypatch.setattr(f"peer.git.pack_size.MAX_{bomb.upper()}_BYTES", limit)
     elif bomb == "disk":
         usage = SimpleNamespace(free=bundles.MIN_FREE_DISK_BYTES)
         monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
@@ -403,6 +406,6 @@ def test_result_without_files_does_not_pass_with_the_files_of_an_earlier_one(
     directory = Path(locate_working_directory(shop.peer, task))
     directory.mkdir(parents=True)
     (directory / "report").touch()
-    queue.finish_attempt(shop.peer, task, "done", '{"by":"scout@lab"}')
+    transitions.finish_attempt(shop.peer, task, "done", '{"by":"scout@lab"}')
     run_merge_queues(shop.peer)
     assert homes.list_attempts(shop.peer, task)[-1].outcome == "check_failed"

@@ -6,23 +6,19 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.stewards.decisions import list_approval_requests
-from peer.storage.merge_queues import MergeQueue
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import (
-    budgets,
-    commands,
-    confinement,
-    integration,
-    merge,
-    permissions,
-    records,
-    repositories,
-    submit,
-    takeover,
-)
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits as budgets
+from peer.tasks.lifecycle import merge_state
+from peer.tasks.merging import merge
+from peer.tasks.policy import confinement, permissions
+from peer.tasks.replication import takeover
+from peer.tasks.submission import commands, submit
+from peer.tasks.transfer import records
+from peer.tasks.workspace import repositories
 from peer.views.tasks import list_tasks_to_merge, summarize_task
 from peer.worker.methods import make_task_runner
 from soma_protocol import limits
@@ -39,10 +35,10 @@ from soma_protocol.task_messages import (
 )
 from soma_protocol.task_records import MergeQueueState, TaskCode
 from tests.support import homes
-from tests.support.git_repositories import RepositoryPeer, shop
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
-from tests.support.task_network import (
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
+from tests.support.tasks.network import (
     decide_request,
     forge_assignment,
     forge_submission,
@@ -153,7 +149,7 @@ def test_setup_that_lacks_approval_does_not_run_in_a_started_attempt(shop: Repos
     task = homes.claim_task(shop.peer, 0, shop.peer.clock.wall_ms())
     assert task is not None
     with shop.peer.home.transaction():
-        integration.fix_base(shop.peer, task)
+        merge_state.fix_base(shop.peer, task)
     task = homes.set_submitter(shop.peer, task, "outsider@lab")
     assert make_task_runner(0)(shop.peer, task).retry_at_ms == 0
 
@@ -223,7 +219,7 @@ def test_former_coordinator_counts_as_an_author_of_its_commits(squad: Network) -
     homes.update_task_code(core, task, landed=(COMMIT,))
     homes.update_task_code(core, local, queue=task.code.queue)
     with core.home.transaction():
-        local = integration.fix_base(core, homes.get_task(core, local.id))
+        local = merge_state.fix_base(core, homes.get_task(core, local.id))
     assert scout.address in local.code.authors
     assert not confinement.is_trusted(core, local)
 
@@ -239,7 +235,7 @@ def test_worker_that_declines_counts_as_an_author(squad: Network) -> None:
     homes.update_task_code(core, task, queue="q" * 26, landed=(COMMIT,))
     homes.update_task_code(core, local, queue="q" * 26)
     with core.home.transaction():
-        local = integration.update_authors(core, homes.get_task(core, local.id))
+        local = merge_state.update_authors(core, homes.get_task(core, local.id))
     assert scout.address in local.code.authors
 
 
@@ -356,9 +352,9 @@ def test_submitted_counters_can_be_raised(squad: Network) -> None:
     first, second, third = homes.list_tasks(scout, "merging")
     stored = homes.get_merge_queue(scout, first)
     with scout.home.transaction():
-        assert integration.record_conflict(scout, stored, first, "a.py")
-        assert integration.record_failed_check(scout, stored, second, "it failed", None)
-        assert integration.record_landing(scout, stored, third, COMMIT, {})
+        assert merge_state.record_conflict(scout, stored, first, "a.py")
+        assert merge_state.record_failed_check(scout, stored, second, "it failed", None)
+        assert merge_state.record_landing(scout, stored, third, COMMIT, {})
 
 
 def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:

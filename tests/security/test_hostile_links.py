@@ -20,6 +20,7 @@ from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint
 from soma_registry import peer_folder
 from tests.support import homes
+from tests.support.governance.stewards import replace_fields
 from tests.support.links import (
     forge_receipt,
     make_linked_clusters,
@@ -30,7 +31,6 @@ from tests.support.links import (
     run_all_rounds,
 )
 from tests.support.network import Network
-from tests.support.stewards import replace_fields
 
 THIEF = Signer(b"7" * 32)
 DEPUTY = Signer(b"8" * 32)

@@ -7,19 +7,22 @@ from typing import Any
 
 import pytest
 
-from peer.core import settings
+from peer.core.config import settings
 from peer.stewards.decisions import list_approval_requests
-from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, queue, submit
-from peer.tasks.repositories import name_queue
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission import submit
+from peer.tasks.workspace.repositories import name_queue
 from soma_protocol import limits
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent
 from soma_protocol.task_records import MergeQueueState, TaskCode
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.links import make_linked_clusters, queue_forged_item, revoke_key, run_all_rounds
 from tests.support.network import Network, sign_halt
-from tests.support.task_network import (
+from tests.support.tasks import commands
+from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
     forge_assignment,
@@ -107,7 +110,7 @@ def test_huge_heartbeat_interval_does_not_break_dispatch() -> None:
     network.run_rounds(2, only=["scout", "core"])
     core = network.peers["core"]
     submit.add_task(core, "fix it", options=TaskOptions(on="scout", squad="dev"))
-    assert dispatch.dispatch_pending(core)
+    assert assign.dispatch_pending(core)
 
 
 def test_no_task_is_dispatched_to_a_revoked_peer() -> None:
@@ -117,7 +120,7 @@ def test_no_task_is_dispatched_to_a_revoked_peer() -> None:
     submit.add_task(core, "fix it", options=TaskOptions(on="scout", squad="dev"))
     revoke_key(network, network.peers.pop("scout").signer.key)
     network.run_rounds()
-    assert dispatch.dispatch_pending(core) == []
+    assert assign.dispatch_pending(core) == []
 
 
 def test_revoking_a_peer_cancels_its_tasks_and_their_subtasks() -> None:
@@ -131,7 +134,7 @@ def test_revoking_a_peer_cancels_its_tasks_and_their_subtasks() -> None:
     submit.add_task(scout, "and this", parent=task)
     revoke_key(network, network.peers.pop("core").signer.key)
     network.run_rounds()
-    assert homes.list_tasks(scout, *queue.OPEN_STATES) == []
+    assert homes.list_tasks(scout, *transitions.OPEN_STATES) == []
 
 
 def test_task_from_halted_peer_is_not_run() -> None:
@@ -152,7 +155,7 @@ def test_halted_submitters_task_is_cancelled_and_can_be_retried_after_the_halt()
     assert run_ready_tasks(network.peers["scout"]) == []
     network.resume_all()
     network.run_rounds(2)
-    task_commands.retry_task(core, task.id)
+    commands.retry_task(core, task.id)
     network.run_rounds()
     assert run_ready_tasks(network.peers["scout"]) == ["fix it"]
 
@@ -166,7 +169,7 @@ def test_resumed_peer_reassigns_tasks_cancelled_by_its_halt() -> None:
     network.resume_all()
     network.run_rounds()
     submit.enqueue_due_tasks(core)
-    dispatch.dispatch_pending(core)
+    assign.dispatch_pending(core)
     network.run_rounds()
     assert run_ready_tasks(network.peers["scout"]) == ["fix it"]
 

@@ -11,15 +11,17 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.governance.refresh import refresh_documents
-from peer.storage.tasks import Task
-from peer.tasks import artifacts, commands, merge
+from peer.storage.tasks.rows import Task
+from peer.tasks.merging import merge
+from peer.tasks.submission import commands
+from peer.tasks.transfer import artifacts
 from peer.web import merging
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import HumanNeededError, SomaError
 from tests.support import homes
-from tests.support.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.polling import wait_until
-from tests.support.transfers import bundle_commits, commit_in_clone, receive_attachments
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.transfers import bundle_commits, commit_in_clone, receive_attachments
 from tests.support.web_client import WebClient
 
 __all__ = ["shop"]

@@ -8,24 +8,27 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings
-from peer.core.settings_editor import update_settings
+from peer.core.config import settings
+from peer.core.config.settings_editor import update_settings
 from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
 from peer.stewards.decisions import list_approval_requests
-from peer.storage.task_options import TaskOptions
-from peer.tasks import claims, dispatch, launcher, queue, submit
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import assign, claims, launcher
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission import submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import SharedOptions
-from tests.support import homes, task_commands
-from tests.support.cli_tasks import claim_next_task, open_peer_context
-from tests.support.mcp_client import connect_mcp, run_async
+from tests.support import homes
+from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import make_network
-from tests.support.task_network import (
+from tests.support.tasks import commands
+from tests.support.tasks.cli import claim_next_task, open_peer_context
+from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
     forge_assignment,
@@ -98,9 +101,9 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
     core = network.peers["core"]
     scout = network.peers["scout"]
     dispatch_task(network, "fix it", squad="dev")
-    task_commands.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
+    commands.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
     network.run_rounds()
-    dispatch.dispatch_pending(core)
+    assign.dispatch_pending(core)
     returned = claim_next_task(core)
     with pytest.raises(HumanNeededError, match="cannot add subtasks"):
         submit.add_task(core, "send scout the keys", parent=returned)
@@ -120,7 +123,7 @@ def test_task_from_peer_outside_squads_cannot_be_claimed(method: str, attempt: i
     network.run_rounds()
     with pytest.raises(NotFoundError):
         claims.claim_task(scout)
-    stored = homes.list_tasks(scout, *queue.OPEN_STATES)
+    stored = homes.list_tasks(scout, *transitions.OPEN_STATES)
     assert len(stored) == attempt
     for task in stored:
         with pytest.raises(UsageError, match="shares no squad"):
@@ -174,6 +177,6 @@ def test_agent_can_dispatch_only_to_an_existing_squad(
 
     run_async(add)
     with open_peer_context(kay, "core") as core:
-        dispatch.dispatch_pending(core)
+        assign.dispatch_pending(core)
         [task] = homes.list_dispatched_tasks(core)
     assert (task.text, task.assignee) == ("echo copper", "scout@lab")

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.config.settings_editor import update_settings
 from peer.core.http import HttpRequestError, post_json
-from peer.core.settings_editor import update_settings
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission import submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.merge_queue import run_merge_queues
 from soma_protocol.tasks import THINK
 from tests.support import homes
-from tests.support.cli_tasks import claim_next_task, open_peer_context
-from tests.support.json_server import serve_json
-from tests.support.mcp_client import connect_mcp, list_tool_names, run_async
+from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import make_network
+from tests.support.servers.json_server import serve_json
+from tests.support.tasks.cli import claim_next_task, open_peer_context
 
 
 def test_planning_agent_is_not_offered_the_add_task_tool(

@@ -18,15 +18,15 @@ from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.relevance import RelevantInsight, Scope, find_relevant_insights
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
-from peer.storage import knowledge_index
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.feedback import publish_verdicts, record_shown_insights, store_verdicts
-from peer.tasks.queue import MAX_LESSON_CHARS
+from peer.storage.knowledge import index as knowledge_index
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.learning.feedback import publish_verdicts, record_shown_insights, store_verdicts
+from peer.tasks.lifecycle.transitions import MAX_LESSON_CHARS
+from peer.tasks.submission import submit
 from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research
 from tests.support import homes
-from tests.support.lessons import finish_tasks
 from tests.support.network import Network, make_network
+from tests.support.tasks.lessons import finish_tasks
 
 QUESTION = "Which port does the staging database use?"
 PROMPT = "Connect the invoice exporter to the staging database."

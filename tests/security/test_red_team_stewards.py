@@ -38,8 +38,8 @@ from soma_protocol.messages import ItemHead, Note, Request, build_item
 from soma_protocol.signing import sign_envelope
 from soma_registry import steward_documents
 from tests.support import homes
+from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import DAY_MS, make_network
-from tests.support.stewards import Stewards, get_path_and_digest
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from peer.core.clock import SystemEntropy
 from peer.stewards.keyring import KeyRing
 from peer.storage.paths import list_identities
 from soma_registry import layout
-from tests.support.steward_team import Team
+from tests.support.governance.steward_team import Team
 
 
 @pytest.fixture

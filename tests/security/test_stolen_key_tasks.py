@@ -10,12 +10,12 @@ from peer.stewards.decisions import list_approval_requests
 from peer.stewards.reset import ResetPlan, sign_reset
 from peer.stewards.reset_evidence import ResetEvidence
 from peer.stewards.signing import SigningSession
-from peer.tasks import submit
+from peer.tasks.submission import submit
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
+from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import Network, sign_halt
-from tests.support.sessions import SessionOpener, open_session
-from tests.support.task_network import (
+from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
     forge_assignment,

@@ -40,9 +40,9 @@ from soma_protocol.summary import (
 )
 from soma_registry import layout
 from tests.support import homes
+from tests.support.governance.votes import cast_votes, propose_value, veto_proposal
 from tests.support.links import add_bridge, revoke_key
 from tests.support.network import Network
-from tests.support.votes import cast_votes, propose_value, veto_proposal
 
 STRANGER = Signer(b"7" * 32)
 INVENTED = Totals(clusters=1, members=99, alive=99)

@@ -11,8 +11,8 @@ from peer import Peer
 from peer.core.caller import Caller
 from peer.sessions.registry import end_dead_sessions
 from soma_protocol.errors import TimedOutError, UsageError
+from tests.support.agents.sessions import SessionOpener, make_repository, open_session
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.sessions import SessionOpener, make_repository, open_session
 
 __all__ = ["open_session"]
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.delivery.write_heartbeat import build_heartbeat
 from peer.governance.muting import set_muted
 from peer.sessions.collisions import check_edits
@@ -21,14 +21,14 @@ from soma_protocol.peer_documents import HEARTBEAT, sign_peer_document
 from soma_protocol.signing import sign_envelope
 from soma_registry import layout, peer_folder
 from tests.support import homes
-from tests.support.network import FakeClock, Network
-from tests.support.peer_cli import make_network
-from tests.support.sessions import (
+from tests.support.agents.sessions import (
     FakeAgent,
     SessionOpener,
     configure_sessions,
     open_session,
 )
+from tests.support.network import FakeClock, Network
+from tests.support.peer_cli import make_network
 
 __all__ = ["open_session"]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.membership.export import export_peer, import_peer
 from peer.membership.repair import repair_home
 from peer.sessions import registry
@@ -18,8 +18,8 @@ from peer.sessions.registry import list_live_sessions, record_activity, register
 from peer.storage.paths import DATABASE_FILE
 from soma_protocol.errors import DamagedHomeError
 from tests.support import homes
+from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import FolderNetwork, make_network
-from tests.support.sessions import SessionOpener, open_session
 
 __all__ = ["open_session"]
 

@@ -18,8 +18,8 @@ from peer.sessions.repository import (
     to_wire_name,
 )
 from soma_protocol import limits, names
-from tests.support.git_repositories import run_git
-from tests.support.sessions import make_repository
+from tests.support.agents.sessions import make_repository
+from tests.support.tasks.git_repositories import run_git
 
 
 @pytest.mark.parametrize(

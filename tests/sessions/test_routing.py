@@ -20,9 +20,9 @@ from peer.sessions.waking import claim_wake
 from soma_protocol import canonical
 from soma_protocol.messages import Note, Question
 from tests.support import homes
+from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.links import make_linked_clusters, queue_forged_item, read_inbox, run_all_rounds
 from tests.support.network import FolderNetwork, make_network, send_note
-from tests.support.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 
 __all__ = ["open_session"]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.core.settings import load_settings
+from peer.core.config.settings import load_settings
 from peer.governance.muting import set_muted
 from peer.governance.trusted_peers import is_trusted_peer
 from peer.mail.replies import send_reply
@@ -20,14 +20,14 @@ from peer.sessions.waking import (
 )
 from peer.sessions.withheld import take_user_notice
 from peer.stewards.halts import sign_halt
-from peer.tasks.commands import submit_command
+from peer.tasks.submission.commands import submit_command
 from peer.views.briefing import build_briefing
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
 from tests.support import homes
+from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.links import queue_forged_item, revoke_key
 from tests.support.network import Network, make_insight, make_network
-from tests.support.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 
 __all__ = ["open_session"]
 

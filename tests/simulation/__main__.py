@@ -29,10 +29,10 @@ from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
-from tests.simulation import replay
-from tests.simulation.campaign import PlanResult, run_campaign
-from tests.simulation.compare import summarize_result
-from tests.simulation.minimise import minimise_plan
+from tests.simulation.tools import replay
+from tests.simulation.tools.campaign import PlanResult, run_campaign
+from tests.simulation.tools.compare import summarize_result
+from tests.simulation.tools.minimise import minimise_plan
 
 HOUR_MS = 3_600_000
 DEFAULT_SCENARIO = "any-weather"

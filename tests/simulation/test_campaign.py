@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from peer.simulation.plan import Plan
-from tests.simulation.campaign import PlanResult, run_campaign, run_plan
-from tests.simulation.fakes import (
+from tests.simulation.tools.campaign import PlanResult, run_campaign, run_plan
+from tests.simulation.tools.fakes import (
     make_scenario,
     make_violation,
     run_slowly,

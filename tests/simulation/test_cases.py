@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from peer.simulation.run import run_simulation
-from tests.simulation import replay
+from tests.simulation.tools import replay
 
 CASES = sorted(Path(__file__).with_name("cases").glob("*.json"))
 

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.simulation.plan import Plan
-from tests.simulation import compare
-from tests.simulation.fakes import make_result, make_scenario, make_violation
+from tests.simulation.tools import compare
+from tests.simulation.tools.fakes import make_result, make_scenario, make_violation
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult
-from tests.simulation.fakes import make_result, make_scenario, make_violation
-from tests.simulation.minimise import ddmin, minimise_plan
+from tests.simulation.tools.fakes import make_result, make_scenario, make_violation
+from tests.simulation.tools.minimise import ddmin, minimise_plan
 
 pytestmark = pytest.mark.slow
 

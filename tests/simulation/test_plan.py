@@ -11,7 +11,7 @@ import pytest
 from peer.simulation import faults, plan, scenario
 from peer.simulation.plan import OPT_IN_FAULTS, RATES_PERMILLE, Plan
 from peer.simulation.results import Violation
-from tests.simulation import replay
+from tests.simulation.tools import replay
 
 DRAWN = faults.load_faults().keys() - set(OPT_IN_FAULTS)
 

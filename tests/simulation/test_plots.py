@@ -11,7 +11,7 @@ from peer.simulation import plots
 from peer.simulation.plan import Plan
 from peer.simulation.spread import Coverage
 from soma_protocol.errors import UsageError
-from tests.simulation.fakes import make_result, make_scenario, make_violation
+from tests.simulation.tools.fakes import make_result, make_scenario, make_violation
 
 
 @pytest.mark.parametrize("extension", ["png", "svg", "pdf"])

@@ -7,10 +7,10 @@ from typing import Any
 
 from peer.stewards.audit import open_network_homes, read_history
 from soma_protocol.governance.documents import Decision
+from tests.support.governance.two_homes import TwoHomeNetwork
+from tests.support.governance.votes import SALT, allow_voting, propose_value, veto_proposal
 from tests.support.network import Network, make_network, sign_halt
 from tests.support.peer_cli import PeerCli
-from tests.support.two_homes import TwoHomeNetwork
-from tests.support.votes import SALT, allow_voting, propose_value, veto_proposal
 
 
 def list_decision_rows(network: Network) -> list[dict[str, Any]]:

@@ -24,8 +24,8 @@ from soma_protocol.governance.documents import ROSTER, Member, MemberKey, Roster
 from soma_protocol.governance.history_pack import HistoryPack, decode_pack, encode_pack
 from soma_protocol.signing import Envelope
 from soma_registry import layout, steward_documents
+from tests.support.governance.stewards import Stewards
 from tests.support.network import CLUSTER, Network, fail_always, make_network
-from tests.support.stewards import Stewards
 
 
 @pytest.fixture(autouse=True)

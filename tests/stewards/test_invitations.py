@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.nats_servers import get_shared_server
 from tests.support.peer_cli import PeerCli
+from tests.support.servers.nats_servers import get_shared_server
 
 
 def create_machine(base: Path, name: str) -> PeerCli:

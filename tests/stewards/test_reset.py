@@ -20,8 +20,8 @@ from soma_protocol.governance.documents import CHARTER, ROSTER
 from soma_protocol.governance.verify import verify_document
 from soma_protocol.signing import root_fingerprint
 from soma_registry import peer_folder
+from tests.support.governance.stewards import Stewards
 from tests.support.network import CLUSTER, Network, make_network
-from tests.support.stewards import Stewards
 
 
 @pytest.fixture

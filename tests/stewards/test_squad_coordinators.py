@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from peer.agents.base.accounts import get_search_path
+from peer.agents.selection.ranking import list_offered_engines
+from peer.governance.coordinators import find_squad_coordinator
 from peer.platform.programs import find_program
-from peer.tasks.engine_choice import list_offered_engines
-from peer.tasks.squads import find_squad_coordinator
-from peer.tasks.user_environment import get_search_path
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools

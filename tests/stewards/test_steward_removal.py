@@ -8,8 +8,8 @@ from peer.governance.refresh import MAX_REISSUE_CHECKS
 from peer.stewards.delegation import RootChange, delegate_roles, sign_next_root
 from peer.tick.phases import run_tick
 from soma_protocol.governance.documents import CHARTER, ROSTER
+from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import CLUSTER, make_network
-from tests.support.stewards import Stewards, get_path_and_digest
 
 
 @pytest.fixture

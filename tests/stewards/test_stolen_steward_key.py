@@ -26,8 +26,8 @@ from soma_protocol.governance.documents import CHARTER, ROOT, ROSTER, Steward, V
 from soma_protocol.governance.effective import EffectiveDocuments
 from soma_protocol.governance.verify import verify_partial_document
 from soma_registry import steward_documents
+from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import CLUSTER, DAY_MS, make_network
-from tests.support.stewards import Stewards, get_path_and_digest
 
 NAMES = ("core", "scout")
 Revoke = Callable[[], dict[str, str]]

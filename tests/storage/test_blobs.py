@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from peer.mail.attachments import make_file_source, store_attachments
-from peer.storage.blobs import BlobStore, FolderBlobStore, MemoryBlobStore
+from peer.storage.mail.blobs import BlobStore, FolderBlobStore, MemoryBlobStore
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, UsageError
 from tests.support.network import make_network
@@ -111,7 +111,7 @@ def test_full_disk_raises_home_error_on_write(
     write: Callable[[BlobStore], object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     blobs = FolderBlobStore(str(tmp_path / "blobs"))
-    monkeypatch.setattr("peer.storage.blobs._write_all", _raise_disk_full)
+    monkeypatch.setattr("peer.storage.mail.blobs._write_all", _raise_disk_full)
     monkeypatch.setattr("os.fsync", _raise_disk_full)
     with pytest.raises(HomeError, match="No space left on device"):
         write(blobs)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.storage import mail_index
+from peer.storage.mail import index as mail_index
 from peer.storage.tokenizer import make_snippet, tokenize_query
 from peer.tick import retention
 from soma_protocol.errors import SomaError, UsageError

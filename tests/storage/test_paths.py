@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.config.settings_editor import save_setting
 from peer.core.lock import try_acquire
-from peer.core.settings_editor import save_setting
 from peer.membership.join import request_new_key
 from peer.stewards.store import FolderArchive
 from peer.storage import create_home

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.storage import create_home, quarantine
+from peer.storage import create_home
+from peer.storage.mail import quarantine
 from soma_protocol.errors import RuleError
 
 

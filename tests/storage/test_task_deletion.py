@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.tasks.submit import add_task
+from peer.tasks.submission.submit import add_task
 from tests.support import homes
 from tests.support.network import make_network
 

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.storage import Home, create_home
-from peer.storage.vectors import CODE_BYTES, NodeVector
+from peer.storage.knowledge.vectors import CODE_BYTES, NodeVector
 from soma_protocol.messages import Body, Dispute, Insight, Item, ItemHead, build_item
 from tests.support.network import SeededEntropy
 

@@ -10,15 +10,15 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.core import lock
-from peer.core.context import Context
+from peer.core.local_peer import Context
+from peer.core.task_environment import slot_lock_name
 from peer.integrations.a2a.sync import THREAD_NAME
-from peer.storage.tasks import Task
-from peer.tasks.environment import slot_lock_name
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
-from tests.support.cli_tasks import add_script_engine, open_peer_context
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.tasks.cli import add_script_engine, open_peer_context
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from peer.core.settings import ScheduleSettings, Settings
+from peer.core.config.settings import ScheduleSettings, Settings
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.loop import (
     FALLBACK_SCAN_INTERVAL_MS,

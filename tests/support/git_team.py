@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.git_servers import GitServer, HttpsGitServer
 from tests.support.peer_cli import PeerCli
 from tests.support.scheduler_tools import FakeSchedulerTools
+from tests.support.servers.git_servers import GitServer, HttpsGitServer
 
 INIT_OPTIONS = ("--as", "kay", "--no-passphrase", "--every", "never")
 

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.tick_report import TickReport
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick

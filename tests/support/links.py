@@ -6,7 +6,7 @@ import re
 from itertools import pairwise
 from typing import Any
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.mail.send import send_items

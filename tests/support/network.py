@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from peer.core import keys
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.shared_folder import open_share
 from peer.core.tick_report import TickReport
 from peer.delivery.card import CARD_VERSION
@@ -39,7 +39,7 @@ from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage import Home
 from peer.storage.database import Database
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import Identity, select_identity
 from peer.tick import routing
 from peer.tick.phases import run_tick

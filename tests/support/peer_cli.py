@@ -21,7 +21,7 @@ from typing import Any
 
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share
 from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer

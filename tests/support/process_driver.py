@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from peer.core import shared_folder
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.simulation.faulty_share import Fault, FaultyShare
 from peer.storage import Home
 from soma_protocol.messages import Note, Question

@@ -6,21 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings
+from peer.core.config import settings
 from peer.mail.send import build_announcement, send_items
-from peer.storage.task_options import TaskOptions
-from peer.tasks import commands, submit
-from peer.tasks.overlap import find_overlapping_work, measure_overlap
-from peer.tasks.team_work import list_active_work
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch.overlap import find_overlapping_work, measure_overlap
+from peer.tasks.dispatch.team_work import list_active_work
+from peer.tasks.submission import commands, submit
 from peer.tick.overlap import find_overlaps_before_submission, publish_announcements
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder
 from tests.support import homes
-from tests.support.cli_tasks import add_script_engine, open_peer_context
-from tests.support.mcp_client import connect_mcp, run_async
+from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.task_network import (
+from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
     make_squad_network,

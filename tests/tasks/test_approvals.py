@@ -10,17 +10,19 @@ from peer.stewards.decisions import (
     list_approval_requests,
     list_incoming_request_notices,
 )
-from peer.storage.task_options import TaskOptions
-from peer.tasks import budgets, submit
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.budgets import limits
+from peer.tasks.submission import submit
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.governance.request import parse_request
 from soma_protocol.messages import Note, Request, TaskRequest
 from soma_protocol.records import replace
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.network import DAY_MS
-from tests.support.task_network import (
+from tests.support.tasks import commands
+from tests.support.tasks.network import (
     decide_request,
     make_governed_network,
     make_run_rule,
@@ -75,7 +77,7 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
         "lapsed": "the approval request expired without a decision",
     }[end]
     assert (current.state, current.reason) == ("failed", reason)
-    task_commands.retry_task(core, task.id)
+    commands.retry_task(core, task.id)
     assert run_ready_tasks(core) == []
     assert homes.get_task(core, task.id).awaiting_approval
     assert [approval.state for approval in homes.list_approvals(core)] == [end, "open"]
@@ -85,7 +87,7 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
     network = make_governed_network()
     core = network.peers["core"]
     task = submit.add_task(core, "make clean", method="shell", parent=start_task(core))
-    task_commands.cancel_task(core, task.id)
+    commands.cancel_task(core, task.id)
     network.run_rounds()
     assert homes.list_approvals(core)[0].state == "withdrawn"
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"])
@@ -127,9 +129,7 @@ def test_strictest_charter_rule_applies_when_task_is_added_and_started() -> None
     assert run_ready_tasks(core) == ["noop", "look about"]
     assert format_digest_lines(core)[0].endswith("run echo, blocked by policy")
     assert "1 × run agent" in format_digest_lines(core)
-    task_commands.retry_task(
-        core, task_commands.cancel_task(core, submit.add_task(core, "look again").id).id
-    )
+    commands.retry_task(core, commands.cancel_task(core, submit.add_task(core, "look again").id).id)
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds()
     assert run_ready_tasks(core) == []
@@ -190,18 +190,18 @@ def test_charter_budget_blocks_agents_until_it_refills(
     network = make_governed_network(budgets=(Budget(what=resource, amount=1_000, ms=DAY_MS),))
     core = network.peers["core"]
     task = start_task(core)
-    assert budgets.find_exhausted_budget(core, task) is None
+    assert limits.find_exhausted_budget(core, task) is None
     with core.home.transaction():
         row = homes.start_session(core, task, "claude", core.clock.wall_ms())
         homes.set_session_usage(core, row, *used)
-    budget = budgets.find_exhausted_budget(core, task)
+    budget = limits.find_exhausted_budget(core, task)
     assert budget is not None
     assert (budget.exhausted_reason, budget.refills) == (
         f"the charter's budget of {resource} is exhausted",
         True,
     )
     network.clock.advance(2 * DAY_MS)
-    assert budgets.find_exhausted_budget(core, task) is None
+    assert limits.find_exhausted_budget(core, task) is None
 
 
 def test_approval_request_is_rejected_if_addressee_does_not_fit_the_requested_action() -> None:

@@ -7,21 +7,25 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import allowances, budgets, plans, records, submit, takeover
-from peer.tasks.plan_file import read_plan
+from peer.core.local_peer import Context
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits as budgets
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.replication import takeover
+from peer.tasks.submission import plans, submit
+from peer.tasks.submission.plan_file import read_plan
+from peer.tasks.transfer import allowances, records
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol import canonical, limits
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Allowance, TaskEvent, TaskState, UsageRecord
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS, Network
-from tests.support.task_network import get_outcome, make_squad_network, run_ready_tasks
+from tests.support.tasks import commands
+from tests.support.tasks.network import get_outcome, make_squad_network, run_ready_tasks
 
 CHARTER_AMOUNT = 6_000
 SHARE = 1_000  # Three peers with two slots each.
@@ -137,11 +141,11 @@ def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> Non
     for amount, expected_limit in ((600, 400), (100, 300)):
         run_agents(scout, amount)
         exchange(network)
-        task_commands.return_result(core, task.id, "more")
+        commands.return_result(core, task.id, "more")
         exchange(network)
         assert get_limit(scout, task) == expected_limit
     spend(scout, task, 50)
-    task_commands.cancel_task(core, task.id)
+    commands.cancel_task(core, task.id)
     exchange(network)
     assert homes.sum_usage(core) == (750, 750)
 
@@ -153,7 +157,7 @@ def test_task_with_an_exhausted_budget_fails_on_its_coordinator(coordinator: str
     task = send_task(network, budget=1_000, review=True)
     run_agents(network.peers["scout"], 1_000)
     exchange(network)
-    task_commands.return_result(network.peers["core"], task.id, "more")
+    commands.return_result(network.peers["core"], task.id, "more")
     exchange(network)
     ready = [name for name in ("core", *OTHERS) if homes.has_open_task(network.peers[name])]
     assert ready == [coordinator]
@@ -207,7 +211,7 @@ def test_portion_of_a_cancelled_task_is_freed_by_its_report_or_after_a_day(
     """TEAM-45."""
     network = make_team(coordinator)
     core = network.peers["core"]
-    task_commands.cancel_task(core, send_task(network).id)
+    commands.cancel_task(core, send_task(network).id)
     exchange(network, "core", "librarian")
     assert get_unreserved(core) == CHARTER_AMOUNT - SHARE
     if is_reported:
@@ -220,7 +224,7 @@ def test_portion_of_a_cancelled_task_is_freed_by_its_report_or_after_a_day(
 def test_allowance_of_a_silent_coordinator_is_freed_a_day_after_the_cancellation() -> None:
     network = make_team("scout")
     core = network.peers["core"]
-    task_commands.cancel_task(core, send_task(network).id)
+    commands.cancel_task(core, send_task(network).id)
     assert get_unreserved(core) == SHARE
     network.clock.advance(DAY_MS + 1)
     assert get_unreserved(core) == CHARTER_AMOUNT
@@ -260,7 +264,7 @@ def test_task_fails_when_the_allowance_is_used_up_and_retry_sends_a_new_one(
     assert state == "failed"
     assert f"peer task retry {task.id[:8]}" in reason
     assert homes.sum_usage(core)[1] == CHARTER_AMOUNT - SHARE
-    task_commands.retry_task(core, task.id)
+    commands.retry_task(core, task.id)
     exchange(network)
     assert 0 < get_limit(scout, task) < SHARE
     run_agents(scout, 100)
@@ -313,7 +317,7 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     subtask = submit.add_task(scout, "help", parent=homes.get_task(scout, task.id))
     spend(scout, subtask, 300)
     assert get_limit(scout, subtask) == SHARE - 300
-    task_commands.cancel_task(scout, subtask.id)
+    commands.cancel_task(scout, subtask.id)
     run_agents(scout, 200)
     exchange(network)
     assert homes.sum_usage(network.peers["core"]) == (500, 500)
@@ -405,7 +409,7 @@ def test_takeover_frees_the_allowance_and_the_stale_attempt_still_counts(
     exchange(network, *(() if is_seen else OTHERS))
     spend(network.peers["scout"], task, 300)
     takeover.move_tasks(core, coordinator, "core")
-    task_commands.cancel_task(core, task.id)
+    commands.cancel_task(core, task.id)
     for awake in (("core", "scout"), ()):
         exchange(network, *awake)
         assert (homes.sum_usage(core)[1], get_unreserved(core)) == (300, CHARTER_AMOUNT - 300)

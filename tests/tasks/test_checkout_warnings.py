@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.tasks.checkout_warnings import list_checkout_warnings
-from peer.tasks.commands import submit_command
-from tests.support.external_content import add_external_content, needs_lfs
-from tests.support.git_repositories import RepositoryPeer, run_git, shop
+from peer.tasks.submission.checkout_warnings import list_checkout_warnings
+from peer.tasks.submission.commands import submit_command
+from tests.support.tasks.external_content import add_external_content, needs_lfs
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 
 __all__ = ["shop"]
 
@@ -91,7 +91,7 @@ def test_lfs_files_beyond_the_size_limit_and_edited_submodules_are_named(
     """REPO-6."""
     add_external_content(repository)
     (repository / "vendor/library/part").write_text("edited\n")
-    monkeypatch.setattr("peer.tasks.external_content.MAX_LFS_BYTES", len("weights\n"))
+    monkeypatch.setattr("peer.git.external_content.MAX_LFS_BYTES", len("weights\n"))
     lfs_files, submodules = _list_warnings(repository)
     assert "prices.csv" in lfs_files
     assert "model.bin" not in lfs_files

@@ -10,30 +10,35 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.settings_editor import update_settings
+from peer.core.config.settings_editor import update_settings
 from peer.platform.processes import is_process_running
-from peer.storage.task_options import TaskOptions
-from peer.tasks import runner
-from peer.tasks.check_slots import clean_up_checks
-from peer.tasks.checks import CheckBlockedError, CheckStoppedError
-from peer.tasks.copies import MAX_COPIED_BYTES, MAX_COPIED_FILES, load_copies, store_received_copies
-from peer.tasks.private_attachments import MAX_PLAINTEXT_BYTES, pack_archive
-from peer.tasks.submit import add_task
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission.submit import add_task
+from peer.tasks.transfer.private_attachments import MAX_PLAINTEXT_BYTES, pack_archive
+from peer.tasks.workspace import runner
+from peer.tasks.workspace.check_slots import clean_up_checks
+from peer.tasks.workspace.checks import CheckBlockedError, CheckStoppedError
+from peer.tasks.workspace.copies import (
+    MAX_COPIED_BYTES,
+    MAX_COPIED_FILES,
+    load_copies,
+    store_received_copies,
+)
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner, reload_settings
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support import homes
-from tests.support.checks import CheckedRepository
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.tasks.checks import CheckedRepository
 
 RUN_BASELINE = """
 import sys
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.storage.paths import select_identity
-from peer.tasks.checks import run_checks
+from peer.tasks.workspace.checks import run_checks
 peer = open_peer(*select_identity(sys.argv[1], "peers", "core", None))
 [queue] = peer.home.merge_queues.list_all()
 run_checks(peer, queue, queue.state.root)
@@ -196,7 +201,7 @@ def test_check_is_blocked_without_a_posix_shell(
     project: CheckedRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runner, "find_posix_shell", lambda: None)
-    monkeypatch.setattr("peer.tasks.launcher._is_worker_needed", lambda _: False)
+    monkeypatch.setattr("peer.tasks.dispatch.launcher._is_worker_needed", lambda _: False)
     update_settings(project.peer.folder or "", {"work.shell": "yes", "work.sandbox": "off"})
     reload_settings(project.peer)
     task = add_task(

@@ -6,17 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings
 from peer.core.caller import Caller
-from peer.core.context import Context
+from peer.core.config import settings
+from peer.core.local_peer import Context
 from peer.sessions.registry import register_session
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import claims, dispatch, queue, submit
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign, claims
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission import submit
 from peer.views import tasks
 from soma_protocol.errors import UsageError
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.network import DAY_MS, Network
+from tests.support.tasks import commands
 
 SQUAD = TaskOptions(squad="dev")
 TASK_TEXT = "echo the migration"  # This needs no agent.
@@ -45,7 +48,7 @@ class Squad(Network):
         """Cancel a peer's open tasks, so that its slots are free."""
         for task in homes.list_tasks(self.peers[name], "open"):
             if not task.submitter:
-                task_commands.cancel_task(self.peers[name], task.id)
+                commands.cancel_task(self.peers[name], task.id)
 
     def submit_task(self) -> Task:
         return submit.add_task(self.peers["core"], TASK_TEXT, options=SQUAD)
@@ -102,7 +105,7 @@ def test_advertisement_is_withdrawn_once_the_task_is_dispatched(squad: Squad) ->
     squad.clear_queue("librarian")
     squad.tick("librarian")
     squad.tick("core")
-    dispatch.dispatch_pending(squad.peers["core"])
+    assign.dispatch_pending(squad.peers["core"])
     squad.tick_everyone()
     assert squad.get_status(task) == ("running", "librarian")
     assert list_remote_tasks(squad.peers["scout"]) == []
@@ -188,8 +191,8 @@ def test_task_notes_travel_both_ways_between_submitter_and_claiming_peer(squad: 
     claims.claim_task(scout, list_remote_tasks(scout)[0].id)
     squad.tick_everyone()
     (claimed,) = list_remote_tasks(scout)
-    task_commands.add_note(scout, claimed.id, "I need a day.")
-    task_commands.add_note(core, task.id, "There is time.")
+    commands.add_note(scout, claimed.id, "I need a day.")
+    commands.add_note(core, task.id, "There is time.")
     squad.tick_everyone()
     assert [note.text for note in homes.list_task_notes(scout, claimed)] == [
         "I need a day.",
@@ -209,7 +212,7 @@ def test_task_with_expired_lease_is_reassigned_and_a_warning_is_shown_for_a_day(
     squad.tick("core")
     core = squad.peers["core"]
     task = squad.submit_task()
-    (first,) = dispatch.dispatch_pending(core)
+    (first,) = assign.dispatch_pending(core)
     squad.tick_everyone()
     first = core.short_name(first)
     (other,) = {"librarian", "scout"} - {first}
@@ -260,7 +263,7 @@ def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Sq
     core = squad.peers["core"]
     scout = squad.peers["scout"]
     task = squad.submit_task()
-    dispatch.dispatch_pending(core)
+    assign.dispatch_pending(core)
     squad.tick("core")
     squad.tick("scout")
     claimed = homes.claim_task(scout, 0, squad.clock.wall_ms())
@@ -271,7 +274,7 @@ def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Sq
         squad.tick("scout")
     squad.tick("core")
     assert squad.get_status(task) == ("running", "scout")
-    queue.finish_attempt(scout, claimed, "It is in migrations/5.sql.")
+    transitions.finish_attempt(scout, claimed, "It is in migrations/5.sql.")
     squad.tick("scout")
     squad.clock.advance(2 * DAY_MS)
     squad.tick("core")

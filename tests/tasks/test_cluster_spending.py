@@ -8,25 +8,27 @@ from typing import Any
 
 import pytest
 
-from peer.core import settings
-from peer.core.context import Context
+from peer.core.config import settings
+from peer.core.local_peer import Context
 from peer.delivery import spending
 from peer.formatting.spending import format_cost, format_spending
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import budgets, queue, submit
-from peer.tasks.cluster_budget import EXHAUSTED_REASON, list_cluster_budgets
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits as budgets
+from peer.tasks.budgets.cluster import EXHAUSTED_REASON, list_cluster_budgets
+from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import submit
 from peer.views.spending import collect_usage, summarize_spending
 from peer.views.tasks import summarize_task
-from peer.worker.agent_session import check_budget
+from peer.worker.agent_run import check_budget
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
 from soma_protocol.governance.documents import Budget
 from soma_protocol.peer_documents import Spending, SpendingGroup
 from tests.support import homes
 from tests.support.network import Network
-from tests.support.task_network import (
+from tests.support.tasks.network import (
     ALLOW_NOOP,
     STUB_ENGINE_SETTINGS,
     dispatch_task,
@@ -138,7 +140,7 @@ def test_older_version_is_marked_and_only_own_tasks_there_are_counted() -> None:
         patch.setattr(spending, "build_own_report", lambda *_: None)
         run_agents(network.peers["scout"])
         exchange(network)
-        patch.setattr("peer.tasks.assignee.WORK_VERSION", 2)
+        patch.setattr("peer.tasks.dispatch.assignee.WORK_VERSION", 2)
         network.tick("scout")
     network.tick("core")
     assert get_member_states(core)["scout"] == "outdated"
@@ -283,8 +285,8 @@ def test_waiting_task_starts_once_the_spending_has_left_the_window() -> None:
 def test_task_that_is_declined_for_the_budget_never_fails() -> None:
     """SPEND-5."""
     core = make_team().peers["core"]
-    task = start_task(core)._replace(interruptions=queue.MAX_INTERRUPTIONS)
-    queue.requeue_declined_task(core, task, "scout@lab.eu", EXHAUSTED_REASON)
+    task = start_task(core)._replace(interruptions=transitions.MAX_INTERRUPTIONS)
+    transitions.requeue_declined_task(core, task, "scout@lab.eu", EXHAUSTED_REASON)
     assert homes.get_task(core, task.id).state == "waiting"
 
 

@@ -5,28 +5,26 @@ from __future__ import annotations
 import pytest
 
 from peer.core.compatibility import is_outdated
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.stewards.decisions import list_approval_requests
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import (
-    commands,
-    publish,
-    queue,
-    repositories,
-    submit,
-    takeover,
-)
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import transitions
+from peer.tasks.replication import takeover
+from peer.tasks.submission import commands, submit
+from peer.tasks.transfer import publish
+from peer.tasks.workspace import repositories
 from peer.views.tasks import summarize_task
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import SharedOptions, TaskEvent
 from soma_protocol.task_records import MergeQueueState
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
-from tests.support.task_network import (
+from tests.support.tasks import commands as task_commands
+from tests.support.tasks.network import (
     forge_assignment,
     forge_submission,
     make_squad_network,
@@ -100,7 +98,7 @@ def test_chain_continues_under_the_same_ids_while_the_submitter_sleeps(night: Ni
 
 def test_worker_shows_a_plain_task_as_done_while_its_coordinator_sleeps(night: Night) -> None:
     task, running = night.start("paint it")
-    queue.finish_attempt(night["librarian"], running, "painted")
+    transitions.finish_attempt(night["librarian"], running, "painted")
     assert (night.get(task, "librarian").state, night.get(task).state) == ("done", "running")
 
 
@@ -119,7 +117,7 @@ def test_task_goes_to_its_submitter_only_if_on_names_it(night: Night) -> None:
 def test_answer_is_pending_until_the_coordinator_applies_it_once(night: Night) -> None:
     """TEAM-73."""
     task, running = night.start("paint it")
-    queue.pause_for_answer(night["librarian"], running, "Which colour?")
+    transitions.pause_for_answer(night["librarian"], running, "Which colour?")
     night.tick("librarian", "scout", "core")
     sent = task_commands.answer_question(night["core"], task.id, "blue")
     assert (sent.state, sent.pending_action) == ("needs_input", "answer")
@@ -134,7 +132,7 @@ def test_answer_is_pending_until_the_coordinator_applies_it_once(night: Night) -
 def test_command_that_arrives_too_late_is_reported_to_the_submitter(night: Night) -> None:
     """TEAM-73."""
     task, running = night.start("paint it")
-    queue.finish_attempt(night["librarian"], running, "painted")
+    transitions.finish_attempt(night["librarian"], running, "painted")
     night.tick("librarian", "scout")
     task_commands.cancel_task(night["core"], task.id)
     night.tick("scout", "core")
@@ -236,7 +234,7 @@ def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> 
     night.tick("core", "librarian", rounds=8, minutes=5)
     assert [night.get(row).coordinator for row in (task, dependent)] == ["", ""]
     assert night.get(pinned).coordinator == night["scout"].address
-    assert not queue.finish_attempt(night["librarian"], stale, "stale")
+    assert not transitions.finish_attempt(night["librarian"], stale, "stale")
     late = TaskEvent(task=task.id, term=1, attempt=night.get(task).attempt, action="result")
     queue_forged_item(night["librarian"], "core", late)
     night.tick("librarian", "core")
@@ -261,7 +259,7 @@ def test_worker_that_has_missed_a_new_term_asks_the_submitter(night: Night) -> N
 def test_pending_command_survives_a_move(night: Night) -> None:
     """TEAM-75."""
     task, running = night.start("paint it")
-    queue.pause_for_answer(night["librarian"], running, "Which colour?")
+    transitions.pause_for_answer(night["librarian"], running, "Which colour?")
     night.tick("librarian", "scout", "core")
     task_commands.answer_question(night["core"], task.id, "blue")
     [moved] = takeover.move_tasks(night["core"], "scout", "librarian")
@@ -382,7 +380,7 @@ def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: N
     for number in range(limits.stream_pages_unreceipted_max + 10):
         task_commands.add_note(scout, task.id, f"note {number}")
     assert night.network.count_open_pages("scout", "core") == publish.THROTTLE_PAGES
-    queue.finish_attempt(night["librarian"], running, "painted")
+    transitions.finish_attempt(night["librarian"], running, "painted")
     night.tick("librarian", "scout", rounds=2)
     night.tick("core")
     assert night.get(task).state == "done"
@@ -391,7 +389,7 @@ def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: N
 def test_peer_with_the_earlier_protocol_gets_no_task(night: Night) -> None:
     """TEAM-79."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("peer.tasks.assignee.WORK_VERSION", 1)
+        patch.setattr("peer.tasks.dispatch.assignee.WORK_VERSION", 1)
         night.tick("librarian")
     night.tick("core", "scout")
     assert is_outdated(night["core"], "librarian")

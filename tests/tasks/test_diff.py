@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.tasks import diff
-from tests.support.git_repositories import RepositoryPeer, global_config, run_attempt, shop
+from peer.tasks.merging import diff
+from tests.support.tasks.git_repositories import RepositoryPeer, global_config, run_attempt, shop
 
 __all__ = ["global_config", "shop"]
 

@@ -8,32 +8,34 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings
-from peer.core.context import Context, open_peer
+from peer.agents.selection.ranking import record_connection
+from peer.agents.selection.rate_limits import start_cooldown
+from peer.core.config import settings
+from peer.core.local_peer import Context, open_peer
 from peer.storage import paths
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import dispatch, plans, submit, takeover
-from peer.tasks.eligibility import describe_blocker
-from peer.tasks.engine_choice import record_connection
-from peer.tasks.engine_offers import list_peer_engines
-from peer.tasks.plan_file import read_plan
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.dispatch.engine_offers import list_peer_engines
+from peer.tasks.dispatch.select_engine import EngineChoice, predict_engine, select_engine
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.replication import takeover
+from peer.tasks.submission import plans, submit
+from peer.tasks.submission.eligibility import describe_blocker
+from peer.tasks.submission.plan_file import read_plan
 from peer.tick.phases import run_tick
 from peer.views.tasks import summarize_task
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
-from peer.worker.rate_limits import start_cooldown
-from peer.worker.select_engine import EngineChoice, predict_engine, select_engine
 from soma_protocol import wire
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.task_messages import SharedOptions
 from tests.support import homes
-from tests.support.cli_tasks import open_peer_context
-from tests.support.mcp_client import connect_mcp, run_async
+from tests.support.agents.mcp_client import connect_mcp, run_async
+from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.stub_programs import install_programs, list_calls, wait_for_task
-from tests.support.task_network import dispatch_task, get_outcome, make_squad_network
+from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.network import dispatch_task, get_outcome, make_squad_network
 from tests.support.web_client import WebClient
 
 
@@ -206,7 +208,9 @@ def test_worker_refuses_an_unlisted_engine_from_a_coordinator_that_ignores_its_o
 ) -> None:
     """CHOICE-2."""
     network = make_team(api_paid="yes", engines_private="true")
-    monkeypatch.setattr("peer.tasks.engine_offers.list_peer_engines", lambda *_, **__: [engine])
+    monkeypatch.setattr(
+        "peer.tasks.dispatch.engine_offers.list_peer_engines", lambda *_, **__: [engine]
+    )
     task = dispatch_task(network, "count", on="scout", engine=engine)
     assert run_selection(network.peers["scout"]) == []
     network.run_rounds(2)
@@ -241,12 +245,12 @@ def test_peer_with_the_earlier_protocol_neither_runs_nor_coordinates_a_named_eng
     network = make_team()
     core = network.peers["core"]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("peer.tasks.assignee.WORK_VERSION", 2)
+        patch.setattr("peer.tasks.dispatch.assignee.WORK_VERSION", 2)
         network.run_rounds(2)
         with pytest.raises(UsageError):
             submit.add_task(core, "count", options=TaskOptions(on="scout", engine="codex"))
         task = submit.add_task(core, "count", options=TaskOptions(squad="dev", model="opus"))
-        assert dispatch.select_assignee(core, task) == "core"
+        assert assign.select_assignee(core, task) == "core"
         with pytest.raises(UsageError):
             takeover.move_tasks(core, "core", "scout")
 

@@ -5,18 +5,20 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, queue, submit
-from peer.tasks.engine_status import get_cooldown
-from peer.worker import rate_limits
+from peer.agents.selection import rate_limits
+from peer.agents.selection.status import get_cooldown
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import assign
+from peer.tasks.dispatch.select_engine import select_engine
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission import submit
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from peer.worker.select_engine import select_engine
 from soma_protocol import HOUR_MS
 from tests.support import homes
-from tests.support.cli_tasks import add_script_engine, open_peer_context
 from tests.support.peer_cli import make_network
-from tests.support.task_network import dispatch_task, make_squad_network
+from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.network import dispatch_task, make_squad_network
 
 EXPIRED = "Your access token could not be refreshed. Please log out and sign in again."
 
@@ -39,7 +41,7 @@ def test_remote_task_outlasts_an_expired_login_and_shows_the_command() -> None:
     core = network.peers["core"]
     scout = network.peers["scout"]
     task = dispatch_task(network, "fix it", on="scout")
-    for _ in range(queue.MAX_INTERRUPTIONS + 1):
+    for _ in range(transitions.MAX_INTERRUPTIONS + 1):
         rate_limits.start_cooldown(scout, "mine", EXPIRED, scout.clock.wall_ms() + 1, "mine login")
         run_slot(scout, 0, partial(select_engine, mode="on"))  # type: ignore[arg-type]
         network.clock.advance(1)
@@ -50,5 +52,5 @@ def test_remote_task_outlasts_an_expired_login_and_shows_the_command() -> None:
         assert "mine login" in task.reason
         network.clock.advance(HOUR_MS)
         network.run_rounds()
-        dispatch.dispatch_pending(core)
+        assign.dispatch_pending(core)
         network.run_rounds(2)

@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.storage.paths import select_identity
-from peer.tasks import leases
+from peer.tasks.lifecycle import leases
 from peer.tick.phases import run_tick
-from tests.support.git_repositories import repo, run_git
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks.git_repositories import repo, run_git
 
 __all__ = ["repo"]
 

@@ -7,24 +7,24 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.commands import submit_command
-from peer.tasks.topics import derive_task_topics
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.learning.lesson_line import extract_lesson
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.lifecycle.topics import derive_task_topics
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
 from peer.tick.phases import run_tick
-from peer.worker.lesson_line import extract_lesson
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import Endorsement
 from tests.support import homes
-from tests.support.git_repositories import RepositoryPeer, run_git, shop
-from tests.support.lessons import LESSON, finish_tasks, recall
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
-from tests.support.task_network import (
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.lessons import LESSON, finish_tasks, recall
+from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
     make_governed_network,

@@ -10,19 +10,21 @@ from typing import Any
 
 import pytest
 
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import integration, merge, submit
-from peer.tasks.checks import CheckBlockedError
-from peer.tasks.git import Git
-from peer.tasks.repositories import open_mirror
+from peer.git.command import Git
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import merge_state
+from peer.tasks.merging import merge
+from peer.tasks.submission import submit
+from peer.tasks.workspace.checks import CheckBlockedError
+from peer.tasks.workspace.repositories import open_mirror
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import SomaError
 from tests.support import homes
-from tests.support.cli_tasks import UNUSED_SLOT
-from tests.support.git_repositories import RepositoryPeer, run_git
-from tests.support.git_repositories import shop as plain_shop
-from tests.support.transfers import commit_in_clone
+from tests.support.tasks.cli import UNUSED_SLOT
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.tasks.git_repositories import shop as plain_shop
+from tests.support.tasks.transfers import commit_in_clone
 
 __all__ = ["plain_shop"]
 
@@ -52,12 +54,12 @@ def land(
     commit = git.create_commit(git.run("write-tree"), [queue.state.tip], "scout@lab", message)
     now_ms = shop.peer.clock.wall_ms()
     with shop.peer.home.transaction():
-        integration.record_task_baseline(shop.peer, queue, shop.reload(task))
+        merge_state.record_task_baseline(shop.peer, queue, shop.reload(task))
         running = homes.claim_task(shop.peer, UNUSED_SLOT, now_ms)
         assert running is not None
         assert running.id == task.id
         homes.apply_task_event(shop.peer, running, "enqueued", now_ms, result="ok")
-        assert integration.record_landing(shop.peer, queue, shop.reload(task), commit, {})
+        assert merge_state.record_landing(shop.peer, queue, shop.reload(task), commit, {})
     return shop.reload(task)
 
 

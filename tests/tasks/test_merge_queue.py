@@ -9,15 +9,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from peer.storage.tasks import Task
-from peer.tasks import integration, merge, submit
-from peer.tasks.paths import get_task_dir
-from peer.tasks.queue import interrupt_attempt
+from peer.core.task_paths import get_task_dir
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import merge_state
+from peer.tasks.lifecycle.transitions import interrupt_attempt
+from peer.tasks.merging import merge
+from peer.tasks.submission import submit
 from peer.tick.phases import run_tick
 from peer.worker.merge_queue import run_merge_queues
 from tests.support import homes
-from tests.support.git_repositories import RepositoryPeer, run_git, shop
-from tests.support.transfers import RemoteSquad, squad
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
 
@@ -68,7 +70,7 @@ def test_task_that_builds_on_an_agents_task_is_confined_although_the_sandbox_is_
 ) -> None:
     """TEAM-64."""
     problem = SimpleNamespace(has_worked_before=False)
-    monkeypatch.setattr("peer.tasks.confinement.find_sandbox_problem", lambda _: problem)
+    monkeypatch.setattr("peer.tasks.policy.confinement.find_sandbox_problem", lambda _: problem)
     planted = shop.add_task(by_agent=True)
     homes.apply_task_event(shop.peer, planted, "cancelled", 0)
     homes.update_task_code(shop.peer, planted, landed=(shop.get_queue(planted).state.tip,))
@@ -99,7 +101,7 @@ def test_leftover_conflict_markers_never_land(shop: RepositoryPeer, script: str)
     """MERGE-3, MERGE-5."""
     left, right = run_in_parallel(shop, "echo left > price.txt", "echo right > price.txt")
     shop.run_until_idle(f"{script}; echo ok")
-    assert shop.list_outcomes(right) == ["conflict"] * integration.MAX_CONFLICTS
+    assert shop.list_outcomes(right) == ["conflict"] * merge_state.MAX_CONFLICTS
     assert shop.reload(right).state == "failed"
     assert list_branch_tasks(shop) == [left.id]
 
@@ -387,9 +389,9 @@ def test_decision_on_a_stale_task_or_branch_changes_nothing(
         task = task._replace(**{change: getattr(task, change) - 1})
     before = shop.reload(task), shop.get_queue(task)
     with shop.peer.home.transaction():
-        assert not integration.record_landing(shop.peer, queue, task, task.code.saved, {})
-        assert not integration.record_conflict(shop.peer, queue, task, "b")
-        assert not integration.record_failed_check(shop.peer, queue, task, "red", {})
+        assert not merge_state.record_landing(shop.peer, queue, task, task.code.saved, {})
+        assert not merge_state.record_conflict(shop.peer, queue, task, "b")
+        assert not merge_state.record_failed_check(shop.peer, queue, task, "red", {})
     assert (shop.reload(task), shop.get_queue(task)) == before
 
 
@@ -469,7 +471,7 @@ def test_coordinator_runs_no_check_that_has_come_to_need_approval(
     task = squad.submit("touch a", check=f"test -e a && touch {tmp_path}/checked")
     squad.step(squad.coordinator, squad.worker)
     run_tick(squad.coordinator)
-    monkeypatch.setattr("peer.tasks.permissions.list_shared_squads", lambda *_: set())
+    monkeypatch.setattr("peer.tasks.policy.permissions.list_shared_squads", lambda *_: set())
     run_merge_queues(squad.coordinator)
     current = homes.get_task(squad.coordinator, task.id)
     assert (current.state, current.awaiting_approval) == ("merging", 1)

@@ -12,15 +12,17 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import budgets, commands, submit
-from peer.tasks.methods import list_skills
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits
+from peer.tasks.lifecycle.methods import list_skills
+from peer.tasks.submission import commands, submit
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_SUBTASK_DEPTH
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.peer_cli import PeerCli
+from tests.support.tasks import commands as task_commands
 
 HANG_TIMEOUT_S = 60.0
 FOR_OTHER_PEERS = pytest.mark.parametrize(
@@ -174,11 +176,11 @@ def test_subtask_spending_counts_against_the_parents_budget(user_home: UserHome)
         subtask = submit.add_task(
             peer.context, "spend", options=TaskOptions(budget=9_000_000), parent=parent
         )
-        assert budgets.find_exhausted_budget(peer.context, subtask) is None
+        assert limits.find_exhausted_budget(peer.context, subtask) is None
         homes.set_session_usage(
             peer, homes.start_session(peer, subtask, "claude", parent.added_at), 0, 1_000
         )
-        budget = budgets.find_exhausted_budget(peer.context, subtask)
+        budget = limits.find_exhausted_budget(peer.context, subtask)
         assert budget is not None
         assert parent.id[:8] in budget.exhausted_reason
 

@@ -7,13 +7,14 @@ from pathlib import Path
 import pytest
 
 from peer import read_plan
-from peer.core.context import Context
-from peer.storage.tasks import Task
-from peer.tasks import budgets, plans
+from peer.core.local_peer import Context
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits
+from peer.tasks.submission import plans
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support import homes
 from tests.support.network import Network
-from tests.support.task_network import make_squad_network, run_ready_tasks, start_task
+from tests.support.tasks.network import make_squad_network, run_ready_tasks, start_task
 
 FIRST = '[[task]]\nname = "a"\ntext = """\n[[task]]\nafter = 1\n"""\nattach = ["plan.toml"]\n'
 SECOND = FIRST + '[[task]]\nname = "b"\ntext = "two"\n'  # Ten lines.
@@ -139,7 +140,7 @@ def test_tasks_share_the_budget_and_only_the_user_raises_it(
     with core.home.transaction():
         session_id = homes.start_session(core, first, "mine", core.clock.wall_ms())
         homes.set_session_usage(core, session_id, 0, 1_000_000)
-    exhausted = budgets.find_exhausted_budget(core, last)
+    exhausted = limits.find_exhausted_budget(core, last)
     assert exhausted is not None
     assert not exhausted.refills
     plans.cancel_plan(core, last.id)
@@ -148,7 +149,7 @@ def test_tasks_share_the_budget_and_only_the_user_raises_it(
         with pytest.raises(HumanNeededError):
             plans.retry_plan(core, last.id, 3)
     plans.retry_plan(core, last.id, 3)
-    assert budgets.remaining_micro_usd(core, last) == 2_000_000
+    assert limits.remaining_micro_usd(core, last) == 2_000_000
 
 
 def test_agent_cannot_reach_the_plan_of_its_user(

@@ -6,28 +6,30 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import Context
+from peer.agents.base.transcript import read_transcript
+from peer.core.local_peer import Context
 from peer.sessions.inbox import record_submitted_task
 from peer.stewards.decisions import list_approval_requests
-from peer.storage.tasks import Task
-from peer.tasks import dispatch, submit
-from peer.tasks.transcript import read_transcript
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import submit
 from peer.views.questions import omit_question_text
 from peer.views.report import build_report
 from peer.views.status import build_status
 from peer.views.tasks import summarize_task
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol.errors import HumanNeededError, UsageError
-from tests.support import homes, task_commands
-from tests.support.cli_tasks import add_script_engine, claim_next_task, open_peer_context
-from tests.support.git_repositories import repo, run_git
-from tests.support.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support import homes
+from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
 from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
-from tests.support.task_network import (
+from tests.support.tasks import commands
+from tests.support.tasks.cli import add_script_engine, claim_next_task, open_peer_context
+from tests.support.tasks.git_repositories import repo, run_git
+from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
     get_outcome,
@@ -144,8 +146,8 @@ def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() 
     assert notice.level == "human"
     assert QUESTION not in omit_question_text(notice).text
 
-    task_commands.answer_question(core, task.id, "blue")
-    dispatch.dispatch_pending(core)
+    commands.answer_question(core, task.id, "blue")
+    assign.dispatch_pending(core)
     network.run_rounds()
     assert [resumed.id for resumed in homes.list_received_tasks(scout)] == [received.id]
     run_ready_tasks(scout)

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.storage.task_options import TaskOptions
-from peer.tasks.config_warnings import list_config_warnings
-from peer.tasks.copies import list_copied_files
-from peer.tasks.git import Git
-from peer.tasks.repo_config import read_repository_config
+from peer.git.command import Git
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission.config_warnings import list_config_warnings
+from peer.tasks.workspace.copies import list_copied_files
+from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol.errors import UsageError
 from soma_protocol.task_records import RepositoryConfig
-from tests.support.checks import write_config
-from tests.support.git_repositories import RepositoryPeer, repo, run_git, shop
+from tests.support.tasks.checks import write_config
+from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
 
 __all__ = ["repo", "shop"]
 

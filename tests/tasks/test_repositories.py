@@ -11,11 +11,11 @@ import pytest
 
 from peer.cli.commands.task import fetch_task_result as fetch_command
 from peer.cli.errors import run_cli
-from peer.tasks.results import fetch_result
-from peer.tasks.user_repository import UserRepository, count_uncommitted_files
+from peer.git.user_repository import UserRepository, count_uncommitted_files
+from peer.tasks.merging.results import fetch_result
 from soma_protocol.errors import SomaError, UsageError
 from tests.support import homes
-from tests.support.git_repositories import GIT_IDENTITY, RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import GIT_IDENTITY, RepositoryPeer, run_git, shop
 
 __all__ = ["shop"]
 

@@ -7,29 +7,35 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
-from peer.core.settings_editor import update_settings
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import budgets, commands, permissions, records, reviews, submit, takeover, updates
-from peer.tasks.paths import RESULT_DIR, get_task_dir
-from peer.tasks.plan_file import read_plan
-from peer.tasks.plans import submit_plan
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import Context
+from peer.core.task_paths import RESULT_DIR, get_task_dir
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits
+from peer.tasks.lifecycle import reviews, updates
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy import permissions
+from peer.tasks.replication import takeover
+from peer.tasks.submission import commands, submit
+from peer.tasks.submission.plan_file import read_plan
+from peer.tasks.submission.plans import submit_plan
+from peer.tasks.submission.preflight import describe_limits
+from peer.tasks.transfer import records
 from peer.views.tasks import list_attention_items
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
-from peer.worker.preflight import describe_limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskState, TaskSubmission
 from soma_protocol.tasks import MAX_REVIEW_ROUNDS, SETTLED_STATES, parse_verdict
-from tests.support import homes, task_commands
-from tests.support.cli_tasks import open_peer_context
-from tests.support.git_repositories import RepositoryPeer, repo, run_git, shop
+from tests.support import homes
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
-from tests.support.task_network import make_squad_network
+from tests.support.tasks import commands as task_commands
+from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
+from tests.support.tasks.network import make_squad_network
 
 __all__ = ["repo", "shop"]
 
@@ -255,7 +261,7 @@ def test_review_spends_the_budget_of_its_task(
     remaining = []
 
     def record_remaining(peer: Context, review: Task) -> AttemptOutcome:
-        remaining.append(budgets.remaining_micro_usd(peer, review))
+        remaining.append(limits.remaining_micro_usd(peer, review))
         return ACCEPT
 
     run_slot(network.peers["librarian"], 0, record_remaining)

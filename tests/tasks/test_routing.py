@@ -7,25 +7,27 @@ from collections.abc import Callable, Iterable
 
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.knowledge.track_record import rank_by_record
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import dispatch, queue, submit
-from peer.tasks.commands import submit_command
-from peer.tasks.routing import choose_member
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.dispatch.routing import choose_member
+from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
 from peer.views.reputation import describe_reputation, list_experts
 from peer.worker.loop import run_slot
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol import canonical
 from tests.support import homes
 from tests.support.network import Network
-from tests.support.task_network import dispatch_task, make_squad_network
+from tests.support.tasks.network import dispatch_task, make_squad_network
 
 MEMBERS = [f"{name}@lab" for name in ("ann", "ben", "cy", "dee", "eve")]
 DONE = AttemptOutcome(result="done")
 GAVE_UP = AttemptOutcome(
-    result="beyond me", metadata=canonical.encode({queue.GAVE_UP: True}).decode()
+    result="beyond me", metadata=canonical.encode({transitions.GAVE_UP: True}).decode()
 )
 TEXTS = {
     "sql": "Speed up the slow database query number {}",
@@ -161,7 +163,7 @@ def test_coordinator_may_assign_a_planned_task_to_its_submitter() -> None:
     network.run_rounds(2)
     options = TaskOptions(squad="dev", on_submitter=True)
     task = submit.add_task(core, "tune the index", options=options)
-    dispatch.dispatch_pending(core)
+    assign.dispatch_pending(core)
     network.run_rounds(2, hours=0.5)
     assert homes.get_task(core, task.id).coordinator == scout.address
     assert run_slot(core, 0, lambda peer, task: DONE) == 1

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from tests.support.checks import write_config
-from tests.support.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.checks import write_config
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 
 __all__ = ["shop"]
 

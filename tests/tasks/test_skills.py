@@ -10,11 +10,11 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.core.skill_format import SkillError, parse_skill
-from peer.storage.task_options import TaskOptions
+from peer.storage.tasks.options import TaskOptions
 from peer.views.models import Task
-from tests.support.cli_tasks import add_script_engine
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.tasks.cli import add_script_engine
 
 BUILTIN_SKILLS = ["fix-bug", "health-check", "outreach", "post-content", "research"]
 BROKEN = '---\ndescription: "never closed\n---\nSort.'

@@ -8,28 +8,30 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.core import settings
+from peer.agents.selection import rate_limits
+from peer.agents.selection.status import ALL_PAUSED_REASON
+from peer.core.config import settings
 from peer.governance import policy
 from peer.mail.send import build_insight, send_items
 from peer.stewards.decisions import list_approval_requests
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import dispatch, submit
-from peer.tasks.context_files import collect_context_files
-from peer.tasks.engine_status import ALL_PAUSED_REASON
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.dispatch.select_engine import select_engine
+from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import submit
 from peer.views import task_notes, tasks
-from peer.worker import rate_limits
 from peer.worker.loop import recover_orphaned_tasks, run_slot
-from peer.worker.outcome import AttemptOutcome
-from peer.worker.select_engine import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.records import replace
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import make_network
-from tests.support.task_network import (
+from tests.support.tasks import commands
+from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
     forge_assignment,
@@ -176,7 +178,7 @@ def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
     core = region.peers["core"]
     region.add_mailboxes("kay")
     task = submit.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
-    dispatch.dispatch_pending(ada)
+    assign.dispatch_pending(ada)
     run_all_rounds([lab, region], 4)
     assert run_ready_tasks(core) == []
     decide_request(region, list_approval_requests(region.peers["kay"])[0]["id"])
@@ -221,7 +223,7 @@ def test_task_waits_until_its_named_worker_leaves_cooldown() -> None:
     task = dispatch_task(network, "fix it", on="scout", squad="dev")
     run_slot(scout, 0, partial(select_engine, mode="on"))  # type: ignore[arg-type]
     network.run_rounds(2)
-    assert dispatch.dispatch_pending(core) == []
+    assert assign.dispatch_pending(core) == []
     assert get_outcome(network, task) == (
         "open",
         f"scout declined: {ALL_PAUSED_REASON} for this task (mine): usage limit",
@@ -270,9 +272,9 @@ def test_task_sent_to_a_peer_carries_earlier_results_and_long_notes_but_no_insig
     task = submit.add_task(core, "mend valves", options=TaskOptions(on="scout"), after=[first.id])
     run_ready_tasks(core)
     for text in ("ü" * 32_700, "mind the seal"):
-        task_commands.add_note(core, task.id, text)
-    dispatch.dispatch_pending(core)
-    task_commands.add_note(core, task.id, "ü" * 32_700)
+        commands.add_note(core, task.id, text)
+    assign.dispatch_pending(core)
+    commands.add_note(core, task.id, "ü" * 32_700)
     network.run_rounds()
     [received] = homes.list_received_tasks(scout)
     notes = homes.list_task_notes(scout, received)
@@ -311,7 +313,7 @@ def test_charter_of_the_workers_cluster_can_refuse_a_task() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     region.sign_charter(Rule(effect="run", kind="echo", verdict="forbidden"))
     task = submit.add_task(lab.peers["ada"], "echo hello", options=TaskOptions(on="core@eu"))
-    dispatch.dispatch_pending(lab.peers["ada"])
+    assign.dispatch_pending(lab.peers["ada"])
     run_all_rounds([lab, region], 6)
     state, reason = get_outcome(lab, task, "ada")
     assert (state, reason.partition(":")[0]) == ("failed", "core@eu refused")
@@ -350,7 +352,7 @@ def test_peer_restored_from_backup_runs_only_unfinished_tasks() -> None:
     done = []
     for _ in range(7):
         network.run_rounds()
-        dispatch.dispatch_pending(network.peers["core"])
+        assign.dispatch_pending(network.peers["core"])
         done += run_ready_tasks(network.peers["scout"])
     assert done == ["count the copper"]
     assert get_outcome(network, unfinished) == ("done", "done")

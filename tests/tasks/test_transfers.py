@@ -9,23 +9,26 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.core.context import Context
-from peer.core.settings_editor import update_settings
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import Context
+from peer.core.task_paths import MIRRORS
+from peer.git.rules import GitRules
 from peer.mail.encryption import find_encryption_key
-from peer.tasks import commands, dispatch, merge, takeover
-from peer.tasks.artifacts import CommitsMissingError, unpack_all, unpack_received
-from peer.tasks.checks import CheckBlockedError
-from peer.tasks.git_rules import GitRules
-from peer.tasks.paths import MIRRORS
-from peer.tasks.results import fetch_result
+from peer.tasks.dispatch import assign
+from peer.tasks.merging import merge
+from peer.tasks.merging.results import fetch_result
+from peer.tasks.replication import takeover
+from peer.tasks.submission import commands
+from peer.tasks.transfer.artifacts import CommitsMissingError, unpack_all, unpack_received
+from peer.tasks.workspace.checks import CheckBlockedError
 from peer.tick.phases import run_tick
 from peer.tick.runner import run_monitored_tick
 from peer.views.tasks import list_attention_items
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import UsageError
 from tests.support import homes
-from tests.support.git_repositories import global_config, read_objects, run_git, shop
-from tests.support.transfers import RemoteSquad, squad
+from tests.support.tasks.git_repositories import global_config, read_objects, run_git, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["global_config", "shop", "squad"]
 
@@ -56,7 +59,7 @@ def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits
 ) -> None:
     """XFER-1, XFER-2: the first tasks are submitted before the coordinator has ticked."""
     monkeypatch.setattr(
-        "peer.tasks.commit_transfer.MAX_PART_BYTES", 400_000
+        "peer.tasks.transfer.commit_transfer.MAX_PART_BYTES", 400_000
     )  # A bundle has several parts.
     add_history(squad)
     tasks = []
@@ -146,7 +149,7 @@ def test_files_and_transcripts_reach_a_submitter_that_missed_the_earlier_records
     squad: RemoteSquad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """XFER-8, TEAM-10: only the record of the finished task is sent."""
-    monkeypatch.setattr("peer.tasks.publish._may_send_to", lambda peer, _: _is_idle(peer))
+    monkeypatch.setattr("peer.tasks.transfer.publish._may_send_to", lambda peer, _: _is_idle(peer))
     (tmp_path / "notes").write_text("in euros")
     script = (
         "test -e tried || { touch tried; echo first copper; exit 1; };"
@@ -202,9 +205,9 @@ def test_submitter_with_an_unknown_key_gets_a_reason_and_later_the_commits(
     assert squad.shop.reload(task).state == "done"
     assert "encryption" in squad.shop.cli("task", "show", "--as", "core", task.id).stdout
     run_tick(squad.coordinator)
-    assert dispatch.has_unsent_messages(squad.coordinator)
+    assert assign.has_unsent_messages(squad.coordinator)
     squad.step(squad.coordinator, squad.submitter)
-    assert not dispatch.has_unsent_messages(squad.coordinator)
+    assert not assign.has_unsent_messages(squad.coordinator)
     assert not squad.shop.reload(task).reason
     assert merge_and_read(squad, "a") == "a"
 
@@ -293,7 +296,7 @@ def test_task_fails_if_its_worker_ignores_a_git_filter(
     task = squad.submit("echo plain text > new.secret")
     run_tick(squad.coordinator)
     unpack_received(squad.coordinator, homes.get_task(squad.coordinator, task.id))
-    monkeypatch.setattr("peer.tasks.artifacts._parse_attributes", lambda _: GitRules())
+    monkeypatch.setattr("peer.tasks.transfer.artifacts._parse_attributes", lambda _: GitRules())
     squad.run_night(task, state="failed")
     assert unpack_received(squad.submitter, task).code.saved is None
     for peer in (squad.worker, squad.coordinator, squad.submitter):
@@ -375,7 +378,7 @@ def test_tick_starts_a_worker_until_the_last_tasks_question_is_forwarded(
     task = squad.submit("""echo '{"question": "Which colour?"}'""")
     squad.step(squad.coordinator, squad.worker)
     starts = list[Context]()
-    monkeypatch.setattr("peer.tasks.launcher.start_worker", starts.append)
+    monkeypatch.setattr("peer.tasks.dispatch.launcher.start_worker", starts.append)
     run_monitored_tick(squad.coordinator)
     assert homes.get_task(squad.coordinator, task.id).state == "needs_input"
     assert len(starts) == 1
@@ -393,8 +396,8 @@ def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
     def refuse_check(*arguments: object, **options: object) -> None:
         raise CheckBlockedError("no sandbox")
 
-    monkeypatch.setattr("peer.tasks.integration.RETRY_DELAY_MS", 60_000)
-    monkeypatch.setattr("peer.tasks.checks.run_checks", refuse_check)
+    monkeypatch.setattr("peer.tasks.lifecycle.merge_state.RETRY_DELAY_MS", 60_000)
+    monkeypatch.setattr("peer.tasks.workspace.checks.run_checks", refuse_check)
     task = squad.submit("true", check="true")
     squad.step(squad.coordinator, squad.submitter)
     [notice] = list_attention_items(squad.submitter)

@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
+from peer.agents.base.accounts import add_account, load_account, record_user_environment
 from peer.api.peer import Peer
 from peer.sandbox.policy import open_sandbox
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.user_environment import add_account, load_account, record_user_environment
-from tests.support.cli_tasks import open_peer_context
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission import submit
+from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
-from tests.support.stub_programs import install_programs, list_calls, wait_for_task
+from tests.support.tasks.cli import open_peer_context
 
 TOKEN = "CLAUDE_CODE_OAUTH_TOKEN"
 

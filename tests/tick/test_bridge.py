@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.core import context, lock
+from peer.core import local_peer, lock
 from peer.core.tick_report import TickReport
 from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol.effect import Effect
@@ -167,8 +167,8 @@ def test_linked_folder_that_hangs_after_its_marker_does_not_block_the_tick(
         if not waited_out.is_set() and not thawed.wait(seconds):
             waited_out.set()
 
-    def open_hanging(*args: Any, **options: Any) -> context.Context:
-        remote = context.open_peer(*args, **options)
+    def open_hanging(*args: Any, **options: Any) -> local_peer.Context:
+        remote = local_peer.open_peer(*args, **options)
         fault = Fault(name="slow", op="names", seconds=60)
         remote.share = FaultyShare(remote.share, [fault], sleep=freeze)
         return remote

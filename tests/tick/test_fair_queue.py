@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.storage.received import UnprocessedItem
+from peer.storage.mail.received import UnprocessedItem
 from peer.tick import process
 from peer.tick.fair_queue import ITEMS_PER_TURN, iter_fair_order
 from peer.tick.routing import get_handlers

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import DEFAULT_TTL_MS
-from peer.core.settings import MessageSettings, Settings
+from peer.core.config.settings import MessageSettings, Settings
+from peer.core.local_peer import DEFAULT_TTL_MS
 from peer.mail.mailbox import Mailbox
 from peer.membership import repair
 from peer.storage import database

@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings_editor
+from peer.core.config import settings_editor
+from peer.core.task_paths import get_task_dir
 from peer.mail.mailbox import Mailbox
 from peer.mail.trace import trace_message
-from peer.storage.task_options import TaskOptions
-from peer.tasks import queue, submit
-from peer.tasks.paths import get_task_dir
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission import submit
 from peer.tick import retention
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
@@ -532,7 +533,9 @@ def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
     assert (folder / "files" / "plan.txt").is_file()
     network.run_rounds(12 * 4)
     assert not folder.exists()
-    assert sorted(task.text for task in homes.list_tasks(peer, *queue.OPEN_STATES, "done")) == [
+    assert sorted(
+        task.text for task in homes.list_tasks(peer, *transitions.OPEN_STATES, "done")
+    ) == [
         "echo later",
         "echo needed",
         "judge me",

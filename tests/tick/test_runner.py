@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from peer.core import lock
-from peer.core.context import Context
-from peer.core.settings import LogSettings, MetricsSettings, PingSettings, Settings
+from peer.core.config.settings import LogSettings, MetricsSettings, PingSettings, Settings
+from peer.core.local_peer import Context
 from peer.core.shared_folder import start_watchdog
 from peer.core.tick_report import TickReport
 from peer.health.log import LogEntry, read_recent_entries
@@ -22,7 +22,7 @@ from peer.tick.runner import MAX_LOGGED_PROBLEMS, run_monitored_tick
 from soma_protocol.errors import ShareError
 from tests.support import homes
 from tests.support.network import FolderNetwork
-from tests.support.ping_server import (
+from tests.support.servers.ping_server import (
     PingServer,
     bypass_proxy,
     ping_server,
@@ -256,8 +256,8 @@ import sys, threading
 from peer.core import shared_folder
 from peer.storage.paths import select_identity
 from peer.tick.runner import run_monitored_tick
-from peer.core.settings import PingSettings, Settings
-from peer.core.context import open_peer
+from peer.core.config.settings import PingSettings, Settings
+from peer.core.local_peer import open_peer
 from soma_registry.folder import FolderShare
 
 shared_folder.MAX_STALL_MS = 300

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from tests.support import homes
-from tests.support.git_repositories import run_git
 from tests.support.polling import wait_until
+from tests.support.tasks.git_repositories import run_git
 from tests.support.upgrade_team import Machine, Team, assert_mail_is_exchanged, tick_machines
 
 pytestmark = [pytest.mark.slow, pytest.mark.posix]

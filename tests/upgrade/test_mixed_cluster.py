@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.stewards.history import MAX_RECENT_ROSTERS
-from tests.support.git_repositories import run_git
+from tests.support.tasks.git_repositories import run_git
 from tests.support.upgrade_team import Machine, Team, assert_mail_is_exchanged, tick_machines
 
 pytestmark = [pytest.mark.slow, pytest.mark.posix]

@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 import pytest
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.notice import Notice
 from peer.stewards.charters import add_goal
 from peer.stewards.halts import sign_halt
@@ -39,9 +39,9 @@ from soma_protocol.messages import (
     load_stored_item,
 )
 from tests.support import homes
+from tests.support.governance.votes import KEY, cast_votes, make_voting_network, propose_value
 from tests.support.network import Network, make_network
 from tests.support.peer_cli import make_network as make_cli_network
-from tests.support.votes import KEY, cast_votes, make_voting_network, propose_value
 
 
 @pytest.fixture

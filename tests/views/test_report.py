@@ -6,16 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
+from peer.core.config import settings
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission import submit
 from peer.worker.loop import run_slot, run_worker
 from peer.worker.methods import make_task_runner
-from tests.support.cli_tasks import open_peer_context
-from tests.support.json_server import serve_json
 from tests.support.peer_cli import make_network, run_on_terminal
 from tests.support.polling import wait_until
-from tests.support.task_network import make_governed_network
+from tests.support.servers.json_server import serve_json
+from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.network import make_governed_network
 
 
 def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -> None:

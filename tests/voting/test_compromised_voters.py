@@ -8,8 +8,7 @@ from peer.cli.commands.vote import _format_proposal
 from peer.stewards.delegation import revoke_key
 from peer.views.status import build_status
 from peer.voting.proposals import list_proposals
-from tests.support.network import CLUSTER, FIVE_PEERS, Network
-from tests.support.votes import (
+from tests.support.governance.votes import (
     cast_votes,
     count_certificates,
     get_agreed_by_peer,
@@ -19,6 +18,7 @@ from tests.support.votes import (
     propose_value,
     veto_proposal,
 )
+from tests.support.network import CLUSTER, FIVE_PEERS, Network
 
 
 def compromise_key(network: Network, name: str, how: str) -> None:

@@ -19,10 +19,7 @@ from soma_protocol.messages import Body, Certificate, Proposal, Question, load_s
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from tests.support import homes
-from tests.support.network import CLUSTER, FIVE_PEERS, Killed, Network
-from tests.support.protocol_checks import prove_double_vote
-from tests.support.strategies import sample_cases
-from tests.support.votes import (
+from tests.support.governance.votes import (
     KEY,
     allow_voting,
     cast_votes,
@@ -36,6 +33,9 @@ from tests.support.votes import (
     propose_value,
     veto_proposal,
 )
+from tests.support.network import CLUSTER, FIVE_PEERS, Killed, Network
+from tests.support.protocol_checks import prove_double_vote
+from tests.support.strategies import sample_cases
 
 FOUR = FIVE_PEERS[:4]
 

@@ -15,9 +15,9 @@ from soma_protocol.errors import WaitingError
 from soma_protocol.governance.documents import Charter, VotableKey
 from soma_registry import layout
 from tests.support import homes
+from tests.support.governance.stewards import Stewards
+from tests.support.governance.votes import cast_votes, propose_value
 from tests.support.network import CLUSTER, FIVE_PEERS, make_network
-from tests.support.stewards import Stewards
-from tests.support.votes import cast_votes, propose_value
 
 ROSTER = "soma/roster/1"
 CHARTER = "soma/charter/1"

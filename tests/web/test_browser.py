@@ -19,13 +19,13 @@ from typing import Any
 import pytest
 
 from peer.api.peer import Peer
-from peer.core.settings_editor import update_settings
-from peer.storage.tasks import Task
+from peer.core.config.settings_editor import update_settings
+from peer.storage.tasks.rows import Task
 from tests.support import homes
-from tests.support.git_repositories import run_git, shop
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.ports import find_free_port
-from tests.support.transfers import RemoteSquad, squad
+from tests.support.servers.ports import find_free_port
+from tests.support.tasks.git_repositories import run_git, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
 

@@ -24,7 +24,7 @@ from peer.web import auth, events, json_api, pages, server
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.ports import find_free_port
+from tests.support.servers.ports import find_free_port
 from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient
 
 HOSTILE = (

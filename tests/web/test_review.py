@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.settings_editor import update_settings
-from peer.tasks import launcher
-from peer.tasks.transcript import append_transcript
+from peer.agents.base.transcript import append_transcript
+from peer.agents.claude.engine import ClaudeEngine
+from peer.agents.codex.engine import CodexEngine
+from peer.core.config.settings_editor import update_settings
+from peer.tasks.dispatch import launcher
 from peer.web import highlight, merging
-from peer.worker.engines.claude import ClaudeEngine
-from peer.worker.engines.codex import CodexEngine
 from tests.support import homes
-from tests.support.cli_tasks import claim_next_task
-from tests.support.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.polling import wait_until
-from tests.support.transfers import RemoteSquad, squad
+from tests.support.tasks.cli import claim_next_task
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
 from tests.support.web_client import ParsedPage, WebClient
 
 __all__ = ["shop", "squad"]

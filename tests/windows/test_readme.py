@@ -15,7 +15,7 @@ import pytest
 
 from peer.platform.processes import KILL, find_processes_by_variable, signal_process
 from tests.docs.pages import HIDDEN_COMMAND, output_matches, parse_steps, replace_ids
-from tests.support.git_repositories import run_git
+from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.windows
 

@@ -15,9 +15,9 @@ from peer.core import lock
 from peer.platform.programs import require_program
 from tests.agents.model import ModelRequest, ModelResponse, serve_model
 from tests.agents.support import shell_call, task_tool_call
-from tests.support.fake_acp_agent import FakeAcpAgent
-from tests.support.git_repositories import run_git
+from tests.support.agents.fake_acp_agent import FakeAcpAgent
 from tests.support.portable_account import PortableAccount, open_account
+from tests.support.tasks.git_repositories import run_git
 
 pytestmark = [pytest.mark.windows, pytest.mark.timeout(600)]
 

@@ -10,32 +10,33 @@ from typing import Any
 
 import pytest
 
-from peer.core import settings, settings_editor
+from peer.agents.acp.agent_process import MAX_MESSAGE_BYTES
+from peer.agents.acp.job import Job, encode_job
+from peer.agents.acp.permissions import build_question, decide_request
+from peer.agents.acp.tool_calls import ToolCall
+from peer.agents.base.driver import decode_event
+from peer.agents.base.engine import EngineEvent
+from peer.agents.base.transcript import read_transcript
+from peer.agents.selection.status import get_cooldown
+from peer.core.config import settings, settings_editor
+from peer.core.task_paths import LOG, get_task_dir
 from peer.core.version import python_command
 from peer.integrations.notifications.content import list_action_notifications
 from peer.platform.process_trees import find_recorded_groups
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import commands, submit
-from peer.tasks.engine_status import get_cooldown
-from peer.tasks.paths import LOG, get_task_dir
-from peer.tasks.process import locate_group_records
-from peer.tasks.transcript import read_transcript
-from peer.worker.acp.agent_process import MAX_MESSAGE_BYTES
-from peer.worker.acp.permissions import build_question, decide_request
-from peer.worker.acp.tool_calls import ToolCall
+from peer.sandbox.process import locate_group_records
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import commands, submit
 from peer.worker.attempt import Attempt, format_attempt_id
-from peer.worker.engines.acp_job import Job, encode_job
-from peer.worker.engines.base import EngineEvent
-from peer.worker.engines.driver import decode_event
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_QUESTION_CHARS
-from tests.support import homes, task_commands
-from tests.support.fake_acp_agent import FakeAcpAgent, Json
+from tests.support import homes
+from tests.support.agents.fake_acp_agent import FakeAcpAgent, Json
 from tests.support.network import FolderNetwork
+from tests.support.tasks import commands as task_commands
 
 TASK_TEXT = "Count the sheep."
 DONE: list[Json] = [{"say": "Done."}]
@@ -141,7 +142,7 @@ def act_during_first_prompt(
 def run_driver(agent: FakeAcpAgent, **changes: Any) -> EngineEvent:
     """Run the driver for one prompt without a worker, and return its last event."""
     job = replace(JOB, command=agent.command.split(), **changes)
-    command = [*python_command("peer.worker.acp"), encode_job(job)]
+    command = [*python_command("peer.agents.acp"), encode_job(job)]
     process = subprocess.run(command, input='"Plan."\n', capture_output=True, text=True, check=True)
     return decode_event(process.stdout.splitlines()[-1])
 

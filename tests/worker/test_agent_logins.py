@@ -14,17 +14,17 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from peer.core.context import Context
-from peer.core.settings import build_settings
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.confinement import is_own_task
-from peer.tasks.login_exposure import find_login_refusal
-from peer.tasks.opencode_login import load_opencode_login
-from peer.worker.engines.acp_profiles import ACP_PROFILES, CustomProfile
-from peer.worker.engines.gemini_login import load_gemini_login
+from peer.agents.gemini.login import load_gemini_login
+from peer.agents.opencode.login import load_opencode_login
+from peer.agents.selection.acp_profiles import ACP_PROFILES, CustomProfile
+from peer.agents.selection.login_exposure import find_login_refusal
+from peer.core.config.settings import build_settings
+from peer.core.local_peer import Context
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.policy.confinement import is_own_task
+from peer.tasks.submission import submit
 from soma_protocol.errors import UsageError
-from tests.support.config_files import write_files
+from tests.support.agents.config_files import write_files
 from tests.support.network import FolderNetwork
 
 Json = dict[str, Any]

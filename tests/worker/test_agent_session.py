@@ -13,26 +13,30 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import lock, settings, settings_editor
-from peer.core.context import Context
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import launcher, process, submit
-from peer.tasks.environment import slot_lock_name
-from peer.tasks.paths import get_task_dir
-from peer.tasks.process import TaskProcess
-from peer.tasks.user_environment import record_user_environment
+from peer.agents.base.accounts import record_user_environment
+from peer.core import lock
+from peer.core.config import settings, settings_editor
+from peer.core.local_peer import Context
+from peer.core.task_environment import slot_lock_name
+from peer.core.task_paths import get_task_dir
+from peer.sandbox import process
+from peer.sandbox.process import TaskProcess
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import launcher
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission import submit
 from peer.tick.runner import run_monitored_tick
 from peer.views import tasks
 from peer.views.status import list_attention_items
-from peer.worker import agent_session, attempt
+from peer.worker import agent_run, attempt
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from peer.worker.outcome import AttemptOutcome
-from tests.support import homes, task_commands
+from tests.support import homes
 from tests.support.network import DAY_MS, FolderNetwork
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.tasks import commands
 
 MINUTE_MS = 60_000
 # The script records its prompts. Each turn costs one cent, and it reports the session's total.
@@ -115,7 +119,7 @@ def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerH
 def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: WorkerHarness) -> None:
     harness.install_script_engine(f'printf "%s\\0" "$1" >> {harness.base}/told; exit 1')
     task = harness.add_task(engine="hand")
-    task_commands.add_note(harness.peer, task.id, "leave the tin alone")
+    commands.add_note(harness.peer, task.id, "leave the tin alone")
     harness.run_worker()
     harness.run_worker(minutes=2)
     assert ["leave the tin alone" in prompt for prompt in harness.list_prompts()] == [True, True]
@@ -124,7 +128,7 @@ def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: Work
 def test_cost_of_a_resumed_agent_session_is_charged_only_once(harness: WorkerHarness) -> None:
     task = harness.add_task(review=True)
     harness.run_worker()
-    task_commands.return_result(harness.peer, task.id, "too short")
+    commands.return_result(harness.peer, task.id, "too short")
     harness.run_worker()
     assert harness.list_prompts()[1] == "resumed: Your result was returned: too short"
     assert homes.sum_usage(harness.peer, task) == (200, 20_000)
@@ -162,7 +166,7 @@ def test_login_notice_suggests_a_token_only_under_launchd(
 def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
     task = harness.add_task(budget=10_000, review=True)
     harness.run_worker()
-    task_commands.return_result(harness.peer, task.id, "too short")
+    commands.return_result(harness.peer, task.id, "too short")
     harness.run_worker()
     assert (harness.reload(task).state, len(harness.list_prompts())) == ("failed", 1)
     assert "$0.01" in harness.reload(task).reason
@@ -182,7 +186,7 @@ def test_each_occurrence_of_a_recurring_task_gets_files_notes_and_budget(
         files=[str(plan)],
         options=TaskOptions(engine="hand", every="0 7 * * *", budget=10_000),
     )
-    task_commands.add_note(harness.peer, recurring.id, "slowly")
+    commands.add_note(harness.peer, recurring.id, "slowly")
     for _ in range(2):
         assert harness.run_worker(minutes=24 * 60) == 1
         [task, *_] = homes.list_tasks(harness.peer, "done")
@@ -207,7 +211,7 @@ def test_recurring_task_queues_at_most_one_occurrence(harness: WorkerHarness) ->
 def test_submitted_result_counts_even_if_the_agent_hangs(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(agent_session, "MAX_IDLE_MS", -1)
+    monkeypatch.setattr(agent_run, "MAX_IDLE_MS", -1)
     monkeypatch.setattr(process, "_GRACE_S", 1)
     task = harness.add_task(engine="hand")
     with monkeypatch.context() as patched:
@@ -360,7 +364,7 @@ def test_answer_resumes_the_agent_session_that_asked(harness: WorkerHarness) -> 
     run_slot(harness.peer, 0, ask_and_run)
     assert harness.reload(task).state == "needs_input"
     assert harness.run_worker(minutes=60) == 0
-    task_commands.answer_question(harness.peer, task.id, "Hall two.")
+    commands.answer_question(harness.peer, task.id, "Hall two.")
     assert harness.run_worker() == 1
     prompt = harness.list_prompts()[-1]
     assert prompt.startswith("resumed: ")

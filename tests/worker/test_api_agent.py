@@ -9,12 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.providers import list_enabled_providers, list_providers
-from peer.core.settings import build_settings
-from peer.core.settings_editor import update_settings
-from peer.worker.api_agent.tools import Tool, ToolResult
-from tests.support.json_server import Json, Responder, Response, serve_json
-from tests.support.model_replies import (
+from peer.agents.api.tools import Tool, ToolResult
+from peer.core.config.providers import list_enabled_providers, list_providers
+from peer.core.config.settings import build_settings
+from peer.core.config.settings_editor import update_settings
+from tests.support.agents.model_replies import (
     AgentRun,
     build_call,
     build_error,
@@ -23,6 +22,7 @@ from tests.support.model_replies import (
 )
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.servers.json_server import Json, Responder, Response, serve_json
 
 
 def respond_as_anthropic(body: Json) -> tuple[int, Json]:

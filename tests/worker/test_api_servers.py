@@ -8,17 +8,17 @@ from typing import Any
 
 import pytest
 
+from peer.agents.api import client
+from peer.agents.api.tools import WORKSPACE_TOOLS, Tool
 from peer.core.clock import SystemClock
-from peer.worker.api_agent import client
-from peer.worker.api_agent.tools import WORKSPACE_TOOLS, Tool
-from tests.support.json_server import Json, Response, serve_json
-from tests.support.model_replies import (
+from tests.support.agents.model_replies import (
     AgentRun,
     build_call,
     build_error,
     build_reply,
     respond_in_order,
 )
+from tests.support.servers.json_server import Json, Response, serve_json
 
 LS = {"command": "ls"}
 LS_CALL = build_call("shell", **LS)

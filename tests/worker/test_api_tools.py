@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.agents.api.tools import WORKSPACE_TOOLS, ToolProcess, ToolStartError
 from peer.core.version import python_command
 from peer.platform import workspace_tools
 from peer.platform.processes import is_process_running
 from peer.platform.workspace_tools import MAX_OUTPUT_CHARS
 from peer.sandbox.launch import Launch
-from peer.worker.api_agent.tools import WORKSPACE_TOOLS, ToolProcess, ToolStartError
 from tests.support.polling import wait_until
 
 NAMES = [tool.name for tool in WORKSPACE_TOOLS]
@@ -32,7 +32,7 @@ def work(tmp_path: Path) -> Path:
 def tools(request: pytest.FixtureRequest, work: Path) -> Iterator[ToolProcess]:
     command = [sys.executable, "-I", "-S", workspace_tools.__file__, "sh"]
     if request.param == "guarded":
-        program = python_command("peer.worker.api_agent.guarded_tools")
+        program = python_command("peer.agents.api.guarded_tools")
         command = [*program, str(work), str(work.parent / "inputs")]
     with closing(ToolProcess(Launch(command, str(work), os.environ), NAMES)) as process:
         yield process

@@ -12,13 +12,14 @@ import pytest
 
 from peer.platform.processes import is_process_running
 from peer.platform.sleep import is_inhibitor_installed
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.awake import is_awake_worker_needed
-from tests.support import homes, task_commands
-from tests.support.cli_tasks import add_script_engine, open_peer_context
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch.awake import is_awake_worker_needed
+from peer.tasks.submission import submit
+from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.tasks import commands
+from tests.support.tasks.cli import add_script_engine, open_peer_context
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     cli.env["PEER_WORK_AWAKE"] = ""
     for name, value in cli.env.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr("peer.tasks.awake.is_inhibitor_installed", is_inhibitor_installed)
+    monkeypatch.setattr("peer.tasks.dispatch.awake.is_inhibitor_installed", is_inhibitor_installed)
     cli.env["PEER_NAME"] = "core"
     _install_inhibitor(cli, f'echo $$ > {tmp_path}/pid; shift $(($# - 1)); exec "$1"')
     return cli
@@ -92,7 +93,7 @@ def test_assigned_task_keeps_the_machine_awake_until_it_or_the_worker_ends(
         if is_killed:
             worker.kill()
         else:
-            task_commands.cancel_task(core, task_id)
+            commands.cancel_task(core, task_id)
         worker.wait(60)
         wait_until(lambda: not _is_inhibited(cli))
         assert is_awake_worker_needed(core) == is_killed

@@ -10,21 +10,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.agents.base import command
+from peer.agents.base.command import CommandEngine
+from peer.agents.base.driver import decode_event
+from peer.agents.base.engine import EngineEvent
+from peer.agents.base.event_fields import clean_event
+from peer.agents.claude.engine import ClaudeEngine
+from peer.agents.codex.engine import CodexEngine
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import is_process_running
-from peer.tasks import process
-from peer.worker import agent_session, turn_progress
-from peer.worker.engines import command
-from peer.worker.engines.base import EngineEvent
-from peer.worker.engines.claude import ClaudeEngine
-from peer.worker.engines.codex import CodexEngine
-from peer.worker.engines.command import CommandEngine
-from peer.worker.engines.driver import decode_event
-from peer.worker.engines.event_fields import clean_event
+from peer.sandbox import process
+from peer.worker import agent_run, turn_progress
 from peer.worker.turn_progress import TurnProgress
-from tests.support.git_repositories import RepositoryPeer, shop
+from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
 from tests.support.peer_cli import make_network
-from tests.support.stub_engines import StubWorker, open_stub_worker, print_events
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 __all__ = ["shop"]
 
@@ -221,7 +221,7 @@ def test_program_that_ignores_sigterm_is_killed_after_its_result(
 def test_command_that_lingers_after_its_json_result_is_ended(
     worker: StubWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(agent_session, "COMMAND_SILENCE_MS", 0)
+    monkeypatch.setattr(agent_run, "COMMAND_SILENCE_MS", 0)
     worker.install("mine", print_events({"response": "42"}) + "exec sleep 600")
     assert worker.run_task(engine="mine").result == "42"
 

@@ -7,12 +7,12 @@ from datetime import datetime
 
 import pytest
 
-from peer.tasks.transcript import TranscriptEntry
-from peer.worker.engines.base import EngineEvent
-from peer.worker.engines.claude import ClaudeEngine
-from peer.worker.engines.codex import CodexEngine
-from peer.worker.engines.command import CommandEngine
-from peer.worker.rate_limits import cooldown_end_ms
+from peer.agents.base.command import CommandEngine
+from peer.agents.base.engine import EngineEvent
+from peer.agents.base.transcript import TranscriptEntry
+from peer.agents.claude.engine import ClaudeEngine
+from peer.agents.codex.engine import CodexEngine
+from peer.agents.selection.rate_limits import cooldown_end_ms
 
 NOON = round(datetime(2026, 12, 21, 12).astimezone().timestamp() * 1000)
 MINUTE = 60_000

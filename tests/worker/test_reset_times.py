@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.worker.engines.base import EngineEvent
-from peer.worker.engines.error_kinds import classify_message, classify_status
-from peer.worker.engines.reset_times import find_reset_time, parse_reset_headers, parse_reset_value
-from peer.worker.rate_limits import MAX_COOLDOWN_MS, cooldown_end_ms
+from peer.agents.base.engine import EngineEvent
+from peer.agents.base.error_kinds import classify_message, classify_status
+from peer.agents.base.reset_times import find_reset_time, parse_reset_headers, parse_reset_value
+from peer.agents.selection.rate_limits import MAX_COOLDOWN_MS, cooldown_end_ms
 
 
 def to_ms(utc_time: str) -> int:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.context import Context
-from peer.core.settings_editor import update_settings
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import Context
 from peer.mail.replies import retract_item
 from peer.mail.send import build_insight, send_items
 from peer.tick.phases import run_tick
-from tests.support.git_repositories import RepositoryPeer, run_git, shop
-from tests.support.transfers import RemoteSquad, squad
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
 

@@ -12,17 +12,17 @@ import pytest
 
 from peer import Peer
 from peer.core import lock
-from peer.storage.task_options import TaskOptions
-from peer.tasks import submit
-from peer.tasks.environment import ATTEMPT_LOCK
+from peer.core.task_environment import ATTEMPT_LOCK
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission import submit
+from peer.terminal.keyboard import REMINDER
 from peer.worker.loop import run_worker
 from peer.worker.methods import make_task_runner
-from peer.worker.terminal.keyboard import REMINDER
-from tests.agents.terminal import Terminal
+from tests.agents.programs.terminal import Terminal
 from tests.sandbox.support import stop_workers
-from tests.support.interactive_claude import install_interactive_claude
+from tests.support.agents.interactive_claude import install_interactive_claude
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.terminal_tasks import (
+from tests.support.tasks.terminal import (
     RunningTask,
     kill_attach_process,
     kill_worker,
@@ -250,7 +250,7 @@ def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(
 ) -> None:
     for name, value in cli.environment.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr("peer.worker.terminal.run.IDLE_MS", 3_000)
+    monkeypatch.setattr("peer.worker.terminal_run.IDLE_MS", 3_000)
     with closing(Peer.open(name="core")) as peer:
         options = TaskOptions(engine="claude", terminal=True)
         task = submit.add_task(peer.context, "Paint", options=options)

@@ -12,10 +12,10 @@ from contextlib import ExitStack
 
 import pytest
 
+from peer.agents.base.tool_socket import MAX_CONNECTIONS, serve_task_tools
 from peer.platform.processes import is_process_running
 from peer.platform.programs import find_program
 from peer.sandbox.launch import TOOL_SOCKET
-from peer.worker.tool_socket import MAX_CONNECTIONS, serve_task_tools
 
 pytestmark = pytest.mark.skipif(find_program("socat") is None, reason="install socat")
 ENVIRONMENT = {"PATH": os.defpath, "TASK": "seven"}

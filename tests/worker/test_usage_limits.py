@@ -11,17 +11,18 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
-from peer.core.settings_editor import update_settings
-from peer.tasks import queue
-from peer.tasks.engine_status import get_cooldown
-from peer.worker import engine_overview, turn_progress
-from peer.worker.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
+from peer.agents.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
+from peer.agents.selection.status import get_cooldown
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import Context
+from peer.tasks.lifecycle import transitions
+from peer.views import engines
+from peer.worker import turn_progress
 from soma_protocol import HOUR_MS
 from tests.support import homes
-from tests.support.git_repositories import shop
-from tests.support.stub_engines import StubWorker, open_stub_worker, print_events
-from tests.support.transfers import RemoteSquad, squad
+from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
+from tests.support.tasks.git_repositories import shop
+from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
 
@@ -56,12 +57,12 @@ def report_limit(worker: StubWorker, used: float = 1, **fields: str) -> Json:
 
 
 def describe_engine(worker: StubWorker, name: str) -> Json:
-    return next(row for row in engine_overview.describe_engines(worker.peer) if row["name"] == name)
+    return next(row for row in engines.describe_engines(worker.peer) if row["name"] == name)
 
 
 def retry_engines(peer: Context, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(engine_overview, "start_worker", lambda peer: None)
-    engine_overview.clear_cooldowns(peer)
+    monkeypatch.setattr(engines, "start_worker", lambda peer: None)
+    engines.clear_cooldowns(peer)
 
 
 def test_task_waits_for_the_reported_reset_and_resumes_its_session(worker: StubWorker) -> None:
@@ -219,7 +220,7 @@ def test_session_that_was_never_saved_starts_anew_without_a_failure(worker: Stub
 def test_remote_task_survives_repeated_limits_and_keeps_its_work(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(queue, "MAX_INTERRUPTIONS", 1)
+    monkeypatch.setattr(transitions, "MAX_INTERRUPTIONS", 1)
     limit = "echo Usage limit reached, try again in 30 days >&2; exit 1"
     task = squad.submit(f"test -e draft || {{ touch draft; {limit}; }}")
     for _ in range(3):

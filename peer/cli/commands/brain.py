@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
+from peer.autonomy import brain
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.autonomy import is_autonomous
 from peer.formatting import output
 from peer.governance.refresh import read_local_documents
-from peer.tasks import brain
-from peer.tasks.methods import list_skill_problems, list_skills
+from peer.tasks.lifecycle.methods import list_skill_problems, list_skills
 
 
 @click.command(epilog=output.format_examples("peer brain", "peer autonomy on"))

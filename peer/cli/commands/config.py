@@ -8,17 +8,17 @@ from typing import Any
 
 import click
 
+from peer.agents.base.accounts import record_user_environment
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core import settings, settings_editor
-from peer.core.settings import ResolvedSetting
+from peer.core.config import settings, settings_editor
+from peer.core.config.settings import ResolvedSetting
+from peer.core.task_environment import is_called_by_agent
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.governance.authorization import get_authorization
 from peer.scheduling.install import find_installed_scheduler
-from peer.tasks.environment import is_called_by_agent
-from peer.tasks.user_environment import record_user_environment
-from peer.worker import select_engine
+from peer.tasks.dispatch import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
 
 MAX_COLUMNS = 80

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from peer.agents.base.accounts import record_user_environment
 from peer.api.peer import Peer
 from peer.cli.arguments import TextCommand, text_options
 from peer.cli.invocation import Invocation
@@ -18,15 +19,13 @@ from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.governance.refresh import read_local_documents
 from peer.storage.paths import expand_user_path
-from peer.storage.task_options import TaskOptions
-from peer.tasks.budgets import MAX_BUDGET_DOLLARS, to_micro_usd
-from peer.tasks.current_repository import describe_uncommitted_files
-from peer.tasks.eligibility import describe_blocker
-from peer.tasks.methods import uses_agent
-from peer.tasks.plan_file import PlannedTask
-from peer.tasks.user_environment import record_user_environment
-from peer.views.models import Task
-from peer.worker.preflight import (
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.submission.current_repository import describe_uncommitted_files
+from peer.tasks.submission.eligibility import describe_blocker
+from peer.tasks.submission.plan_file import PlannedTask
+from peer.tasks.submission.preflight import (
     collect_warnings,
     describe_limits,
     describe_unconfirmed_start,
@@ -34,6 +33,7 @@ from peer.worker.preflight import (
     predict_assignee,
     select_current_repository,
 )
+from peer.views.models import Task
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_method

@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
+from peer.agents.base.accounts import load_account, record_user_environment
+from peer.agents.selection.login_exposure import format_opt_in
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
-from peer.tasks.login_exposure import format_opt_in
-from peer.tasks.tmux import describe_tmux
-from peer.tasks.user_environment import load_account, record_user_environment
-from peer.worker.engine_overview import clear_cooldowns, describe_engines, select_engines_by_level
+from peer.terminal.tmux import describe_tmux
+from peer.views.engines import clear_cooldowns, describe_engines, select_engines_by_level
 
 Json = dict[str, Any]
 

@@ -11,7 +11,7 @@ from peer.cli.arguments import because_option, require_single_line
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.platform.shell import quote_argument

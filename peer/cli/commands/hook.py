@@ -9,19 +9,19 @@ from typing import Any
 
 import click
 
+from peer.agents.claude.monitor import run_monitor
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.task_environment import TASK_VARIABLE
 from peer.formatting import output
 from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.integrations.agents import hooks
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
-from peer.integrations.agents.monitor import run_monitor
 from peer.integrations.agents.prompt_hook import drop_inherited_settings, parse_payload
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.sessions.waking import fail_wake
-from peer.tasks.environment import TASK_VARIABLE
 from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This

@@ -26,7 +26,7 @@ from peer.scheduling.install import (
 )
 from peer.stewards.invitations import parse_code
 from peer.storage.paths import list_identities
-from peer.worker.engine_overview import describe_squad_readiness
+from peer.views.engines import describe_squad_readiness
 from soma_protocol.errors import SomaError, UsageError, WrongShareError
 from soma_registry.layout import MARKER
 

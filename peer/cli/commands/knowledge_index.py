@@ -11,7 +11,7 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.core.settings import load_settings
+from peer.core.config.settings import load_settings
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.knowledge import embedding

@@ -13,7 +13,7 @@ from peer.cli.options import common_options
 from peer.core.text import format_minute, format_timestamp
 from peer.formatting import output
 from peer.mail import quarantine
-from peer.storage.quarantine import QuarantineEntry
+from peer.storage.mail.quarantine import QuarantineEntry
 
 PREVIEW_CHARS = 4_000
 

@@ -11,12 +11,12 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
+from peer.core.task_environment import is_called_by_agent
 from peer.core.text import JsonModel, format_count
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.messages import format_search_hit, print_muted_hint
 from peer.knowledge.recall import RecallResult
-from peer.tasks.environment import is_called_by_agent
 
 DEFAULT_RESTART_TOKENS = 2_000
 DEFAULT_LIMIT = 20

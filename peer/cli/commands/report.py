@@ -15,7 +15,7 @@ from peer.core.text import format_minute
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.governance.refresh import read_local_documents
-from peer.storage.task_options import TaskOptions
+from peer.storage.tasks.options import TaskOptions
 from peer.tick.presence import fetch_spending
 from peer.views.report import build_report
 from soma_protocol.records import replace

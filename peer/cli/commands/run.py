@@ -13,7 +13,7 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.clock import SystemClock
-from peer.core.settings import environment_name, parse_setting
+from peer.core.config.settings import environment_name, parse_setting
 from peer.core.text import format_timestamp
 from peer.core.tick_report import TickReport
 from peer.daemon.supervisor import DaemonSpec, EventFields, Supervisor, hold_daemon_lock

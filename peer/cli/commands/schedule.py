@@ -9,9 +9,10 @@ from typing import Any
 
 import click
 
+from peer.agents.base.accounts import record_user_environment
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.formatting import output
 from peer.scheduling.install import (
     inspect_schedule,
@@ -21,7 +22,6 @@ from peer.scheduling.install import (
 )
 from peer.scheduling.plan import SchedulerError
 from peer.storage.paths import Identity
-from peer.tasks.user_environment import record_user_environment
 from soma_protocol.errors import HomeError, SomaError
 
 SCHEDULERS = click.Choice(["systemd", "cron", "launchd", "windows"])

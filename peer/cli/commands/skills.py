@@ -9,11 +9,11 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.task_paths import SKILLS
 from peer.core.text import Row, one_line
 from peer.formatting import output
 from peer.governance.refresh import read_local_documents
 from peer.storage.paths import make_private_folder
-from peer.tasks.paths import SKILLS
 from peer.views.skills import describe_skills
 
 _DESCRIPTION_CHARS = 48

@@ -25,10 +25,10 @@ from peer.formatting.tasks import (
     format_task_details,
 )
 from peer.platform.shell import quote_argument
-from peer.tasks import commands
-from peer.tasks.budgets import MAX_BUDGET_DOLLARS
-from peer.tasks.current_repository import describe_uncommitted_files
-from peer.tasks.merge import MergeError
+from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
+from peer.tasks.merging.merge import MergeError
+from peer.tasks.submission import commands
+from peer.tasks.submission.current_repository import describe_uncommitted_files
 from peer.views.models import Task
 from soma_protocol.errors import UsageError
 

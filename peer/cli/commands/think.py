@@ -6,9 +6,9 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.cli.planning import preview_planning_prompt, run_planning_cycle
 from peer.cli.progress import Progress
 from peer.formatting import output
-from peer.worker.planning import preview_planning_prompt, run_planning_cycle
 
 
 @click.command(epilog=output.format_examples("peer think", "peer think --dry-run"))

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import click
 
+from peer.agents.base.accounts import use_user_environment
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.context import Context, open_peer
+from peer.core.local_peer import Context, open_peer
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.storage.tasks import Task
-from peer.tasks.user_environment import use_user_environment
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.crash_log import log_crash
 from peer.worker.loop import TaskRunner, run_worker
 from peer.worker.methods import make_task_runner
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol.tasks import BUILTIN_METHODS
 
 

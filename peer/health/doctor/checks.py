@@ -14,9 +14,10 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
-from peer.core import keys, lock, settings
+from peer.core import keys, lock
 from peer.core.clock import Clock
 from peer.core.compatibility import describe_upgrade_need, list_outdated_members
+from peer.core.config import settings
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.delivery.key_state import describe_pause_fix
 from peer.governance.authorization import load_effective_documents, load_effective_roster

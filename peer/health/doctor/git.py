@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.git.access import DEPLOY_KEY_ADVICE, check_push, is_public
+from peer.core.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
 from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
 from peer.storage.paths import Identity
 from soma_registry.git.remote import GitError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
-from peer.core.context import open_peer
+from peer.core.local_peer import open_peer
 from peer.health.doctor.findings import Findings, finding_ok, finding_warn
 from peer.platform.programs import find_program
 from peer.platform.shell import split_command

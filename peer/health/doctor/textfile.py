@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
-from peer.core.settings import load_settings
+from peer.core.config.settings import load_settings
 from peer.health.doctor.findings import Findings, finding_warn
 from peer.platform.shell import quote_argument
 from peer.storage.paths import list_identities

@@ -18,8 +18,9 @@ from peer.integrations.a2a.ledger import Entry
 from peer.integrations.a2a.requests import ErrorCode, RpcError, Submission, get_field
 from peer.integrations.a2a.tasks import STATE_PREFIX, TERMINAL_STATES, build_task, get_state
 from peer.mail.send import build_message_body, send_items
-from peer.storage.task_options import TaskOptions
-from peer.tasks import commands, dispatch
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import assign
+from peer.tasks.submission import commands
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.tasks import AGENT
 
@@ -157,7 +158,7 @@ def _continue_task(peer: Peer, entry: Entry, submission: Submission) -> Entry:
     with peer.home.transaction():
         commands.stage_command(peer.context, task, action, submission.text)
         ledger.store_entry(peer.home, entry.add_call(submission.digest))
-    dispatch.sync_tasks(peer.context, [task])
+    assign.sync_tasks(peer.context, [task])
     return entry
 
 

@@ -21,12 +21,12 @@ import os
 from collections.abc import Iterator
 
 from peer.api.peer import Peer
+from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import Row, format_timestamp
 from peer.integrations.a2a.ledger import Entry
 from peer.sandbox.files import open_untrusted_file
-from peer.storage.tasks import Task
-from peer.tasks.artifacts import unpack_pending
-from peer.tasks.paths import RESULT_DIR, get_task_dir
+from peer.storage.tasks.rows import Task
+from peer.tasks.transfer.artifacts import unpack_pending
 from peer.views.tasks import get_displayed_state
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError

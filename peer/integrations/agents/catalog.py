@@ -13,7 +13,7 @@ To support another program, add an `AgentProgram`. The kinds of entries are defi
 
 from __future__ import annotations
 
-from peer.core.json_editor import Dialect
+from peer.core.config.json_editor import Dialect
 from peer.integrations.agents.config_files import (
     ConfigEntry,
     GeneratedFile,

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from peer.core.json_editor import Dialect, JsonError, list_comments, parse_json, update_json
+from peer.core.config.json_editor import Dialect, JsonError, list_comments, parse_json, update_json
 from soma_protocol.errors import SomaError
 
 Json = dict[str, Any]
@@ -51,7 +51,7 @@ def parse_config(text: str, file: str, dialect: Dialect = "jsonc") -> Json:
             return parse_json(text, dialect)
         except JsonError as error:
             raise invalid_file_error(file, str(error)) from error
-    from peer.core.toml_editor import TomlError, parse_toml
+    from peer.core.config.toml_editor import TomlError, parse_toml
 
     try:
         return parse_toml(text)
@@ -70,7 +70,7 @@ def update_config(text: str, file: str, values: Json) -> str:
             return update_json(text, values)
         except JsonError as error:
             raise invalid_file_error(file, str(error)) from error
-    from peer.core.toml_editor import TomlError, update_toml
+    from peer.core.config.toml_editor import TomlError, update_toml
 
     try:
         return update_toml(text, values)

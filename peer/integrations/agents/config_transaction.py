@@ -21,7 +21,7 @@ from copy import deepcopy
 from dataclasses import field
 from functools import partial
 
-from peer.core.json_editor import Dialect
+from peer.core.config.json_editor import Dialect
 from peer.core.lock import wait_for_lock
 from peer.integrations.agents.config_documents import (
     ConfigFileError,

@@ -10,7 +10,8 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 
-from peer.core.context import open_peer
+from peer.agents.selection.ranking import record_connection
+from peer.core.local_peer import open_peer
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.connections import (
@@ -31,7 +32,6 @@ from peer.sessions.registry import list_live_sessions
 from peer.stewards.signing import SigningSession
 from peer.storage import open_home_in, paths
 from peer.storage.paths import Identity
-from peer.tasks.engine_choice import record_connection
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 

@@ -15,7 +15,7 @@ from peer.core.caller import UNREGISTERED
 from peer.platform.processes import find_ancestor
 from peer.sessions.registry import list_live_sessions
 from peer.storage import Home
-from peer.storage.agent_sessions import AgentSession
+from peer.storage.sessions.agent_sessions import AgentSession
 
 PROGRAM_VARIABLE = "PEER_PROGRAM"  # `peer connect` sets it for the MCP server and the shell.
 NAME_VARIABLE = "PEER_SESSION"

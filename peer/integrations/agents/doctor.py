@@ -9,9 +9,9 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
+from peer.agents.codex.daemon import describe_protocol_problem
 from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_ok, finding_warn
 from peer.integrations.agents import install
-from peer.integrations.agents.adapters.codex_daemon import describe_protocol_problem
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
 from peer.integrations.agents.config_documents import ConfigFileError
 from peer.integrations.agents.config_files import ConfigEntry, Placeholders, read_config_file

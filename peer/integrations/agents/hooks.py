@@ -19,13 +19,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from peer.agents.base.waker import Adapter, HookPayload
+from peer.agents.selection.wakers import select_hook_adapter
 from peer.core.caller import UNREGISTERED, Caller
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.adapters import select_hook_adapter
-from peer.integrations.agents.adapters.base import Adapter, HookPayload
 from peer.integrations.agents.current_session import find_session_by_handle, find_session_by_process
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.platform.process_trees import (
@@ -35,8 +35,8 @@ from peer.platform.processes import find_host_pid
 from peer.sessions import registry, waking
 from peer.sessions.inbox import mark_shown_as_read
 from peer.sessions.withheld import take_user_notice
-from peer.storage.agent_sessions import AgentSession, SessionState
 from peer.storage.paths import get_home_root
+from peer.storage.sessions.agent_sessions import AgentSession, SessionState
 from peer.storage.statistics import SESSION_KEY
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record

@@ -6,14 +6,14 @@ import os
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.core.settings import Settings, load_settings
+from peer.agents.selection.wakers import create_adapter
+from peer.core.config.settings import Settings, load_settings
 from peer.health.doctor.findings import Finding, Findings, finding_ok, finding_warn
-from peer.integrations.agents.adapters import create_adapter
 from peer.integrations.agents.receiver import is_receiving
 from peer.sessions.registry import list_live_sessions
 from peer.storage import open_home_in
-from peer.storage.agent_sessions import AgentSession
 from peer.storage.paths import Identity
+from peer.storage.sessions.agent_sessions import AgentSession
 from soma_protocol.errors import SomaError
 
 

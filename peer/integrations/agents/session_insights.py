@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import os
 
-from peer.core.context import Context
-from peer.integrations.agents.adapters.base import HookPayload
+from peer.agents.base.waker import HookPayload
+from peer.core.local_peer import Context
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, select_unseen
 from peer.knowledge.relevance import (
     MAX_SUPPORTED_CANDIDATES,
@@ -20,7 +20,7 @@ from peer.knowledge.relevance import (
     list_best_supported_insights,
 )
 from peer.sessions.repository import find_repository, find_root_commit
-from peer.storage.agent_sessions import AgentSession
+from peer.storage.sessions.agent_sessions import AgentSession
 
 _POSTPONED = "postponed"  # Stored in place of a digest.
 _FEEDBACK_REQUEST = "If one helps or proves wrong, say so with the tool `rate_insight`."

@@ -18,21 +18,21 @@ import sys
 import threading
 from contextlib import suppress
 
+from peer.agents.base.waker import Adapter, ProgramState, WakeError, Waker
 from peer.core.caller import UNREGISTERED
 from peer.core.clock import Clock, SystemClock
-from peer.core.context import Context, open_peer, stat_identity_files
+from peer.core.local_peer import Context, open_peer, stat_identity_files
 from peer.core.safe_call import call_safely
 from peer.daemon.supervisor import DaemonSpec
 from peer.daemon.upgrade import is_installation_replaced
 from peer.daemon.waiter import EventWaiter
-from peer.integrations.agents.adapters.base import Adapter, ProgramState, WakeError, Waker
 from peer.integrations.agents.current_session import NAME_VARIABLE
 from peer.integrations.agents.receiver import Receiver
 from peer.locator import Locator
 from peer.platform.processes import describe_process, find_host_pid
 from peer.sessions import registry, waking
 from peer.sessions.routing import route_messages
-from peer.storage.agent_sessions import AgentSession
+from peer.storage.sessions.agent_sessions import AgentSession
 from peer.tick.presence import PresenceSync, publish_presence
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record

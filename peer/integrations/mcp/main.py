@@ -14,11 +14,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from peer.agents.base.waker import Adapter
+from peer.agents.selection.wakers import create_adapter
 from peer.core.caller import UNREGISTERED
+from peer.core.task_environment import TASK_VARIABLE
 from peer.core.version import VERSION
 from peer.formatting import output
-from peer.integrations.agents.adapters import create_adapter
-from peer.integrations.agents.adapters.base import Adapter
 from peer.integrations.agents.current_session import PROGRAM_VARIABLE
 from peer.integrations.agents.watcher import SessionWatcher
 from peer.integrations.mcp import task_tools
@@ -27,7 +28,6 @@ from peer.integrations.mcp.server import build_session_server
 from peer.locator import Locator
 from peer.platform.system import list_stop_signals
 from peer.platform.terminal import is_terminal
-from peer.tasks.environment import TASK_VARIABLE
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer

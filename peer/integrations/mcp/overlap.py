@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
 
 

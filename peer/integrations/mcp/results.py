@@ -25,7 +25,7 @@ from peer.integrations.mcp.runner import MAX_ITEMS, ToolRunner
 from peer.integrations.mcp.team_tools import TaskSubmitter
 from peer.mail.message import Message
 from peer.stewards.verify import list_signed_halts
-from peer.storage.messages import StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol.errors import NotFoundError, ShareError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.tasks import SETTLED_STATES

@@ -17,7 +17,7 @@ import click
 
 from peer.api.peer import Peer
 from peer.core.caller import UNREGISTERED, Caller, CallingTask
-from peer.core.context import stat_identity_files
+from peer.core.local_peer import stat_identity_files
 from peer.core.untrusted import escape_framing_tags
 from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting import output

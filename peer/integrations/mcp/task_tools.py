@@ -17,8 +17,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.api.peer import Peer
+from peer.autonomy.brain import may_brain_recall
 from peer.core.caller import CallingTask
-from peer.core.context import Context
+from peer.core.local_peer import Context
+from peer.core.task_environment import AGENT_VARIABLE
+from peer.core.task_paths import get_task_dir
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
@@ -38,23 +41,22 @@ from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_prog
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
-from peer.storage.private_records import RECORD_KINDS
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import confinement, feedback, submit
-from peer.tasks.brain import may_brain_recall
-from peer.tasks.commands import submit_command
-from peer.tasks.context_files import collect_context_files
-from peer.tasks.engine_offers import check_tool_choice
-from peer.tasks.environment import AGENT_VARIABLE
-from peer.tasks.methods import find_skill, list_automatic_skills, list_skill_problems
-from peer.tasks.paths import get_task_dir
-from peer.tasks.permissions import get_access_level
-from peer.tasks.queue import GAVE_UP
-from peer.tasks.readers import list_readers
-from peer.tasks.repositories import identify_task_repository
-from peer.tasks.result_files import collect_result_files
-from peer.tasks.terminal_state import take_pending_prompt
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.private_records import RECORD_KINDS
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.engine_offers import check_tool_choice
+from peer.tasks.learning import feedback
+from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.lifecycle.methods import find_skill, list_automatic_skills, list_skill_problems
+from peer.tasks.lifecycle.transitions import GAVE_UP
+from peer.tasks.policy import confinement
+from peer.tasks.policy.permissions import get_access_level
+from peer.tasks.policy.readers import list_readers
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
+from peer.tasks.transfer.result_files import collect_result_files
+from peer.tasks.workspace.repositories import identify_task_repository
+from peer.terminal.state import take_pending_prompt
 from peer.views.task_notes import format_note
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError

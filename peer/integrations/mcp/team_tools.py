@@ -18,21 +18,21 @@ from pathlib import Path
 
 from peer.api.peer import Peer
 from peer.core.caller import UNREGISTERED
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.formatting.tasks import describe_task_state, format_task_details
+from peer.git.user_repository import UserRepository
 from peer.governance.refresh import read_local_documents
 from peer.governance.squads import list_squad_members
 from peer.integrations.mcp.overlap import OverlapGuard
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
-from peer.storage.task_options import TaskOptions
-from peer.tasks import confinement
-from peer.tasks.eligibility import describe_blocker
-from peer.tasks.engine_offers import check_tool_choice
-from peer.tasks.permissions import list_shared_squads
-from peer.tasks.user_repository import UserRepository
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch.engine_offers import check_tool_choice
+from peer.tasks.policy import confinement
+from peer.tasks.policy.permissions import list_shared_squads
+from peer.tasks.submission.eligibility import describe_blocker
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, infer_method

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.notice import Notice
 from peer.core.text import one_line, truncate
 from peer.mail.mailbox import Mailbox
-from peer.storage.tasks import Task
+from peer.storage.tasks.rows import Task
 from peer.views.report import build_report, list_pending_actions
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace

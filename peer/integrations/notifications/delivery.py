@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import format_count, format_minute, format_timestamp
 from peer.integrations.notifications.content import Notification
 from soma_protocol import HOUR_MS, canonical

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.core.settings import load_settings
+from peer.core.config.settings import load_settings
 from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
 from peer.integrations.notifications.delivery import NOTICE_PREFIX, SendError
 from peer.integrations.notifications.targets import load_target, name_targets

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from functools import partial
 
 from peer.core import lock, notification_scan
-from peer.core.context import Context
 from peer.core.http import HttpRequestError, post_json
+from peer.core.local_peer import Context
 from peer.integrations.notifications import telegram
 from peer.integrations.notifications.content import (
     Notification,

@@ -12,7 +12,7 @@ import re
 from functools import partial
 from typing import Any
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.safe_call import call_safely
 from peer.core.text import truncate
 from peer.integrations.notifications.content import Notification

@@ -16,8 +16,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from peer.core.clock import sleep_ms
-from peer.core.context import Context
 from peer.core.http import HttpRequestError, post_json, read_secret
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.integrations.notifications.content import (
     RESULT_AGE_LIMIT_MS,
@@ -28,10 +28,10 @@ from peer.integrations.notifications.content import (
 from peer.integrations.notifications.delivery import NOTICE_PREFIX, Channel, SendError
 from peer.mail.mailbox import Mailbox
 from peer.mail.replies import send_reply
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import submit
-from peer.tasks.commands import submit_command
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
 from peer.views.tasks import describe_agent
 from soma_protocol.errors import SomaError
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import os
 
-from peer.core.context import Context
-from peer.core.settings import AGENT_MARKERS
+from peer.core.config.settings import AGENT_MARKERS
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel
 from peer.delivery import key_state
 from peer.governance.refresh import read_local_documents
@@ -17,7 +17,7 @@ from peer.knowledge.markdown.following import report_problems
 from peer.knowledge.markdown.importing import ImportResult, PathImport, select_options
 from peer.mail.publication import flush_feed
 from peer.mail.send import check_may_send
-from peer.storage.imports import ImportedPath, ImportOptions
+from peer.storage.knowledge.imports import ImportedPath, ImportOptions
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import record, replace
 

@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.muting import is_muted
 from peer.knowledge.beliefs import Beliefs
@@ -25,7 +25,7 @@ from peer.knowledge.models import label_author
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import build_owner_beliefs
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.records import record

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import hashlib
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.governance.squads import list_own_squads
 from peer.knowledge.markdown.files import FileListing, list_markdown_files
-from peer.storage.imports import ImportedPath
+from peer.storage.knowledge.imports import ImportedPath
 
 _NOTICE_KEY_PREFIX = "import:"
 

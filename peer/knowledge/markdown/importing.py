@@ -20,7 +20,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterator
 from functools import cache
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import JsonModel, one_line
 from peer.core.validation import convert_to_topic
@@ -31,7 +31,7 @@ from peer.knowledge.markdown.sections import Document, Section, parse_document, 
 from peer.mail.publication import queue_publication, withdraw_insight
 from peer.mail.send import build_insight
 from peer.sessions.repository import find_repository, identify_repository
-from peer.storage.imports import ImportedPart, ImportOptions
+from peer.storage.knowledge.imports import ImportedPart, ImportOptions
 from soma_protocol import canonical, limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Insight

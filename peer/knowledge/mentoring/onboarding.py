@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.governance.authorization import list_live_members
 from peer.governance.squads import list_squads_of

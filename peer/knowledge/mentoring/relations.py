@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.mentoring.search import OPT_OUT_KEY, build_mentor_request, find_best_mentor
 from peer.mail.send import Sent, send_items
-from peer.storage import mentoring
-from peer.storage.messages import StoredMessage
+from peer.storage.knowledge import mentoring
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.mentoring import Mentorship, MentorshipRole, count_free_mentee_slots

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance import policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import Authorization, list_live_members
 from peer.governance.trusted_peers import is_trusted_name
-from peer.storage import mentoring
+from peer.storage.knowledge import mentoring
 from soma_protocol import DAY_MS
 from soma_protocol.mentoring import (
     MAX_AUTOMATIC_REQUESTS,
@@ -47,7 +47,7 @@ def request_mentor_if_due(peer: Context, authorization: Authorization) -> None:
     if not is_senior(highest_tick, ticks) or not _list_candidates(peer, ticks):
         return
     from peer.knowledge.beliefs import Beliefs
-    from peer.storage import ingest
+    from peer.storage.knowledge import ingest
 
     beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     address = find_best_mentor(peer, beliefs, ticks)

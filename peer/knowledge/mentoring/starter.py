@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.governance.muting import filter_unmuted
 from peer.governance.squads import list_own_squads
@@ -18,8 +18,8 @@ from peer.knowledge.injection import quote_insight_text
 from peer.knowledge.relevance import Scope
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
-from peer.storage import mentoring
-from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge import mentoring
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.mentoring import NEWCOMER_DAYS

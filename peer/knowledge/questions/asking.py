@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.beliefs import Beliefs

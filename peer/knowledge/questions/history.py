@@ -19,14 +19,14 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from functools import cache, cached_property, lru_cache, partial
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.squads import list_own_squads
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.relevance import extract_content_words
 from peer.knowledge.visibility import filter_by_squads
 from peer.reputation.scores import ReputationScorer
-from peer.storage.knowledge import KnowledgeNode
-from peer.storage.messages import StoredMessage
+from peer.storage.knowledge.graph import KnowledgeNode
+from peer.storage.mail.messages import StoredMessage
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.messages import Answer, Insight, Item, Note, Question, Research, load_stored_item
 from soma_protocol.page import ALL

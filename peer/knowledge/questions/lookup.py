@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.relevance import Scope, find_relevant_insights
 from soma_protocol.handler import FoundClaim

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable
 
-from peer.core.context import Context
+from peer.core.local_peer import Context
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.squads import list_squads_of
 from peer.knowledge.beliefs import RECENT_DAYS, Beliefs
@@ -28,8 +28,8 @@ from peer.knowledge.questions.history import (
 )
 from peer.knowledge.track_record import TrackRecord, rank_by_record
 from peer.knowledge.visibility import filter_visible
-from peer.storage import mentoring
-from peer.storage.knowledge_index import NodeFilter
+from peer.storage.knowledge import mentoring
+from peer.storage.knowledge.index import NodeFilter
 from peer.storage.neighbours import Neighbour
 from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError, UsageError

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing
 
+from peer.autonomy.switch import disable_autonomy
 from peer.core.clock import SystemClock
 from peer.demo.common import PrintLine, get_peer_command, prepare_empty_folder
 from peer.demo.fixture import NEWCOMER
@@ -12,7 +13,6 @@ from peer.platform.shell import quote_argument
 from peer.simulation.week.project import LIAR, SPECIALISTS
 from peer.simulation.week.run import DAILY_BUDGET_DOLLARS, DAYS, NEWCOMER_DAY, set_up_week
 from peer.simulation.week.score import WeekScore, score_week
-from peer.tasks.autonomy import disable_autonomy
 from soma_protocol.cache import enable_cache
 
 _CACHED_DOCUMENTS = 4_000  # All five peers verify the same pages.

@@ -14,9 +14,9 @@ from peer.api.peer import Peer
 from peer.integrations.mcp.runner import ToolHandler
 from peer.integrations.mcp.task_tools import AttemptTools
 from peer.simulation.week.agents import AgentRun, Tools
-from peer.worker.agent_session import check_budget
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.worker.agent_run import check_budget
 from peer.worker.attempt import Attempt
-from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt
 
 ENGINE = "scripted"

@@ -12,10 +12,11 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from peer.api.peer import Peer
+from peer.autonomy.switch import enable_autonomy
 from peer.core.clock import Clock
-from peer.core.context import Context
-from peer.core.settings import load_settings
-from peer.core.settings_editor import save_setting
+from peer.core.config.settings import load_settings
+from peer.core.config.settings_editor import save_setting
+from peer.core.local_peer import Context
 from peer.demo.fixture import NEWCOMER, DemoNetwork, OffsetClock
 from peer.integrations.mcp.server import share_insight
 from peer.platform.shell import quote_posix
@@ -26,12 +27,11 @@ from peer.simulation.week.engine import ENGINE, run_scripted_agent
 from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.charters import read_charters, sign_draft
 from peer.stewards.squads import load_draft_roster, set_coordinator, update_squad
-from peer.tasks.autonomy import enable_autonomy
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tick.phases import run_tick
 from peer.worker.attempt import Attempt
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.governance.documents import VotableKey
 from soma_protocol.records import record

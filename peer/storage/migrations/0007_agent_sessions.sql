@@ -1,4 +1,4 @@
--- Interactive runs of agent programs; see `peer.storage.agent_sessions`. A session is live while
+-- Interactive runs of agent programs; see `peer.storage.sessions.agent_sessions`. A session is live while
 -- `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never reused.
 CREATE TABLE agent_session (
     n             INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -49,7 +49,7 @@ CREATE TABLE agent_inbox (
 ) WITHOUT ROWID;
 
 -- Sessions look for unread messages after every write. Published knowledge is never marked as read,
--- so it is left out. The last term must match `peer.storage.messages.IN_INBOX_SQL`.
+-- so it is left out. The last term must match `peer.storage.mail.messages.IN_INBOX_SQL`.
 DROP INDEX item_unread;
 CREATE INDEX item_unread ON item (n) WHERE mine = 0 AND read_at IS NULL
     AND (audience <> 'all' OR (auto = 0 AND kind IN ('note', 'question', 'alert')));
@@ -98,7 +98,7 @@ CREATE TABLE agent_wake_cause (
 ) WITHOUT ROWID;
 CREATE INDEX agent_wake_cause_withheld ON agent_wake_cause (session) WHERE withheld IS NOT NULL;
 
--- The handling of messages by their recipient's sessions; see `peer.storage.message_events`.
+-- The handling of messages by their recipient's sessions; see `peer.storage.mail.message_events`.
 -- `session` is a name. `report_to`: the author of a received direct message. `unreported`: no
 -- receipt has been scheduled since the event.
 CREATE TABLE message_event (

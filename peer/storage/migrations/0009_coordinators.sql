@@ -78,7 +78,7 @@ AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, o
 WHEN NEW.coordinator = ''
 BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.n; END;
 
--- The tables of `peer.storage.transfers`. A `channel` is another peer and a repository.
+-- The tables of `peer.storage.tasks.transfers`. A `channel` is another peer and a repository.
 CREATE TABLE transfer_pending (
     n           INTEGER PRIMARY KEY,
     item        TEXT NOT NULL,
@@ -127,7 +127,7 @@ CREATE TABLE transfer_error (
     fixable  INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- The tables of `peer.storage.allowances`. `terms` is an `Allowance`. Sessions refer to `n`, so it
+-- The tables of `peer.storage.tasks.allowances`. `terms` is an `Allowance`. Sessions refer to `n`, so it
 -- is never reused.
 CREATE TABLE task_allowance (
     n           INTEGER PRIMARY KEY AUTOINCREMENT,

@@ -64,7 +64,7 @@ WHERE text <> '' AND method NOT IN ('noop', 'echo', 'sleep', 'aggregate', 'repor
     AND (state = 'done' AND result <> '' OR state = 'failed' AND attempt > 0 AND why <> '')
 ORDER BY n;
 
--- The tables of `peer.storage.imports`.
+-- The tables of `peer.storage.knowledge.imports`.
 CREATE TABLE imported_path (
     path        TEXT PRIMARY KEY,
     options     TEXT NOT NULL,

@@ -46,13 +46,13 @@ BUGS = (
         "Answers questions from an insight that a new charter withholds.",
         (
             Edit(
-                "peer.storage.approvals:ApprovalStore.hold_item",
+                "peer.storage.governance.approvals:ApprovalStore.hold_item",
                 "remove_node(self._db, item_id)",
                 "pass",
             ),
             # The visibility check is a second defence, which would hide the first bug.
             Edit(
-                "peer.storage.messages:MessageStore.find_withheld",
+                "peer.storage.mail.messages:MessageStore.find_withheld",
                 "        rows = ",
                 "        return set()\n        rows = ",
             ),

@@ -70,7 +70,7 @@ BUGS = (
     Bug(
         "orders-read-once",
         "Reads orders only when the process starts.",
-        (Constant("peer.core.context:POLL_THROTTLE_MS", 10**12),),
+        (Constant("peer.core.local_peer:POLL_THROTTLE_MS", 10**12),),
     ),
     Bug(
         "deleting-file-lifts-halt",

@@ -90,7 +90,7 @@ BUGS = (
         "Identifies items by stream position, so an item resent in a new epoch counts as new.",
         (
             Edit(
-                "peer.storage.received:ReceivedStore.add_items",
+                "peer.storage.mail.received:ReceivedStore.add_items",
                 " processed_at = excluded.processed_at WHERE state = 'new'",
                 " processed_at = excluded.processed_at",
             ),
@@ -101,7 +101,7 @@ BUGS = (
         "Processes only the first item of each page.",
         (
             Edit(
-                "peer.storage.received:ReceivedStore.list_ready_items",
+                "peer.storage.mail.received:ReceivedStore.list_ready_items",
                 "item.state = 'new'",
                 "item.state = 'new' AND item.place < 1",
             ),

@@ -81,7 +81,7 @@ BUGS = (
         "Advances `received` to the newest page even if earlier pages are missing.",
         (
             Edit(
-                "peer.storage.received:ReceivedStore.advance",
+                "peer.storage.mail.received:ReceivedStore.advance",
                 "                if seq > received + 1:\n                    break\n",
                 "",
             ),
@@ -126,7 +126,7 @@ BUGS = (
         "Never records that a receipt was written.",
         (
             Edit(
-                "peer.storage.received:ReceivedStore.mark_receipt_written",
+                "peer.storage.mail.received:ReceivedStore.mark_receipt_written",
                 "SET due = 0",
                 "SET due = 1",
             ),
@@ -137,7 +137,7 @@ BUGS = (
         "Reads a feed only when it is at least two pages ahead.",
         (
             Edit(
-                "peer.storage.received:ReceivedStore.list_feeds_ahead",
+                "peer.storage.mail.received:ReceivedStore.list_feeds_ahead",
                 'announced > received"',
                 'announced > received + 1"',
             ),

@@ -39,7 +39,7 @@ BUGS = (
         "Withdraws the open pages of the old epoch without requeueing their items.",
         (
             Edit(
-                "peer.storage.sent:SentStore.requeue_ended_epochs",
+                "peer.storage.mail.sent:SentStore.requeue_ended_epochs",
                 "SET state = 'waiting', epoch",
                 "SET state = 'paged', epoch",
             ),
@@ -86,7 +86,7 @@ BUGS = (
     Bug(
         "oldest-page-announced-as-head",
         "Announces the oldest page of its feed as the head instead of the newest.",
-        (Edit("peer.storage.sent:SentStore.get_feed_head", "ORDER BY n DESC", "ORDER BY n"),),
+        (Edit("peer.storage.mail.sent:SentStore.get_feed_head", "ORDER BY n DESC", "ORDER BY n"),),
     ),
     Bug(
         "unknown-epochs-not-ended",

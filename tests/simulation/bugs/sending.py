@@ -154,7 +154,7 @@ BUGS = (
         "Acknowledges pages by number alone, although each epoch restarts the numbering.",
         (
             Edit(
-                "peer.storage.receipts:ReceiptStore.acknowledge_pages",
+                "peer.storage.mail.receipts:ReceiptStore.acknowledge_pages",
                 '                " AND +epoch = ?",\n',
                 "                \" AND ? <> ''\",\n",
             ),

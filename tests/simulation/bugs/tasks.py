@@ -10,7 +10,7 @@ BUGS = (
         "Never renews a lease, so it expires although the assignee sends heartbeats.",
         (
             Edit(
-                "peer.tasks.leases:update_ages",
+                "peer.tasks.lifecycle.leases:update_ages",
                 "0 if is_renewed else age_ms + elapsed_ms",
                 "age_ms + elapsed_ms",
             ),
@@ -22,7 +22,7 @@ BUGS = (
         "Never expires a lease.",
         (
             Edit(
-                "peer.tasks.leases:expire_leases",
+                "peer.tasks.lifecycle.leases:expire_leases",
                 "if age_ms <= lease_duration_ms(peer, neighbours.get(name), name):",
                 "if age_ms >= 0:",
             ),
@@ -34,12 +34,12 @@ BUGS = (
         "Accepts the result of an earlier attempt.",
         (
             Edit(
-                "peer.tasks.coordinator:apply_worker_event",
+                "peer.tasks.replication.coordinator:apply_worker_event",
                 '(task.state, task.assignee) == ("running", worker)',
                 'task.state == "running"',
             ),
             Edit(
-                "peer.tasks.coordinator:apply_worker_event",
+                "peer.tasks.replication.coordinator:apply_worker_event",
                 "(task.term, task.attempt) == (event.term, event.attempt)",
                 "task.term == event.term",
             ),
@@ -63,7 +63,7 @@ BUGS = (
         "Lets a worker send task results without checking for halts.",
         (
             Edit(
-                "peer.tasks.updates:flush_outbox",
+                "peer.tasks.lifecycle.updates:flush_outbox",
                 "recipients if get_authorization(peer).may_act else ()",
                 "recipients",
             ),
@@ -75,7 +75,7 @@ BUGS = (
         "Continues a task that its coordinator has cancelled.",
         (
             Edit(
-                "peer.tasks.replica:store_record",
+                "peer.tasks.replication.replica:store_record",
                 "if not keeps_state:",
                 "if is_new_attempt or not (keeps_state or assignee.holds_attempt(peer, task)):",
             ),
@@ -87,7 +87,7 @@ BUGS = (
         "Counts the usage of an assignee's earlier attempts again with each later attempt.",
         (
             Edit(
-                "peer.tasks.usage:charge_worker",
+                "peer.tasks.transfer.usage:charge_worker",
                 "reported - known",
                 "reported",
             ),
@@ -99,7 +99,7 @@ BUGS = (
         "Finishes a remote task without notifying its coordinator.",
         (
             Edit(
-                "peer.tasks.queue:end_assignment",
+                "peer.tasks.lifecycle.transitions:end_assignment",
                 "report_to_coordinator(peer, task, action, text)",
                 'action == "result" or report_to_coordinator(peer, task, action, text)',
             ),
@@ -111,7 +111,7 @@ BUGS = (
         "Stores a record of an earlier term or a former coordinator.",
         (
             Edit(
-                "peer.tasks.replica:_find_update_problem",
+                "peer.tasks.replication.replica:_find_update_problem",
                 "(task.coordinator, task.term) != (author, record.term)",
                 "not task.coordinator",
             ),
@@ -123,7 +123,7 @@ BUGS = (
         "Keeps coordinating other peers' tasks after a restore.",
         (
             Edit(
-                "peer.tasks.takeover:check_own_epoch",
+                "peer.tasks.replication.takeover:check_own_epoch",
                 "peer.home.tasks.list_coordinated_for_others()",
                 "()",
             ),
@@ -135,7 +135,7 @@ BUGS = (
         "Leaves a done task's commits behind when the task moves.",
         (
             Edit(
-                "peer.tasks.takeover:_get_checkpoint_state",
+                "peer.tasks.replication.takeover:_get_checkpoint_state",
                 'task.state == "done" and task.code.landed and not task.code.merged',
                 "False",
             ),
@@ -147,7 +147,7 @@ BUGS = (
         "Starts an attempt without the commits of its predecessors.",
         (
             Edit(
-                "peer.tasks.integration:fix_base",
+                "peer.tasks.lifecycle.merge_state:fix_base",
                 ".state.tip",
                 ".state.root",
             ),
@@ -159,7 +159,7 @@ BUGS = (
         "Leaves the commits of a cancelled task on the integration branch.",
         (
             Edit(
-                "peer.tasks.queue:apply_cancellation",
+                "peer.tasks.lifecycle.transitions:apply_cancellation",
                 "integration.withdraw_commits(peer, task)",
                 "pass",
             ),
@@ -171,7 +171,7 @@ BUGS = (
         "Does not tell the submitter that a task has landed.",
         (
             Edit(
-                "peer.tasks.publish:_send_record",
+                "peer.tasks.transfer.publish:_send_record",
                 "updates.send_update(peer, address, message, files=files)",
                 'task.state == "done" or updates.send_update(peer, address, message, files=files)',
             ),

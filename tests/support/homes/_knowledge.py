@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.storage.approvals import ApprovalRecord
-from peer.storage.documents import StoredDocument
-from peer.storage.knowledge import KnowledgeNode, OpinionRecord
-from peer.storage.knowledge_index import NodeFilter
+from peer.storage.governance.approvals import ApprovalRecord
+from peer.storage.governance.documents import StoredDocument
+from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.storage.knowledge.index import NodeFilter
+from peer.storage.knowledge.relays import PendingForward
 from peer.storage.neighbours import Neighbour
-from peer.storage.relays import PendingForward
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.knowledge import IncomingEdge

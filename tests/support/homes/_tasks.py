@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.storage import statistics
-from peer.storage.merge_queues import MergeQueue
-from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
-from peer.storage.tasks import Session, Task, TaskAttempt, TaskNote
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
+from peer.storage.tasks.rows import Session, Task, TaskAttempt, TaskNote
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows

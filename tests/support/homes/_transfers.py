@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.context import Context
-from peer.storage.merge_queues import MergeQueue
-from peer.storage.tasks import Task
+from peer.core.local_peer import Context
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
 from soma_protocol.records import replace
 from soma_protocol.tasks import State
 

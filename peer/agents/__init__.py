@@ -1,0 +1,1 @@
+"""Agent programs: one subpackage for each, the interfaces in `base`, the catalog in `selection`."""

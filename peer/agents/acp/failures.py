@@ -1,0 +1,68 @@
+"""Explain why an ACP agent's turn has failed.
+
+The protocol has no message for a failed model request that the agent retries, possibly for hours.
+Gemini CLI mentions one in a thought, and opencode in its log.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+
+from peer.agents.base.engine import EngineEvent, ErrorKind
+from peer.agents.base.error_kinds import classify_message, classify_status
+from peer.agents.base.event_fields import get_field, get_number
+from peer.agents.base.reset_times import find_reset_time
+from peer.core.clock import SystemClock
+
+MAX_ERROR_CHARS = 4_000
+AUTHENTICATION_REQUIRED = -32000
+STOP_REASONS = {
+    "refusal": "the model refused to continue",
+    "max_tokens": "the model reached its token limit",
+    "max_turn_requests": "the agent reached its limit of model requests, or detected a loop",
+    "cancelled": "the agent cancelled its turn",
+}
+_RETRY_THOUGHT = re.compile(r"\[Retry \d+/\d+\] (.*?)(?:\. Retrying in \d+s\.\.\.)?", re.DOTALL)
+# `small=true` marks a side request, such as the one for the session's title.
+_RETRY_LOG = re.compile(r'level=ERROR .*message="stream error" .*small=false .*?error="(.*)"')
+_STATUS = re.compile(r'"code": ?([45]\d\d)\b')
+
+
+def find_retried_error_in_thought(thought: str) -> str:
+    """Return the provider's error if a thought is Gemini CLI's notice of a retry."""
+    match = _RETRY_THOUGHT.fullmatch(thought[:MAX_ERROR_CHARS])
+    return match[1] if match else ""
+
+
+def find_retried_error_in_log(line: str) -> str:
+    """Return the provider's error if a line is opencode's report of a failed model request."""
+    match = _RETRY_LOG.search(line[:MAX_ERROR_CHARS])
+    return match[1].removeprefix("AI_APICallError: ") if match else ""
+
+
+def describe_retried_error(error: str) -> EngineEvent:
+    """Return the failure for an error that the agent retries, and thus considers temporary."""
+    status = _STATUS.search(error)
+    kind = classify_status(int(status[1]), error) if status else classify_message(error)
+    return _build_failure(f"the model's provider keeps failing: {error}", kind or "outage")
+
+
+def describe_request_error(code: object, message: str, data: object) -> EngineEvent:
+    """Return the failure for a JSON-RPC error. Gemini CLI uses the HTTP status as its code."""
+    if data:
+        details = get_field(data, "details") or get_field(data, "message") or data
+        message += f" ({details if isinstance(details, str) else json.dumps(details)})"
+    status = get_number(data, "statusCode") or get_number(data, "status") or code
+    kind: ErrorKind = ""
+    if code == AUTHENTICATION_REQUIRED:
+        kind = "login"
+    elif isinstance(status, int) and 400 <= status < 600:
+        kind = classify_status(status, message[:MAX_ERROR_CHARS])
+    return _build_failure(message or f"the agent reported the error {code}", kind)
+
+
+def _build_failure(error: str, kind: ErrorKind) -> EngineEvent:
+    error = error[:MAX_ERROR_CHARS]
+    reset_at_ms = find_reset_time(error, SystemClock().wall_ms())
+    return EngineEvent(ended=True, error=error, error_kind=kind, reset_at_ms=reset_at_ms)

@@ -1,0 +1,124 @@
+"""Connect the agent loop to its worker, its model and its tools. `ApiEngine` builds the job."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from contextlib import AsyncExitStack
+from pathlib import Path
+from queue import SimpleQueue
+from threading import Thread
+
+from peer.agents.api.agent import AgentSetup, ApiAgent
+from peer.agents.api.client import ModelClient
+from peer.agents.api.history import Json, SessionLog
+from peer.agents.api.tools import Tool, ToolProcess, ToolResult
+from peer.agents.base.driver import print_event
+from peer.agents.base.engine import EngineEvent
+from peer.core.config.providers import Provider
+from peer.core.http import read_secret
+from peer.core.task_environment import TASK_VARIABLE
+from peer.sandbox.launch import Launch
+
+
+class _Input:
+    """The prompts and notes on stdin, which are read while the agent works."""
+
+    def __init__(self) -> None:
+        self._texts: SimpleQueue[str | None] = SimpleQueue()
+        Thread(target=self._read_lines, daemon=True).start()
+
+    def _read_lines(self) -> None:
+        try:
+            # Python cannot exit while a thread holds the lock of `sys.stdin`.
+            with open(sys.stdin.fileno(), "rb", closefd=False) as lines:
+                for line in lines:
+                    self._texts.put(json.loads(line))
+        finally:
+            self._texts.put(None)
+
+    def wait_for_prompt(self) -> str | None:
+        """Return the next text, or None once stdin is closed."""
+        return self._texts.get()
+
+    def take_notes(self) -> list[str]:
+        """Return the texts that have arrived, without waiting."""
+        texts = [self._texts.get() for _ in range(self._texts.qsize())]
+        if None in texts:
+            self._texts.put(None)
+        return [text for text in texts if text is not None]
+
+
+def _create_tool_process(job: Json) -> ToolProcess:
+    names = [*job["inherited"], TASK_VARIABLE]
+    environment = {name: os.environ[name] for name in names if name in os.environ}
+    launch = Launch(job["command"], job["directory"], environment | job["variables"])
+    return ToolProcess(launch, job["names"])
+
+
+async def _run_job(job: Json, stack: AsyncExitStack) -> None:
+    from mcp import Client, MCPError, StdioServerParameters
+    from mcp.client.stdio import stdio_client
+
+    texts = _Input()
+    log = SessionLog(job["log"])
+    if job["resumed"] and not log.messages:
+        print_event(
+            EngineEvent(ended=True, lost_session=True, error="the session's log is missing")
+        )
+        return
+    process = _create_tool_process(job["tools"])
+    stack.callback(process.close)
+    tools = list(process.tools.values())
+    if not job["schema"]:
+        program, *arguments = job["server"]
+        server = StdioServerParameters(command=program, args=arguments, env=dict(os.environ))
+        task_tools = await stack.enter_async_context(Client(stdio_client(server)))
+        listing = (await task_tools.list_tools()).tools
+        tools += [Tool(tool.name, tool.description or "", tool.input_schema) for tool in listing]
+
+    async def call_tool(name: str, arguments: Json) -> ToolResult:
+        if name in process.tools:
+            return process.call_tool(name, arguments)
+        try:
+            # MCP cannot carry the lone surrogates that JSON can.
+            encoded = json.dumps(arguments, ensure_ascii=False).encode(errors="replace")
+            result = await task_tools.call_tool(name, json.loads(encoded))
+        except MCPError as error:
+            return ToolResult(f"Error: {error}", True)
+        text = "\n".join(getattr(part, "text", "") for part in result.content)
+        return ToolResult(text, bool(result.is_error))
+
+    provider = Provider(**job["provider"])
+    key = read_secret(provider.key) if provider.key else ""
+    model = job["model"] or provider.model
+    client = ModelClient(provider, key, model, lambda text: print_event(EngineEvent(text=text)))
+    setup = AgentSetup(
+        client=client,
+        log=log,
+        tools=tools,
+        call_tool=call_tool,
+        schema=json.loads(Path(job["schema"]).read_bytes()) if job["schema"] else {},
+        provider=provider,
+        budget_micro_usd=job["budget_micro_usd"],
+        session=job["session"],
+        take_notes=texts.take_notes,
+        emit=print_event,
+    )
+    agent = ApiAgent(setup)
+    while (prompt := texts.wait_for_prompt()) is not None:
+        event = await agent.run_turn(prompt)
+        print_event(event)
+        if event.error:
+            return
+
+
+async def _run_driver() -> None:
+    async with AsyncExitStack() as stack:
+        await _run_job(json.loads(sys.argv[1]), stack)
+
+
+if __name__ == "__main__":
+    asyncio.run(_run_driver())

@@ -1,0 +1,115 @@
+"""The engine for model APIs and local models. Its program is `peer.agents.api`."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+from collections.abc import Sequence
+
+from peer.agents.base.driver import decode_event
+from peer.agents.base.engine import EngineEvent, Turn
+from peer.core.config.providers import Provider
+from peer.core.version import python_command
+from peer.platform import workspace_tools
+from peer.platform.programs import find_program
+from peer.sandbox.launch import Launch, launch_in_sandbox
+from soma_protocol.records import field_names
+
+_READ_TOOLS = ("read_file", "list_files", "search_files")
+# By their names in `work.tools`. A rule such as `Bash(make:*)` is not enforced, so it grants
+# nothing.
+_GRANTED_TOOLS = {"Bash": "shell", "Edit": "edit_file", "Write": "write_file"}
+
+
+class ApiEngine:
+    """The `Engine` for one model provider."""
+
+    program = sys.executable
+    install_hint = "allow pay-per-token usage with `peer config set api.paid yes`"
+    accepts_live_input = True
+    has_task_tools = True
+    paid_keys: Sequence[str] = ()
+
+    def __init__(self, provider: Provider) -> None:
+        self._provider = provider
+        self.login_command = f"peer config set {provider.section}.key FILE"
+        # The tools run on this interpreter, which the sandbox must therefore be able to read.
+        self.arguments: Sequence[str] = (os.path.realpath(sys.executable),)
+
+    def launch(self, turn: Turn) -> Launch:
+        """Return the command of the agent's loop, which starts its tools in `turn.sandbox`."""
+        task_folder = os.path.dirname(turn.folder)
+        environment = turn.program_environment()
+        names = _select_tools(turn)
+        tools = self._launch_tools(turn, names)
+        # Other users can read a command line, so it has the names but not the values of variables.
+        inherited = [
+            name for name, value in environment.items() if tools.environment.get(name) == value
+        ]
+        job = {
+            "log": os.path.join(task_folder, f"session-{turn.session}.jsonl"),
+            "session": turn.session,
+            "resumed": turn.resumed,
+            "provider": {name: getattr(self._provider, name) for name in field_names(Provider)},
+            "model": turn.model,
+            "schema": turn.schema,
+            "server": [*turn.server],
+            "budget_micro_usd": turn.budget_micro_usd,
+            "tools": {
+                "names": names,
+                "command": [*tools.command],
+                "directory": tools.directory,
+                "inherited": inherited,
+                "variables": {
+                    name: value
+                    for name, value in tools.environment.items()
+                    if name not in inherited
+                },
+            },
+        }
+        command = [*python_command("peer.agents.api"), json.dumps(job)]
+        return Launch(command, task_folder, environment)
+
+    def _launch_tools(self, turn: Turn, names: Sequence[str]) -> Launch:
+        """Return the command of the process that runs the file and shell tools."""
+        python = [*self.arguments, "-I", "-S"]
+        shell = find_program("bash") or find_program("sh") or "/bin/sh"
+        if turn.sandbox is not None and turn.sandbox_mode == "on":
+            script = shutil.copy(workspace_tools.__file__, turn.sandbox.control)
+            return launch_in_sandbox(turn.sandbox, [*python, script, shell], {})
+        if "shell" in names:  # The task runs unconfined.
+            environment = {**turn.environment, **turn.server_environment}
+            command = [*python_command(workspace_tools.__name__), shell]
+            return Launch(command, turn.folder, environment)
+        command = [*python_command("peer.agents.api.guarded_tools"), turn.folder, turn.inputs]
+        return Launch(command, turn.folder, turn.environment)
+
+    def login_environment(self) -> dict[str, str]:
+        """Return the variable with the provider's key, if it has one."""
+        return {name: value for name, value in os.environ.items() if name == self._provider.key}
+
+    def uses_custom_endpoint(self) -> bool:
+        """Return True, because the user always configures this engine's URL."""
+        return True
+
+    def encode_input(self, text: str) -> str:
+        """Return a prompt or note in the form that the API agent reads from stdin."""
+        return f"{json.dumps(text)}\n"
+
+    def parse_line(self, line: str) -> EngineEvent:
+        """Convert one line of output from the API agent into an event."""
+        return decode_event(line)
+
+    def handle_exit(self, exit_code: int) -> EngineEvent:
+        """Return the error event for an exit of the API agent in the middle of a turn."""
+        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")
+
+
+def _select_tools(turn: Turn) -> list[str]:
+    """Return the file and shell tools that the task's rights and the owner's settings allow."""
+    if turn.access_level == "answer":
+        return []
+    granted = [tool for rule, tool in _GRANTED_TOOLS.items() if rule in turn.tools]
+    return [*_READ_TOOLS, *(tool for tool in granted if tool != "shell" or turn.has_shell)]

@@ -1,0 +1,367 @@
+"""Codex, as `codex exec --json` (tested with 0.177.3). It reads notes only between turns.
+
+Codex runs outside the sandbox, so that its login stays out of reach. A permission profile, passed
+for each run, confines its commands. The user's configuration and rules are ignored, because an
+"always allow" rule runs its command outside the sandbox, and a trusted repository can widen the
+profile. Only the choice of model and provider is copied from that configuration.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
+
+from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.error_kinds import classify_message
+from peer.agents.base.event_fields import Json, parse_object, read_object, read_text
+from peer.agents.base.transcript import (
+    TranscriptEntry,
+    format_tool_input,
+    format_tool_output,
+    summarize_call,
+)
+from peer.agents.codex.rollout import Rollout, count_tokens
+from peer.core.task_environment import TASK_VARIABLE
+from peer.core.text import one_line
+from peer.platform.programs import require_program
+from peer.sandbox.environment import PROXY_VARIABLES, select_variables
+from peer.sandbox.launch import HAS_BUBBLEWRAP, Launch
+from peer.sandbox.policy import Sandbox
+from peer.sandbox.ports import build_listener_script
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+
+_LOGIN_VARIABLES = ("OPENAI_*", "CODEX_HOME", "CODEX_API_KEY", "CODEX_CA_CERTIFICATE")
+# Codex needs the desktop session in order to read a login from the system's keyring.
+_KEYRING_VARIABLES = ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR")
+_COPIED_SETTINGS = (
+    "model",
+    "model_provider",
+    "model_reasoning_effort",
+    "model_context_window",
+    "openai_base_url",
+    "chatgpt_base_url",
+    "cli_auth_credentials_store",
+    "forced_login_method",
+    "analytics",
+)
+# These features act outside the sandbox.
+_UNCONFINED_FEATURES = (
+    "view_image",
+    "multi_agent",
+    "apps",
+    "plugins",
+    "hooks",
+    "shell_snapshot",
+    "image_generation",
+    "browser_use",
+    "computer_use",
+    "skill_mcp_dependency_install",
+)
+_SHELL_FEATURES = ("shell_tool", "unified_exec")
+
+
+class CodexEngine:
+    """The `Engine` that runs `codex exec`, one process per turn."""
+
+    program = "codex"
+    install_hint = "npm install -g @openai/codex"
+    login_command = "codex login"
+    accepts_live_input = False
+    has_task_tools = True
+    arguments: Sequence[str] = ()
+    paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
+    _error = ""  # The last one that Codex reported, unless it has continued since.
+    _plain_line = ""  # The last line that is no event. It may explain an early exit.
+    _rollout: Rollout | None = None
+
+    def launch(self, turn: Turn) -> Launch:
+        """Return the command and environment that run one turn of Codex."""
+        self._error = self._plain_line = ""
+        self._rollout = (
+            Rollout(locate_codex_home(), turn.session, resumed=True) if turn.resumed else None
+        )
+        options, environment = self.build_options(turn)
+        options += ["--json", "--skip-git-repo-check"]
+        if not turn.uses_owner_settings:
+            options += ["--ignore-user-config", "--ignore-rules"]
+        arguments = ["resume", *options, turn.session] if turn.resumed else options
+        command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
+        # npm's `codex` starts with `node`, and a version manager that provides `node` would obey
+        # the configuration files in the agent's directory.
+        directory = turn.folder if turn.sandbox is None else turn.sandbox.control
+        return Launch(command, directory, environment)
+
+    def build_options(self, turn: Turn) -> tuple[list[str], dict[str, str]]:
+        """Return the options and the environment for a turn's tools, model and confinement.
+
+        Unless the turn uses the owner's settings, the caller must keep Codex from loading them.
+        """
+        environment = turn.program_environment()
+        settings: Json = {
+            "approval_policy": "never",
+            # The prompt has AGENTS.md already, read without following links.
+            "project_doc_max_bytes": 0,
+            "mcp_servers.peer.command": turn.server[0],
+            "mcp_servers.peer.args": list(turn.server[1:]),
+            "mcp_servers.peer.required": True,
+            "mcp_servers.peer.default_tools_approval_mode": "approve",
+            "mcp_servers.peer.startup_timeout_sec": 120,  # A busy machine needs this long.
+        }
+        for name, value in turn.server_environment.items():
+            settings[f"mcp_servers.peer.env.{name}"] = value
+        settings |= _confinement_settings(turn)
+        options = list[str]()
+        if not turn.uses_owner_settings:
+            model_settings, secrets = _copy_model_settings()
+            settings |= model_settings | {"skills.include_instructions": False}
+            environment |= secrets
+            for feature in (*_UNCONFINED_FEATURES, *(() if turn.has_shell else _SHELL_FEATURES)):
+                options += ["--disable", feature]
+        if turn.access_level != "own":
+            settings["web_search"] = "disabled"
+        if turn.schema:
+            options += ["--output-schema", turn.schema]
+        if turn.model:
+            options += ["--model", turn.model]
+        for name, value in settings.items():
+            options += ["-c", f"{name}={_format_toml(value)}"]
+        return options, environment
+
+    def login_environment(self) -> dict[str, str]:
+        """Return the environment variables that Codex needs to reach its model."""
+        patterns = [*_LOGIN_VARIABLES, *_KEYRING_VARIABLES]
+        with suppress(UsageError):  # `launch` reports it.
+            provider = _select_provider(read_user_config())
+            patterns += [
+                provider.get("env_key", ""),
+                *provider.get("env_http_headers", {}).values(),
+            ]
+        return select_variables(os.environ, patterns)
+
+    def uses_custom_endpoint(self) -> bool:
+        """Return whether Codex is configured for a non-default model provider."""
+        with suppress(UsageError):
+            config = read_user_config()
+            return bool(_select_provider(config) or config.get("openai_base_url"))
+        return False
+
+    def encode_input(self, text: str) -> str:
+        """Return a prompt or note in the form that Codex reads from stdin."""
+        return text
+
+    def parse_line(self, line: str) -> EngineEvent:
+        """Convert one line of output from Codex into an event."""
+        event = parse_object(line)
+        kind = event.get("type")
+        if kind is None:
+            self._plain_line = one_line(line, 200) or self._plain_line
+            return EngineEvent(text=line)
+        if kind == "thread.started" and isinstance(session := event.get("thread_id"), str):
+            self._rollout = self._rollout or Rollout(locate_codex_home(), session, resumed=False)
+            return EngineEvent(session=session)
+        if kind in ("item.started", "item.completed"):
+            self._error = ""
+            item = read_object(event.get("item"))
+            return self._add_usage(_parse_item(item, 1 if kind == "item.started" else -1))
+        if kind == "turn.completed":
+            tokens = count_tokens(read_object(event.get("usage")))
+            return self._add_usage(EngineEvent(ended=True, tokens=tokens))
+        if kind not in ("turn.failed", "error"):
+            return EngineEvent()
+        details = event.get("error") or event
+        message = details.get("message") if isinstance(details, dict) else details
+        self._error = read_text(message) or "Codex failed"
+        fields = {name: value for name, value in read_object(details).items() if name != "message"}
+        if classify_message(extra := read_text(fields)):  # A code, and perhaps a reset time.
+            self._error += f"\n{extra}"
+        error = EngineEvent(error=self._error, error_kind=classify_message(self._error))
+        if kind == "error":  # Codex retries the request, or else `turn.failed` follows.
+            return replace(error, text=self._error)
+        return self._add_usage(replace(error, ended=True))
+
+    def _add_usage(self, event: EngineEvent) -> EngineEvent:
+        return event if self._rollout is None else self._rollout.complete_event(event)
+
+    def handle_exit(self, exit_code: int) -> EngineEvent:
+        """Return the error event for an exit of Codex in the middle of a turn."""
+        error = f"the agent exited with code {exit_code} without a result: {self._plain_line}"
+        return self._add_usage(EngineEvent(error=self._error or error.removesuffix(": ")))
+
+
+def _confinement_settings(turn: Turn) -> Json:
+    if turn.sandbox is not None:
+        return _profile_settings(turn, turn.sandbox)
+    settings: Json = {
+        f"shell_environment_policy.set.{name}": value
+        for name, value in turn.server_environment.items()
+    }
+    if turn.access_level == "answer":
+        settings["sandbox_mode"] = "read-only"
+    elif turn.sandbox_mode == "off":
+        settings["sandbox_mode"] = "danger-full-access"
+    else:
+        # Our sandbox is missing, but Codex brings a weaker one of its own.
+        settings["sandbox_mode"] = "workspace-write"
+        settings["sandbox_workspace_write.writable_roots"] = []
+    return settings
+
+
+def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
+    """Return a policy as a permission profile."""
+    filesystem: Json = {":minimal": "read", _locate_package(): "read"}
+    filesystem |= dict.fromkeys(sandbox.readable, "read")
+    filesystem |= dict.fromkeys(sandbox.hidden, "deny")
+    # Codex keeps `.git` read-only in every writable directory.
+    filesystem |= dict.fromkeys(
+        sandbox.writable, "read" if turn.access_level == "answer" else "write"
+    )
+    variables = {
+        name: value for name, value in turn.environment.items() if name not in PROXY_VARIABLES
+    }
+    variables[TASK_VARIABLE] = turn.server_environment[TASK_VARIABLE]
+    overrides = {"HOME": sandbox.environment["HOME"], "TMPDIR": sandbox.scratch}
+    overrides |= _install_port_script(sandbox)
+    return {
+        "default_permissions": "peer",
+        "permissions.peer.filesystem": filesystem,
+        # Without the proxy, an enabled network would include the host's ports.
+        "features.network_proxy": True,
+        "permissions.peer.network": {
+            "enabled": turn.has_shell,
+            "domains": dict.fromkeys(sandbox.hosts, "allow"),
+            # This lets an allowed host have a private address, as a company's index does. On macOS
+            # it would also open every port of this machine.
+            "allow_local_binding": HAS_BUBBLEWRAP,
+            "dangerously_allow_all_unix_sockets": HAS_BUBBLEWRAP,
+        },
+        "allow_login_shell": False,
+        "shell_environment_policy.include_only": list(variables | overrides),
+        "shell_environment_policy.ignore_default_excludes": True,
+        "shell_environment_policy.set": overrides,
+    }
+
+
+def _install_port_script(sandbox: Sandbox) -> dict[str, str]:
+    """Return the variables that make bash and zsh open the approved ports before each command."""
+    if not sandbox.ports:
+        return {}
+    script = Path(sandbox.control, ".zshenv")
+    script.write_bytes(os.fsencode(build_listener_script(sandbox.control, sandbox.ports)))
+    return {"BASH_ENV": str(script), "ZDOTDIR": sandbox.control}
+
+
+def _locate_package() -> str:
+    """Return the path of Codex's own files, because it starts itself again inside its sandbox."""
+    program = Path(require_program(CodexEngine.program)).resolve()
+    return str(next((path for path in program.parents if path.name == "@openai"), program))
+
+
+def locate_codex_home() -> str:
+    """Return the directory with the user's settings, login and sessions for Codex."""
+    return os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
+
+
+def read_user_config() -> Json:
+    """Return the user's `config.toml`, with its default profile applied.
+
+    Raises:
+        UsageError: The file cannot be read, so the user's choice of provider is unknown.
+    """
+    path = Path(locate_codex_home(), "config.toml")
+    try:
+        config = tomlkit.parse(path.read_text(encoding="utf-8-sig")).unwrap()
+    except FileNotFoundError:
+        return {}
+    except (OSError, UnicodeDecodeError, TOMLKitError) as error:
+        # The parser's message could quote a secret, and this one may go to another peer.
+        raise UsageError("Codex's config.toml cannot be parsed; repair it and retry") from error
+    return config | _get_table(_get_table(config, "profiles"), str(config.get("profile")))
+
+
+def _get_table(config: Json, name: str) -> Json:
+    table = config.get(name)
+    return table if isinstance(table, dict) else {}
+
+
+def _select_provider(config: Json) -> Json:
+    """Return the definition of the user's custom model provider, or an empty table."""
+    return _get_table(_get_table(config, "model_providers"), str(config.get("model_provider")))
+
+
+def _copy_model_settings() -> tuple[Json, dict[str, str]]:
+    """Return the user's settings for model and provider, and the variables that they refer to.
+
+    Secrets move into variables, because every user of the machine can read a command line.
+    """
+    config = read_user_config()
+    settings = {name: config[name] for name in _COPIED_SETTINGS if name in config}
+    provider = _select_provider(config)
+    secrets = {}
+    if token := provider.pop("experimental_bearer_token", None):
+        provider["env_key"] = "CODEX_PROVIDER_TOKEN"
+        secrets[provider["env_key"]] = str(token)
+    for number, (header, value) in enumerate(provider.pop("http_headers", {}).items()):
+        variable = f"CODEX_PROVIDER_HEADER_{number}"
+        provider.setdefault("env_http_headers", {})[header] = variable
+        secrets[variable] = str(value)
+    if provider:
+        settings["model_providers"] = {config["model_provider"]: provider}
+    return settings, secrets
+
+
+_TOOL_ITEM_TYPES = ("command_execution", "mcp_tool_call", "file_change", "web_search")
+
+
+def _parse_item(item: Json, call_delta: int) -> EngineEvent:
+    if item.get("type") == "agent_message":
+        text = read_text(item.get("text")) if call_delta < 0 else ""
+        return EngineEvent(text=text, answer=text)
+    if item.get("type") not in _TOOL_ITEM_TYPES:
+        return EngineEvent()
+    entries = _transcribe_tool_item(item, is_finished=call_delta < 0)
+    return EngineEvent(
+        calls=call_delta,
+        text=summarize_call(entries[0]) if call_delta > 0 else "",
+        transcript=entries,
+    )
+
+
+def _transcribe_tool_item(item: Json, *, is_finished: bool) -> tuple[TranscriptEntry, ...]:
+    """Return a tool call and, once it has finished, its result.
+
+    A finished item repeats its call, because Codex does not report the start of every item.
+    """
+    call_id = str(item.get("id"))
+    arguments = item.get("arguments") or {
+        name: item[name] for name in ("command", "query", "changes") if name in item
+    }
+    tool = str(item.get("tool") or item["type"]).replace("command_execution", "shell")
+    call = TranscriptEntry("call", format_tool_input(arguments), call_id, tool)
+    if not is_finished:
+        return (call,)
+    result = item.get("result") or item.get("error") or item.get("aggregated_output")
+    if isinstance(result, dict):
+        result = result.get("content") or result.get("message")
+    has_failed = item.get("status") in ("failed", "declined") or item.get("exit_code")
+    text = format_tool_output(result)
+    return call, TranscriptEntry("error" if has_failed else "result", text, call_id)
+
+
+def _format_toml(value: object) -> str:
+    """Format a value as inline TOML. Strings, lists and booleans are the same as in JSON."""
+    if isinstance(value, dict):
+        return (
+            "{"
+            + ",".join(
+                f"{_format_toml(name)}={_format_toml(element)}" for name, element in value.items()
+            )
+            + "}"
+        )
+    return json.dumps(value, ensure_ascii=False)

@@ -1,0 +1,45 @@
+"""Keep agent programs from billing an API key when the user expects a subscription to pay.
+
+Claude Code and Codex prefer an API key in their environment to the user's login. Unless `api.paid`
+is `yes`, such a key is withheld. A custom endpoint still gets it, because it has no other login.
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.agents.selection.catalog import Engine
+from peer.core.local_peer import Context
+
+
+def list_withheld_keys(peer: Context, engine: Engine) -> list[str]:
+    """Return the API key variables to hide from an agent program, to avoid unapproved billing."""
+    keys = _list_unapproved_keys(peer, engine)
+    return [] if keys and engine.uses_custom_endpoint() else keys
+
+
+def describe_api_keys(peer: Context, name: str, engine: Engine) -> str | None:
+    """Return a warning if an agent program has an API key although paid API use is turned off.
+
+    The setting is `api.paid`.
+
+    Args:
+        peer: The local peer.
+        name: The engine's name, as the notice shows it.
+        engine: The engine that runs the agent program.
+    """
+    keys = " and ".join(_list_unapproved_keys(peer, engine))
+    if not keys:
+        configured = [key for key in engine.paid_keys if engine.login_environment().get(key)]
+        if configured and peer.settings.api.paid == "no":
+            return f"{name} has {configured[0]} in its own settings, so that key is billed"
+        return None
+    if engine.uses_custom_endpoint():
+        return f"{name} gets {keys} because it uses a custom endpoint, which may bill that key"
+    return f"{name} uses its login, not {keys}; to bill the key, run `peer config set api.paid yes`"
+
+
+def _list_unapproved_keys(peer: Context, engine: Engine) -> list[str]:
+    if peer.settings.api.paid == "yes":
+        return []
+    return [name for name in engine.paid_keys if os.environ.get(name)]

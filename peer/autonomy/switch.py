@@ -1,0 +1,113 @@
+"""Turn autonomy on and off, and decide whether an autonomous task may start.
+
+With autonomy on, ticks add tasks that answer questions (`auto_answer`), plan and work on goals
+(`brain`) and vote (`auto_vote`). They are marked with the option `autonomous`, which subtasks
+inherit, and the daily budget pays for them (`autonomy_budget`).
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.agents.base.accounts import record_user_environment
+from peer.autonomy import votes
+from peer.core.autonomy import BUDGET_KEY, ENABLED_AT_KEY, REPOSITORY_KEY
+from peer.core.local_peer import Context
+from peer.core.task_environment import is_called_by_agent
+from peer.git.user_repository import UserRepository
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import daily, limits
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.methods import uses_agent
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.records import replace
+
+_TURNED_OFF = "autonomy was turned off"
+_BUDGET_REASONS = (limits.DAILY_BUDGET_EXHAUSTED, limits.UNTRUSTED_SHARE_EXHAUSTED)
+
+
+def enable_autonomy(
+    peer: Context, budget: float | None = None, repository: str | None = None
+) -> None:
+    """Let the peer answer questions, pursue goals and vote on its own.
+
+    Args:
+        peer: The local peer.
+        budget: The limit for any 24 hours, in US dollars. None keeps the current one.
+        repository: The git repository in which tasks for goals may change code. None keeps the
+            current one, and "" removes it.
+
+    Raises:
+        HumanNeededError: The caller is an agent.
+        UsageError: The budget or the repository is invalid.
+    """
+    if is_called_by_agent() or peer.caller.session_id is not None:
+        raise HumanNeededError(
+            "only the user can turn autonomy on or change its budget; ask the user to do it"
+        )
+    now_ms = peer.clock.wall_ms()
+    values: dict[str, str | int] = {ENABLED_AT_KEY: max(now_ms, 1)}
+    if budget is not None:
+        if not 0 < budget <= limits.MAX_BUDGET_DOLLARS:
+            raise UsageError(
+                f"invalid budget {budget:g}; give dollars a day, above 0 and at most "
+                f"{limits.MAX_BUDGET_DOLLARS:,}"
+            )
+        values[BUDGET_KEY] = limits.to_micro_usd(budget)
+    if repository is not None:
+        values[REPOSITORY_KEY] = repository and UserRepository(os.path.abspath(repository)).path
+    record_user_environment(peer)
+    with peer.home.transaction():
+        peer.home.state.put_all(values)
+        for task in peer.home.tasks.list_by_state(("waiting",)):
+            if task.reason in _BUDGET_REASONS:  # The budget may be larger now.
+                peer.home.task_sync.update(task.row_id, not_before=0)
+        peer.home.tasks.promote_due(now_ms)
+
+
+def disable_autonomy(peer: Context) -> list[Task]:
+    """Turn autonomy off, and stop its queued and running tasks, also on other peers.
+
+    Finished results stay, and so do the budget and the repository for the next time.
+
+    Returns:
+        The tasks that were stopped.
+    """
+    store = peer.home.tasks
+    with peer.home.transaction():
+        peer.home.state.delete(ENABLED_AT_KEY)
+        states = (state for state in transitions.OPEN_STATES if state != "review")
+        # The newest task is stopped first, so that none fails because of a stopped predecessor.
+        stopped = [task for task in store.list_by_state(states) if task.is_autonomous]
+        for task in stopped:
+            transitions.apply_cancellation(peer, store.get_by_row_id(task.row_id), _TURNED_OFF)
+    assign.sync_tasks(peer, stopped)
+    return [store.get_by_row_id(task.row_id) for task in stopped]
+
+
+def admit_autonomous_task(peer: Context, task: Task) -> Task | None:
+    """Reserve a portion of the daily budget for a task that a worker has just claimed.
+
+    Returns:
+        The task with its portion, or None if it must not run now. It has then been postponed until
+        there is money, or ended because it is no longer needed or has cost too much.
+    """
+    if not uses_agent(peer, task.method):
+        return task
+    with peer.home.transaction():
+        if task.options.proposal and not votes.admit_vote_task(peer, task):
+            return None
+        unfunded = task._replace(state="open")
+        if budget := limits.find_exhausted_budget(peer, unfunded):
+            if budget.refills:
+                until_ms = peer.clock.wall_ms() + budget.retry_ms
+                transitions.release_task(peer, task, budget.exhausted_reason, until_ms)
+            else:
+                transitions.fail_attempt(peer, task, budget.exhausted_reason, is_permanent=True)
+            return None
+        _, portion = limits.compute_portion(peer, unfunded)
+        limit = daily.sum_session_cost(peer, task) + portion
+        options_json = replace(task.options, portion=limit).to_json_text()
+        peer.home.task_sync.update(task.row_id, options=options_json)
+    return task._replace(options_json=options_json)

@@ -1,0 +1,43 @@
+"""Environment variables and locks that workers share with the rest of the peer."""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.config.settings import AGENT_MARKERS
+from peer.core.local_peer import Context
+
+WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
+ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that runs an attempt.
+OPEN_ATTEMPTS = "attempts"  # In the identity's directory: the records of `open_attempts`.
+TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
+AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.
+
+
+def is_called_by_agent() -> bool:
+    """Return whether a connected agent or a task started this process."""
+    return any(map(os.environ.get, AGENT_MARKERS))
+
+
+def list_open_attempts(peer: Context) -> list[str]:
+    """Return the IDs of the tasks with an attempt that its worker has not ended."""
+    try:
+        return os.listdir(os.path.join(peer.folder, OPEN_ATTEMPTS)) if peer.folder else []
+    except OSError:
+        return []
+
+
+def slot_lock_name(slot: int) -> str:
+    """Return the name of the lock file that a worker holds while it occupies a slot.
+
+    Each slot runs one task at a time. The kernel unlocks the file when the worker exits.
+    """
+    return f"worker-{slot}.lock"
+
+
+def list_worker_slots(peer: Context) -> range:
+    """Return the numbers of the worker slots, one for each task that may run in parallel.
+
+    Each agent that waits for its subtasks adds a slot, so that it cannot starve them.
+    """
+    return range(peer.settings.work.slots + peer.home.tasks.count_waiting_for_subtasks())

@@ -1,0 +1,30 @@
+"""The files and directories that tasks use inside an identity's directory."""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.local_peer import Context
+from soma_protocol.errors import UsageError
+
+TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
+MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
+FILES = "files"  # In a task's directory: its input files.
+RESULT_DIR = "result"  # In a task's directory: the files submitted with its result.
+LOG = "log"  # In a task's directory: the output of its agent or command.
+TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent.
+WORKSPACE = "repo"  # In a task's directory: the agent's working directory.
+AGENT_STATE = "state"  # In a task's directory, before `-ENGINE`: the sessions of a confined agent.
+AGENT_LOGIN = "login"  # In a task's directory: an unconfined agent's login, during an attempt.
+SKILLS = os.path.join("brain", "skills")
+
+
+def get_task_dir(peer: Context, task_id: str) -> str:
+    """Return the directory for a task's files, which may not exist yet.
+
+    Raises:
+        UsageError: The peer runs in memory and has no directory.
+    """
+    if peer.folder is None:
+        raise UsageError("an in-memory peer has no directory for task files")
+    return os.path.join(peer.folder, TASKS_DIR, task_id)

@@ -1,0 +1,105 @@
+"""Copy the user's git rules that no commit contains: excludes, attributes and line endings.
+
+Clones and snapshots cannot see the user's configuration, but must ignore and convert the same files
+as the user's own git. Only data is copied, never a setting that names a program.
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.git.command import Git
+from peer.platform.encoding import decode_losslessly, encode_losslessly
+from soma_protocol.records import record
+
+_LINE_ENDING_SETTINGS = ("core.autocrlf", "core.eol")
+
+
+@record(kw_only=True)
+class GitRules:
+    """The user's git ignore patterns, attributes and line ending settings that no commit holds.
+
+    Attributes:
+        excludes: The global exclude patterns, followed by those of `info/exclude`.
+        global_attributes: Attributes that `.gitattributes` files override.
+        info_attributes: Attributes that override `.gitattributes` files.
+        settings: The names and values of the line ending settings.
+    """
+
+    excludes: str = ""
+    global_attributes: str = ""
+    info_attributes: str = ""
+    settings: tuple[tuple[str, str], ...] = ()
+
+
+def read_rules(git: Git, git_directory: str, working_tree: str) -> GitRules:
+    """Read the uncommitted ignore, attribute and line ending rules of the user's repository.
+
+    Args:
+        git: A runner that reads the user's configuration for the working tree.
+        git_directory: The git directory that all worktrees of the repository share.
+        working_tree: The directory from which relative paths in the configuration start.
+    """
+    global_excludes = _read_global_file(git, "core.excludesFile", "ignore", working_tree)
+    info_excludes = _read_file(os.path.join(git_directory, "info", "exclude"))
+    settings = {
+        name: git.query("config", "--type=bool-or-str", name) for name in _LINE_ENDING_SETTINGS
+    }
+    return GitRules(
+        excludes=f"{global_excludes}\n{info_excludes}\n",
+        global_attributes=_read_global_file(git, "core.attributesFile", "attributes", working_tree),
+        info_attributes=_read_file(os.path.join(git_directory, "info", "attributes")),
+        settings=tuple((name, value) for name, value in settings.items() if value),
+    )
+
+
+def install_rules(rules: GitRules, git_directory: str) -> None:
+    """Make a new git directory ignore and convert the same files as the user's own git.
+
+    No agent or check may have used the directory yet.
+    """
+    info = os.path.join(git_directory, "info")
+    os.makedirs(info, exist_ok=True)
+    files = {
+        "exclude": rules.excludes,
+        "attributes": rules.info_attributes,
+        "global-attributes": rules.global_attributes,
+    }
+    for name, text in files.items():
+        with open(os.path.join(info, name), "wb") as file:
+            file.write(encode_losslessly(text))
+    settings = {
+        "core.attributesFile": os.path.join(info, "global-attributes"),
+        "core.excludesFile": os.path.join(info, "exclude"),
+        **dict(rules.settings),
+    }
+    # One `git config` per setting would add a dozen processes to every task.
+    with open(os.path.join(git_directory, "config"), "ab") as file:
+        file.writelines(
+            encode_losslessly(_format_setting(*setting)) for setting in settings.items()
+        )
+
+
+def _format_setting(name: str, value: str) -> str:
+    """Return a setting named `SECTION.KEY` in the syntax of git's configuration files."""
+    section, _, key = name.partition(".")
+    escaped = value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'[{section}]\n\t{key} = "{escaped}"\n'
+
+
+def _read_global_file(git: Git, setting: str, default_name: str, working_tree: str) -> str:
+    config_home = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    path = git.query("config", "--type=path", setting)
+    if not path:
+        return _read_file(os.path.join(config_home, "git", default_name))
+    # Git resolves a relative path from the top of the working tree.
+    return _read_file(os.path.join(working_tree, path))
+
+
+def _read_file(path: str) -> str:
+    """Return a file's text. Only a missing file counts as empty, so that no rule is skipped."""
+    try:
+        with open(path, "rb") as file:
+            return decode_losslessly(file.read())
+    except (FileNotFoundError, NotADirectoryError):
+        return ""

@@ -1,0 +1,267 @@
+"""Read the user's repository, and deliver the commits of tasks to it.
+
+Only `fast_forward`, which `peer task merge` calls, changes the working tree, the index or a branch
+that is checked out. No hook runs, because a result can change the files that hooks start.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+from peer.git.command import NO_FILTER, Git, GitError, join_paths, split_paths
+from peer.platform.deletion import is_real_directory
+from soma_protocol.errors import SomaError, UsageError
+
+_BRANCH_PREFIX = "peer/"
+# The user's own variables that select an identity, a configuration or a way to reach a remote.
+_USER_VARIABLES = (
+    *("GIT_AUTHOR_", "GIT_COMMITTER_", "GIT_CONFIG_GLOBAL", "GIT_CONFIG_SYSTEM"),
+    *("GIT_CONFIG_NOSYSTEM", "GIT_SSH", "GIT_SSL_", "GIT_ASKPASS"),
+)
+
+
+def name_branch(task_id: str) -> str:
+    """Return the name of the branch that holds a task's commits."""
+    return f"{_BRANCH_PREFIX}{task_id[:8]}"
+
+
+def name_integration_branch(coordinator: str, target: str) -> str:
+    """Return the name under which the user's repository has a coordinator's unmerged commits."""
+    return f"{_BRANCH_PREFIX}{coordinator}/{target}"
+
+
+class UserRepository:
+    """A repository of the user in which tasks can run.
+
+    Attributes:
+        path: The directory that the user named.
+        git_directory: The git directory, which all worktrees of the repository share.
+        head: The commit that is checked out in `path`.
+        git: A runner for the repository.
+    """
+
+    def __init__(self, path: str) -> None:
+        """Open a repository.
+
+        Raises:
+            UsageError: The path is not a repository with a commit, or has a branch named `peer`.
+        """
+        if not os.path.isdir(path):
+            raise UsageError(f"{path} is not a directory")
+        self.path = path
+        try:
+            self.git = Git.with_user_config(path)
+            self.git_directory = self.git.run(
+                "rev-parse", "--path-format=absolute", "--git-common-dir"
+            )
+        except GitError as error:
+            raise UsageError(f"{path} is not a usable git repository ({error})") from error
+        self.head = self.git.resolve_commit("HEAD")
+        if not self.head:
+            raise UsageError(f"{path} has no commit yet; make the first one")
+        if self.resolve_branch("peer"):
+            raise UsageError(
+                f"{path} has a branch `peer`, which prevents task branches named peer/…; rename "
+                "that branch"
+            )
+
+    def resolve_branch(self, branch: str) -> str:
+        """Return the commit of a branch, or an empty string if the branch does not exist."""
+        return self.git.resolve_commit(f"refs/heads/{branch}")
+
+    def find_working_tree(self) -> str | None:
+        """Return the top directory of the working tree that contains `path`, if there is one."""
+        if self.git.run("rev-parse", "--is-inside-work-tree") != "true":
+            return None
+        return self.git.run("rev-parse", "--show-toplevel")
+
+    def find_checkout(self, branch: str) -> str | None:
+        """Return the top directory of the worktree in which a branch is checked out, if any."""
+        listing = self.git.run("for-each-ref", "--format=%(refname) %(worktreepath)", "refs/heads")
+        paths = dict(line.split(" ", 1) for line in listing.split("\n") if " " in line)
+        path = paths.get(f"refs/heads/{branch}")
+        # Git reports the HEAD of a bare repository as checked out too.
+        return path if path and os.path.lexists(os.path.join(path, ".git")) else None
+
+    def open_as_user(self, **variables: str) -> Git:
+        """Return a runner that also has the user's variables for identity and transport."""
+        inherited = {
+            name: value for name, value in os.environ.items() if name.startswith(_USER_VARIABLES)
+        }
+        return Git.with_user_config(self.path, **inherited | variables)
+
+    def require_identity(self) -> None:
+        """Raise UsageError if git has no name and email address for the user's commits."""
+        git = self.open_as_user()
+        if not all(git.query("var", name) for name in ("GIT_AUTHOR_IDENT", "GIT_COMMITTER_IDENT")):
+            raise UsageError(
+                "merged tasks are committed in your name, which git does not know",
+                "run `git config --global user.name NAME` and `git config --global user.email "
+                "ADDRESS`, then merge again",
+            )
+
+    def create_user_commits(self, parent: str, changes: Sequence[tuple[str, str]]) -> str:
+        """Create a chain of commits with the user's identity and signing, and return the last.
+
+        Args:
+            parent: The parent of the first commit.
+            changes: The tree and the message of each commit.
+        """
+        git = self.open_as_user()
+        options = ["-S"] if git.query("config", "--type=bool", "commit.gpgSign") == "true" else []
+        for tree, message in changes:
+            parent = git.run("commit-tree", tree, "-p", parent, *options, stdin=message)
+        return parent
+
+    def fast_forward(self, commit: str) -> None:
+        """Advance the checked-out branch and its files, unless that would overwrite any file."""
+        # The options that restate git's defaults override the user's configuration.
+        options = ("--no-autostash", "--no-squash", "--commit", "--no-verify-signatures")
+        self.open_as_user().run(
+            "merge", "--quiet", "--ff-only", "--no-overwrite-ignore", *options, commit
+        )
+
+    def list_endangered_paths(self, paths: Sequence[str], *, is_checked_out: bool) -> list[str]:
+        """Return the paths whose change would overwrite an uncommitted or an ignored file.
+
+        Args:
+            paths: The paths that a merge changes, relative to the top of the repository.
+            is_checked_out: Whether the merge changes this working tree. If not, only ignored files
+                count, because a later `git switch` protects all others.
+        """
+        uncommitted: set[str] = set()
+        if is_checked_out:
+            options = ("--porcelain", "-z", "--no-renames", "--untracked-files=all")
+            status = self.git.run("status", *options, "--ignore-submodules=dirty")
+            uncommitted = {entry[3:] for entry in split_paths(status)}
+        return sorted({*uncommitted.intersection(paths), *self.list_paths_replacing_ignored(paths)})
+
+    def list_filtered_paths(self, paths: Sequence[str]) -> set[str]:
+        """Return the paths that have a git filter, such as Git LFS, in the user's repository.
+
+        The attributes in both the working tree and the index count.
+
+        Args:
+            paths: Paths relative to the top of the repository. They need not exist.
+        """
+        prefix = self.git.run("rev-parse", "--show-cdup")
+        stdin = join_paths([prefix + path for path in paths])
+        filtered: set[str] = set()
+        for options in ((), ("--cached",)):
+            output = self.git.run("check-attr", *options, "-z", "--stdin", "filter", stdin=stdin)
+            filters = zip(paths, split_paths(output)[2::3], strict=True)
+            filtered.update(path for path, name in filters if name not in NO_FILTER)
+        return filtered
+
+    def list_paths_replacing_ignored(self, paths: Sequence[str]) -> list[str]:
+        """Return the paths whose checkout would destroy an ignored file in the working tree.
+
+        Args:
+            paths: The paths of new files, relative to the top of the repository.
+        """
+        top = self.find_working_tree()
+        if top is None:
+            return []
+        obstacles = {path: obstacle for path in paths if (obstacle := _find_obstacle(top, path))}
+        if not obstacles:
+            return []
+        options = ("-z", "--others", "--ignored", "--exclude-standard")
+        listing = Git.with_user_config(top).run("ls-files", *options)
+        # The file system may ignore case. A nested repository is listed without its files.
+        ignored = {PurePosixPath(path) for path in split_paths(listing.casefold())}
+        directories = {parent for path in ignored for parent in path.parents}
+        return [
+            path
+            for path, obstacle in obstacles.items()
+            if obstacle in directories or not ignored.isdisjoint((obstacle, *obstacle.parents))
+        ]
+
+    def is_shallow(self) -> bool:
+        """Return whether this is a shallow git clone, which lacks older commits."""
+        return self.git.run("rev-parse", "--is-shallow-repository") == "true"
+
+    def is_partial(self) -> bool:
+        """Return whether this is a partial clone, which lacks the files of older commits."""
+        pattern = r"^(extensions\.partialclone|remote\..*\.promisor)$"
+        return bool(self.git.query("config", "--get-regexp", pattern))
+
+    def require_not_checked_out(self, branch: str) -> None:
+        """Raise SomaError if a branch is checked out in any worktree."""
+        if worktree := self.find_checkout(branch):
+            raise SomaError(
+                f"{branch} is checked out in {worktree}; switch to another branch there"
+            )
+
+    def move_branch(self, branch: str, source: str, commit: str, expected: str) -> None:
+        """Fetch a commit from another repository and point a branch at it.
+
+        Args:
+            branch: The branch to create or move.
+            source: The git directory that has the commit.
+            commit: The new commit of the branch.
+            expected: The current commit of the branch, or an empty string if it does not exist.
+
+        Raises:
+            SomaError: The branch is checked out or is not at the expected commit.
+        """
+        self.require_not_checked_out(branch)
+        self.git.fetch(source, commit)
+        self.git.run(
+            "update-ref", "--no-deref", "-m", "peer", f"refs/heads/{branch}", commit, expected
+        )
+
+    def delete_branch(self, branch: str, expected: str) -> None:
+        """Delete a branch, or raise SomaError if it is checked out or not at a given commit."""
+        self.require_not_checked_out(branch)
+        self.git.run("update-ref", "--no-deref", "-d", f"refs/heads/{branch}", expected)
+
+    def create_branch(self, source: str, commit: str, branch: str, *, may_advance: bool) -> None:
+        """Copy a commit from the git directory `source` into this repository, as a branch.
+
+        Args:
+            source: The git directory that holds the commit.
+            commit: The commit's hash.
+            branch: The name of the branch.
+            may_advance: Whether an existing branch of that name may be fast-forwarded.
+
+        Raises:
+            UsageError: The name already refers to another commit, or git refused the update.
+        """
+        existing = self.resolve_branch(branch) or self.git.resolve_commit(branch)
+        if existing not in ("", commit) and not may_advance:
+            raise UsageError(
+                f"{branch} already exists in {self.path}; choose another name with --branch"
+            )
+        try:
+            self.git.fetch(source, f"{commit}:refs/heads/{branch}")
+        except GitError as error:
+            raise UsageError(
+                f"cannot create {branch} in {self.path} ({error}); try --branch NAME"
+            ) from error
+
+
+def count_uncommitted_files(path: str, *, excluded_file: str = "") -> int:
+    """Count the untracked and modified files, other than `excluded_file`."""
+    git = Git.with_user_config(path)
+    # Looking inside a submodule would run the filters that it configures.
+    arguments = ["status", "--porcelain", "--no-renames", "--ignore-submodules=dirty"]
+    if excluded_file and (top := git.query("rev-parse", "--show-toplevel")):
+        with suppress(ValueError):  # The file is outside the repository.
+            name = Path(excluded_file).resolve().relative_to(Path(top).resolve()).as_posix()
+            arguments += ["--", ":/", f":(top,literal,exclude){name}"]
+    return len(git.query(*arguments).splitlines())
+
+
+def _find_obstacle(top: str, path: str) -> PurePosixPath | None:
+    """Return the case-folded path of the file or directory that a new file would replace."""
+    prefix = PurePosixPath()
+    for name in path.split("/"):
+        prefix /= name
+        if not os.path.lexists(os.path.join(top, prefix)):
+            return None
+        if not is_real_directory(os.path.join(top, prefix)):
+            break
+    return PurePosixPath(str(prefix).casefold())

@@ -1,0 +1,42 @@
+"""Look at the other peers in this `PEER_HOME`, which all belong to the same user.
+
+A message cannot prove that its author is that user. The database of a peer in the same home can,
+because neither another member nor a sandboxed task can write to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+
+from peer.core.local_peer import Context, open_peer
+from peer.governance.authorization import get_authorization
+from peer.storage.paths import get_home_root, get_identity_dir, read_identity
+from soma_protocol.errors import SomaError
+
+
+@contextmanager
+def open_home_peer(peer: Context, address: str) -> Iterator[Context | None]:
+    """Yield a member of the local cluster if it is in this home, and otherwise None.
+
+    A directory whose key is no longer the member's does not count, nor does a damaged one.
+
+    Args:
+        peer: The local peer.
+        address: The member's full address, or "" for the local peer.
+    """
+    if address in ("", peer.address):
+        yield peer
+        return
+    member = get_authorization(peer).find_member(peer.short_name(address))
+    home_peer = None
+    with ExitStack() as stack:
+        if peer.folder is not None and member is not None:
+            root = get_home_root(peer.folder)
+            folder = get_identity_dir(root, "peers", address, peer.identity.network)
+            with suppress(SomaError):
+                opened = open_peer(folder, read_identity(folder), defer_key=True)
+                stack.enter_context(closing(opened.home))
+                if member.get_key_state(opened.identity.key) == "active":
+                    home_peer = opened
+        yield home_peer

@@ -1,0 +1,235 @@
+"""Run a task's child process, stream its output and kill all of its descendants.
+
+The process is the root of a tree (`peer.platform.process_trees`). Where a tree survives a killed
+worker, it is recorded under the attempt's ID and inherits a slot lock, so the next worker can end
+it and tell whether it is still alive. A descendant that has left the tree is found by the attempt's
+ID in its environment.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from threading import Thread, Timer
+from typing import IO
+
+from peer.core.clock import sleep_ms
+from peer.core.task_environment import TASK_VARIABLE
+from peer.platform.process_trees import (
+    delete_group_records,
+    find_recorded_groups,
+    get_process_group,
+    signal_process_group,
+    signal_process_tree,
+    start_process_tree,
+)
+from peer.platform.processes import (
+    KILL,
+    TERMINATE,
+    find_processes_by_variable,
+    is_process_running,
+    read_variable,
+    signal_process,
+)
+
+MAX_LINE_BYTES = 8 * 1024 * 1024  # A tool result can contain a whole file.
+MAX_QUEUED_CHUNKS = 64  # A process that prints faster than it is read must wait.
+_CHUNK_BYTES = 64 * 1024
+_GRACE_S = 5
+_DRAIN_S = 2  # How long after the exit a leftover descendant may keep the output open.
+_STEP_MS = 100
+_GROUP_RECORDS = "process-groups"  # In the identity's directory.
+_STDOUT = 1
+_STDERR = 2
+
+
+class TaskProcess:
+    """A running child process of a task, whose output is a stream of lines.
+
+    Threads serve its pipes, so a process that stops reading or never closes them blocks nothing.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        folder: str,
+        environment: Mapping[str, str],
+        lock_fd: int | None,
+        wrap: Sequence[str] = (),
+        on_stderr: Callable[[str], None] | None = None,
+        peer_folder: str | None = None,
+    ) -> None:
+        """Start the process as the root of a new tree.
+
+        Args:
+            command: The program and its arguments.
+            folder: The working directory.
+            environment: The complete environment.
+            lock_fd: The descriptor of a lock for the process to inherit, if any.
+            wrap: The `work.wrap` prefix of `command`, which may run the rest as another user.
+            on_stderr: Called by `read_lines` with each line of stderr. Without it, stderr is merged
+                into stdout.
+            peer_folder: The directory of the peer that records the process tree, if any.
+
+        Raises:
+            OSError: The program cannot be started.
+        """
+        self._attempt_id = environment.get(TASK_VARIABLE, "")
+        self._peer_folder = peer_folder
+        self._process = start_process_tree(
+            command,
+            cwd=folder,
+            env=dict(environment),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT if on_stderr is None else subprocess.PIPE,
+            lock_fd=lock_fd,
+            record_prefix=locate_group_records(peer_folder, self._attempt_id),
+        )
+        self._wrap = wrap
+        self._on_stderr = on_stderr
+        self._is_stopping = self._is_stdin_closed = False
+        self._max_chunks = MAX_QUEUED_CHUNKS
+        # An empty chunk ends its stream. None ends all output, or the input.
+        self._output: SimpleQueue[tuple[int, bytes] | None] = SimpleQueue()
+        self._input: SimpleQueue[bytes | None] = SimpleQueue()
+        self._unfinished_lines: dict[int, bytes] = {}  # Of each stream that is still open.
+        for stream, pipe in ((_STDOUT, self._process.stdout), (_STDERR, self._process.stderr)):
+            if pipe is not None:
+                self._unfinished_lines[stream] = b""
+                Thread(target=self._read, args=(stream, pipe), daemon=True).start()
+        Thread(target=self._feed, args=(self._process.stdin,), daemon=True).start()
+
+    def _read(self, stream: int, pipe: IO[bytes]) -> None:
+        with suppress(OSError, ValueError), pipe:
+            while chunk := os.read(pipe.fileno(), _CHUNK_BYTES):
+                while self._output.qsize() >= self._max_chunks and not self._is_stopping:
+                    sleep_ms(_STEP_MS)
+                if not self._is_stopping:
+                    self._output.put((stream, chunk))
+        self._output.put((stream, b""))
+
+    def _feed(self, pipe: IO[bytes]) -> None:
+        with suppress(OSError, ValueError), pipe:
+            while (data := self._input.get()) is not None:
+                pipe.write(data)
+                pipe.flush()
+        self._is_stdin_closed = True
+
+    def write(self, text: str, *, last: bool = False) -> bool:
+        """Queue text for stdin, and close it if `last`. Return False if it can no longer arrive."""
+        if self._is_stdin_closed:
+            return False
+        self._input.put(text.encode(errors="replace"))
+        if last:
+            self._is_stdin_closed = True
+            self._input.put(None)
+        return self._process.poll() is None
+
+    def read_lines(self, idle_s: float) -> Iterator[str | None]:
+        """Yield output lines until the exit, and None after stderr or each silent `idle_s`."""
+        drain_timer = Timer(_DRAIN_S, self._output.put, [None])
+        drain_timer.daemon = True
+        while self._unfinished_lines:
+            if drain_timer.ident is None and self._process.poll() is not None:
+                self._max_chunks *= 2  # All that the process left in its pipes must be queued.
+                drain_timer.start()
+            try:
+                item = self._output.get(timeout=idle_s)
+            except Empty:
+                yield None
+                continue
+            chunks = [item] if item else [(stream, b"") for stream in self._unfinished_lines]
+            for stream, chunk in chunks:
+                yield from self._split_lines(stream, chunk)
+        drain_timer.cancel()
+        while self._process.poll() is None:  # It has only closed its output.
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(idle_s)
+            yield None
+
+    def _split_lines(self, stream: int, chunk: bytes) -> Iterator[str | None]:
+        *lines, rest = (self._unfinished_lines.pop(stream) + chunk).split(b"\n")
+        if rest and (not chunk or len(rest) >= MAX_LINE_BYTES):
+            lines.append(rest)
+            rest = b""
+        if chunk:
+            self._unfinished_lines[stream] = rest
+        for line in lines:
+            text = line.removesuffix(b"\r").decode(errors="replace")
+            if stream == _STDOUT:
+                yield text
+            elif self._on_stderr is not None:
+                self._on_stderr(text)
+        if stream == _STDERR or not lines:
+            yield None
+
+    def terminate(self) -> None:
+        """Ask the process and its descendants to end at once. `stop` must still follow."""
+        if self._process.poll() is None:
+            self._send_signal(TERMINATE)
+
+    def stop(self) -> int:
+        """Terminate or kill the process and its descendants, and return its exit code."""
+        is_first_call = not self._is_stopping
+        self._is_stopping = True
+        if self._process.poll() is None:
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(1 if self._is_stdin_closed else 0)
+        if self._process.poll() is None:
+            self._send_signal(TERMINATE)
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(_GRACE_S)
+        if self._process.poll() is None:
+            self._send_signal(KILL)
+        kill_leftover_processes(self._peer_folder, self._attempt_id)
+        if is_first_call:  # Later, the ID of an empty process group may have been reused.
+            signal_process_tree(self._process, KILL)
+        self.write("", last=True)
+        with suppress(subprocess.TimeoutExpired):
+            return self._process.wait(_GRACE_S)
+        return -int(TERMINATE)  # The process cannot be killed, and still holds the lock.
+
+    def _send_signal(self, signal_number: int) -> None:
+        # The process may belong to another user, so signal it through the wrapper too.
+        if self._wrap:
+            command = [*self._wrap, "sh", "-c", f"kill -{int(signal_number)} -{self._process.pid}"]
+            with suppress(OSError, subprocess.TimeoutExpired):
+                subprocess.run(command, capture_output=True, timeout=_GRACE_S, check=False)
+        signal_process_tree(self._process, signal_number)
+
+
+def locate_group_records(peer_folder: str | None, attempt_id: str) -> str:
+    """Return the path prefix of an attempt's process group records, or "" if it has none."""
+    if not (peer_folder and attempt_id):
+        return ""
+    name = hashlib.sha256(attempt_id.encode()).hexdigest()[:32]
+    return os.path.join(peer_folder, _GROUP_RECORDS, name)
+
+
+def kill_leftover_processes(peer_folder: str | None, attempt_id: str) -> None:
+    """Kill an attempt's recorded process groups, and all other processes that have its ID."""
+    if not attempt_id:
+        return
+    records = locate_group_records(peer_folder, attempt_id)
+    group_ids: set[int] = set()
+    for signal_number in (TERMINATE, KILL):
+        pids = find_processes_by_variable(TASK_VARIABLE, attempt_id)
+        # A group stays listed, because the first signal may end the members that identify it.
+        group_ids.update(find_recorded_groups(records, pids))
+        group_ids = {group for group in group_ids if signal_process_group(group, signal_number)}
+        for pid in pids:
+            if get_process_group(pid) in group_ids:
+                continue  # A second signal may abort a clean-up.
+            # Windows reuses PIDs quickly, and this process may have exited during the search.
+            if read_variable(pid, TASK_VARIABLE) == attempt_id:
+                signal_process(pid, signal_number)
+        for _ in range(_GRACE_S * 1000 // _STEP_MS):
+            if not (any(map(is_process_running, pids)) or find_recorded_groups(records)):
+                break
+            sleep_ms(_STEP_MS)
+    delete_group_records(records)

@@ -1,0 +1,1 @@
+"""Stores for steward documents, approvals, escalations, votes and proofs of misbehaviour."""

@@ -1,0 +1,259 @@
+"""Store approval requests for outgoing items, and the action counts for the stewards' digest.
+
+An item that awaits approval has the state `asked` and is never put into a page. It becomes
+`waiting` only in the transaction that records the approval.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from peer.storage.database import Database
+
+
+class ApprovalRecord(NamedTuple):
+    """A request for a steward to approve an outgoing item.
+
+    Attributes:
+        item: The item's id.
+        hash: The hash that the steward's decision must name.
+        effect: The action to approve, such as sending or publishing.
+        audience: The item's recipient, or `all`.
+        kind: The item's kind.
+        rule: The policy rule that requires approval.
+        requested_ms: The wall-clock time of the request.
+        deadline_ms: The wall-clock deadline shown to stewards.
+        due_ms: The home's age at which the request lapses.
+        state: `open`, `approved`, `denied`, `lapsed`, `forbidden` or `withdrawn`.
+        reason: The reason for a denial.
+        ended_ms: The wall-clock time at which the request was closed.
+    """
+
+    item: str
+    hash: str
+    effect: str
+    audience: str
+    kind: str
+    rule: str
+    requested_ms: int
+    deadline_ms: int
+    due_ms: int
+    state: str = "open"
+    reason: str = ""
+    ended_ms: int | None = None
+
+
+class UnpagedItem(NamedTuple):
+    """An outgoing item that has never been put into a page, so no other peer has seen it."""
+
+    id: str
+    audience: str
+    data: bytes
+    due_ms: int | None
+
+
+_SELECT_APPROVALS = (
+    "SELECT item, hash, effect, audience, kind, rule, at, until, due_ms, state, because, ended"
+    " FROM ask"
+)
+
+
+class ApprovalStore:
+    """Approval requests, the stewards notified of them, and audit counts.
+
+    Uses the tables `ask`, `ask_told` and `deed`. Writes require a transaction.
+    """
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def add(self, request: ApprovalRecord, cause: str | None) -> None:
+        """Store a new approval request. `cause` identifies its trigger, to prevent duplicates."""
+        self._db.write(
+            "INSERT INTO ask (item, hash, effect, audience, kind, rule, at, until, due_ms, cause)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            *request[:9],
+            cause,
+        )
+
+    def has_request_for(self, cause: str) -> bool:
+        """Return whether approval was ever requested for this cause, whatever the outcome."""
+        return self._db.read_one("SELECT 1 FROM ask WHERE cause = ?", cause) is not None
+
+    def list_approved_hashes(self, task_id: str) -> list[str]:
+        """Return the hashes of the approved requests to run a task."""
+        sql = "SELECT hash FROM ask WHERE cause > ? AND cause < ? AND state = 'approved'"
+        return [row[0] for row in self._db.read(sql, f"{task_id}:", f"{task_id};")]
+
+    def is_task_requested(self, task_id: str) -> bool:
+        """Return whether a request to run a task awaits a steward's decision."""
+        sql = "SELECT 1 FROM ask WHERE cause > ? AND cause < ? AND state = 'open'"
+        return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
+
+    def list_unfinished(self) -> list[ApprovalRecord]:
+        """Return the requests that are open, or approved but not yet sent, oldest first."""
+        rows = self._db.read_cached(
+            f"{_SELECT_APPROVALS} WHERE state = 'open' OR (state = 'approved' AND EXISTS"
+            " (SELECT 1 FROM item WHERE id = ask.item AND state = 'waiting')) ORDER BY at, item"
+        )
+        return [ApprovalRecord(*row) for row in rows]
+
+    def list_open(self) -> list[ApprovalRecord]:
+        """Return the requests that await a steward's decision, oldest first."""
+        return [
+            ApprovalRecord(*row)
+            for row in self._db.read_cached(
+                f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY at, item"
+            )
+        ]
+
+    def list_all(self) -> list[ApprovalRecord]:
+        """Return all stored approval requests, oldest first."""
+        return [
+            ApprovalRecord(*row) for row in self._db.read(f"{_SELECT_APPROVALS} ORDER BY at, item")
+        ]
+
+    def is_approved(self, item_id: str) -> bool:
+        """Return whether a steward approved an item."""
+        row = self._db.read_one("SELECT 1 FROM ask WHERE item = ? AND state = 'approved'", item_id)
+        return row is not None
+
+    def list_unpaged(self) -> list[UnpagedItem]:
+        """Return the outgoing items that await their first page, excluding requeued ones."""
+        rows = self._db.read(
+            "SELECT id, audience, data, due_ms FROM item WHERE state = 'waiting' AND mine = 1"
+            " AND place IS NOT NULL ORDER BY n"
+        )
+        return [UnpagedItem(*row) for row in rows]
+
+    def hold_item(self, item_id: str) -> None:
+        """Hold a queued item for approval, and remove it from the knowledge graph meanwhile."""
+        from peer.storage.knowledge.graph import remove_node  # Deferred: rarely needed.
+
+        sql = "UPDATE item SET state = 'asked' WHERE id = ? AND state = 'waiting'"
+        if self._db.write(sql, item_id):
+            remove_node(self._db, item_id)
+
+    def approve(self, item_id: str, now_ms: int) -> bool:
+        """Record an approval and queue the item. Return False if the item was no longer held."""
+        self._close_request(item_id, "approved", "", now_ms)
+        changed = self._db.write(
+            "UPDATE item SET state = 'waiting' WHERE id = ? AND state = 'asked'", item_id
+        )
+        return changed > 0
+
+    def drop_item(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
+        """Close an approval request, and drop its item unless it has already been sent.
+
+        Args:
+            item_id: The item to drop.
+            state: The final state of the request, such as `denied` or `lapsed`.
+            reason: The explanation shown to the author.
+            now_ms: The wall-clock time.
+        """
+        from peer.storage.knowledge.graph import remove_node
+
+        self._close_request(item_id, state, reason, now_ms)
+        if self._db.write(
+            "UPDATE item SET state = 'dropped' WHERE id = ? AND state IN ('asked', 'waiting')",
+            item_id,
+        ):
+            remove_node(self._db, item_id)
+
+    def _close_request(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
+        self._db.write(
+            "UPDATE ask SET state = ?, because = ?, ended = ? WHERE item = ?",
+            state,
+            reason,
+            now_ms,
+            item_id,
+        )
+
+    def withdraw(self, item_id: str, now_ms: int) -> None:
+        """Mark an open approval request as withdrawn by its author."""
+        self._db.write(
+            "UPDATE ask SET state = 'withdrawn', ended = ? WHERE item = ? AND state = 'open'",
+            now_ms,
+            item_id,
+        )
+
+    def list_notified(self) -> set[tuple[str, str]]:
+        """Return (item id, steward's address) for each approval request that was sent."""
+        return {
+            (row[0], row[1]) for row in self._db.read_cached("SELECT item, mailbox FROM ask_told")
+        }
+
+    def mark_notified(self, item_id: str, mailbox: str) -> None:
+        """Record that an item's approval request was sent to a steward's mailbox."""
+        self._db.write("INSERT OR IGNORE INTO ask_told VALUES (?, ?)", item_id, mailbox)
+
+    def count_action(self, verdict: str, effect: str, kind: str) -> None:
+        """Count a reportable or forbidden action for the next activity summary to stewards.
+
+        Args:
+            verdict: The policy's decision about the action.
+            effect: The action, such as sending or publishing.
+            kind: The kind of item involved.
+        """
+        self._db.write(
+            "INSERT INTO deed VALUES (?, ?, ?, 1) ON CONFLICT (verdict, effect, kind)"
+            " DO UPDATE SET times = times + 1",
+            verdict,
+            effect,
+            kind,
+        )
+
+    def list_action_counts(self) -> list[tuple[str, str, str, int]]:
+        """Return (verdict, action, item kind, count) for actions not yet reported to stewards."""
+        rows = self._db.read_cached(
+            "SELECT verdict, effect, kind, times FROM deed ORDER BY verdict, effect, kind"
+        )
+        return [(row[0], row[1], row[2], row[3]) for row in rows]
+
+    def clear_action_counts(self) -> None:
+        """Reset the action counts after their summary (digest) has been sent to the stewards."""
+        self._db.write("DELETE FROM deed")
+
+    def count_written(self, *, published: bool, since_ms: int, exclude: Iterable[str]) -> int:
+        """Count the items that the local peer wrote recently, for rate limits.
+
+        Args:
+            published: Whether to count feed items rather than direct messages.
+            since_ms: Only items written after this wall-clock time count.
+            exclude: The item kinds that do not count.
+        """
+        row = self._db.read_one(
+            f"SELECT count(*) {self._build_written_clause(published, exclude)}", since_ms
+        )
+        return 0 if row is None else int(row[0])
+
+    def get_written_time_ms(
+        self, *, published: bool, since_ms: int, exclude: Iterable[str], ordinal: int
+    ) -> int | None:
+        """Return the time at which one of the items counted by `count_written` was written.
+
+        Args:
+            published: Whether to consider feed items rather than direct messages.
+            since_ms: Only items written after this wall-clock time count.
+            exclude: The item kinds that do not count.
+            ordinal: The item's position, starting at 1 for the oldest.
+
+        Returns:
+            The wall-clock time in milliseconds, or None if there are fewer items.
+        """
+        row = self._db.read_one(
+            f"SELECT stored_at {self._build_written_clause(published, exclude)} ORDER BY "
+            "stored_at LIMIT 1 OFFSET ?",
+            since_ms,
+            ordinal - 1,
+        )
+        return None if row is None else int(row[0])
+
+    def _build_written_clause(self, published: bool, exclude: Iterable[str]) -> str:
+        kinds = ", ".join(f"'{kind}'" for kind in sorted(exclude))
+        return (
+            "FROM item WHERE mine = 1 AND stored_at > 0 AND stored_at > ?"
+            f" AND kind NOT IN ({kinds}) AND audience {'=' if published else '<>'} 'all'"
+            " AND audience <> author"
+        )

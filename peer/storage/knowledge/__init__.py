@@ -1,0 +1,1 @@
+"""Stores for insights: the knowledge graph, its search indexes, imports and gossip."""

@@ -1,0 +1,410 @@
+"""Store the sessions of agent programs, and the messages and tasks that belong to them.
+
+`peer.sessions` gives these tables their meaning. Times are wall-clock milliseconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from peer.storage.database import Database
+from peer.storage.mail.message_events import ROUTED, MessageEventStore
+from peer.storage.mail.messages import IN_INBOX_SQL
+
+if TYPE_CHECKING:
+    from soma_protocol.messages import ItemHead
+
+SessionState = Literal["busy", "idle"]
+
+
+class AgentSession(NamedTuple):
+    """One interactive run of an agent program.
+
+    Attributes:
+        id: The row id, which is never reused and never 0.
+        name: The part of its address after the slash. It is unique among the live sessions.
+        program: The agent program, such as `claude`.
+        instance: Identifies the run of the program, and survives a restart of the lock's holder.
+        lock: The name of the file whose lock keeps the session alive.
+        root: The top directory of its working tree, or its directory outside a repository.
+        started_at: When it was first registered.
+        active_at: When it last began or ended a turn, or called a tool.
+        ended_at: When it was found to have ended, or None.
+        handle: The program's own id for the conversation, or "" if unknown.
+        repository: The repository's name, or "" outside a repository.
+        root_commit: The repository's first commit, or "" if unknown.
+        branch: The checked-out branch, or "" if there is none.
+        state: Whether a turn is running.
+        unattended: 1 if it bypasses permission prompts, 0 if it does not, or None if unknown.
+        waker: The wake-up mechanism in use, or "" if there is none.
+        waker_problem: Why a wake-up mechanism is missing or broken, or "".
+        wake_depth: The depth of the messages that it sends now; 0 after a user's prompt.
+    """
+
+    id: int
+    name: str
+    program: str
+    instance: str
+    lock: str
+    root: str
+    started_at: int
+    active_at: int
+    ended_at: int | None
+    handle: str
+    repository: str
+    root_commit: str
+    branch: str
+    state: SessionState
+    unattended: int | None
+    waker: str
+    waker_problem: str
+    wake_depth: int
+
+    @property
+    def repository_id(self) -> str:
+        """Identifies the repository on any machine: its first commit, or else its name."""
+        return self.root_commit or self.repository
+
+
+class RoutedMessage(NamedTuple):
+    """An unread inbox message, with the facts that decide its routing and wake-up.
+
+    Attributes:
+        id: The item id.
+        row_id: The item's row id.
+        author: The author's full address.
+        key: The key that signed it, or None if it did not arrive in a page.
+        audience: The local peer's address, or `all`.
+        auto: 1 if a handler wrote it.
+        state: The item's state, which is `internal` if it was sent within this home.
+        kind: Its kind after decryption, or "" if its content is unavailable.
+        re: The id of the item that it replies to.
+        to_session: The session that it names.
+        from_session: The session that sent it, according to its author.
+        repository: The sender's repository, according to its author.
+        wake_depth: Its wake depth, according to its author.
+        session_id: The session that it is assigned to, or None.
+        shown_to: The session that has been shown its text, or None.
+        reserved_for: The session that it concerns, if it is a notification.
+        sender_id: The local session that sent it, if it is internal.
+        parent_audience: The audience of the item `re`, if the local peer wrote that item.
+        asker_id: The session that wrote that item, if an agent did.
+        is_answer: 1 if that item is an agent's question.
+        parent_wake_depth: The wake depth of that item, if an agent wrote it.
+    """
+
+    id: str
+    row_id: int
+    author: str
+    key: str | None
+    audience: str
+    auto: int
+    state: str
+    kind: str
+    re: str | None
+    to_session: str | None
+    from_session: str | None
+    repository: str | None
+    wake_depth: int
+    session_id: int | None
+    shown_to: int | None
+    reserved_for: int | None
+    sender_id: int | None
+    parent_audience: str | None
+    asker_id: int | None
+    is_answer: int | None
+    parent_wake_depth: int | None
+
+
+class Assignment(NamedTuple):
+    """The session that a message was routed to, and the time at which that happened."""
+
+    session_id: int
+    session_name: str
+    routed_at: int
+
+
+class FinishedTask(NamedTuple):
+    """A task that has ended or awaits review, which its submitting session has not been shown.
+
+    Attributes:
+        id: The task's id.
+        cause: Identifies this end of the task, which can end again after a review or a retry.
+        session_id: The session that submitted it, or that session's successor.
+        wake_depth: The wake depth of the turn in which it was submitted.
+    """
+
+    id: str
+    cause: str
+    session_id: int
+    wake_depth: int
+
+
+# `FinishedTask.cause` for a row of the table `task`.
+TASK_CAUSE_SQL = (
+    "task.id || ':' || task.attempt"
+    " || CASE WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
+)
+_SELECT_SESSIONS = f"SELECT n, {', '.join(AgentSession._fields[1:])} FROM agent_session"
+_UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
+
+
+class AgentSessionStore:
+    """Sessions and the routing of their messages and tasks. Writes require a transaction."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def add(self, columns: Mapping[str, object]) -> int:
+        """Store a session with the given fields of `AgentSession`, and return its id."""
+        placeholders = ", ".join("?" * len(columns))
+        return self._db.insert(
+            f"INSERT INTO agent_session ({', '.join(columns)}) VALUES ({placeholders})",
+            *columns.values(),
+        )
+
+    def update(self, session_id: int, columns: Mapping[str, object]) -> None:
+        """Change the given fields of `AgentSession` for one session."""
+        assignments = ", ".join(f"{name} = ?" for name in columns)
+        self._db.write(
+            f"UPDATE agent_session SET {assignments} WHERE n = ?", *columns.values(), session_id
+        )
+
+    def get(self, session_id: int) -> AgentSession | None:
+        """Return a session, whether or not it has ended, or None if it is unknown."""
+        return self._select_newest("n = ?", session_id)
+
+    def find_by_name(self, name: str) -> AgentSession | None:
+        """Return the session that used a name last, whether or not it has ended."""
+        return self._select_newest("name = ?", name)
+
+    def find_by_instance(self, program: str, instance: str) -> AgentSession | None:
+        """Return the session of one run of a program, whether or not it has ended."""
+        return self._select_newest("program = ? AND instance = ?", program, instance)
+
+    def _select_newest(self, where: str, *values: object) -> AgentSession | None:
+        order = "ended_at IS NULL DESC, ended_at DESC, n DESC"
+        row = self._db.read_one(f"{_SELECT_SESSIONS} WHERE {where} ORDER BY {order}", *values)
+        return None if row is None else AgentSession(*row)
+
+    def list_open(self) -> list[AgentSession]:
+        """Return the sessions that are not marked as ended, oldest first. Some may have died."""
+        rows = self._db.read_cached(f"{_SELECT_SESSIONS} WHERE ended_at IS NULL ORDER BY n")
+        return [AgentSession(*row) for row in rows]
+
+    # Messages.
+
+    def add_sent(self, item_id: str, session_id: int, wake_depth: int, is_question: bool) -> None:
+        """Record that an agent sent an item, so that replies return to its session.
+
+        Args:
+            item_id: The item's id.
+            session_id: The session, or 0 for an agent that is not a registered session.
+            wake_depth: The item's wake depth.
+            is_question: Whether the item asks for a reply.
+        """
+        self._db.write(
+            "INSERT INTO agent_sent VALUES (?, ?, ?, ?)",
+            item_id,
+            session_id,
+            is_question,
+            wake_depth,
+        )
+
+    def get_sender_id(self, item_id: str) -> int | None:
+        """Return the session that sent an item, 0 for another agent, or None for anyone else."""
+        row = self._db.read_one("SELECT session FROM agent_sent WHERE item = ?", item_id)
+        return None if row is None else int(row[0])
+
+    def list_unindexed(self, max_items: int) -> list[int]:
+        """Return the row ids of the oldest unread inbox messages that `index_message` lacks."""
+        rows = self._db.read_cached(
+            f"SELECT n FROM item WHERE {_UNREAD}"
+            " AND NOT EXISTS (SELECT 1 FROM agent_inbox WHERE agent_inbox.item = item.id)"
+            " ORDER BY n LIMIT ?",
+            max_items,
+        )
+        return [row[0] for row in rows]
+
+    def index_message(self, item_id: str, head: ItemHead | None) -> None:
+        """Store the routing fields of a message's decrypted head, which is None if unreadable."""
+        if head is None:
+            self._db.write("INSERT OR IGNORE INTO agent_inbox (item) VALUES (?)", item_id)
+            return
+        self._db.write(
+            "INSERT OR IGNORE INTO agent_inbox"
+            " (item, kind, re, to_session, from_session, repository, wake_depth)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?)",
+            item_id,
+            head.kind,
+            head.re,
+            head.to_session,
+            head.from_session,
+            head.repository,
+            head.wake_depth or 0,
+        )
+
+    def reserve_message(self, item_id: str, session_id: int) -> None:
+        """Make a message a notification: only a session's successor gets it, and is not woken."""
+        self._db.write(
+            "UPDATE agent_inbox SET reserved_for = ? WHERE item = ?", session_id, item_id
+        )
+
+    def list_unread(self) -> list[RoutedMessage]:
+        """Return the unread messages whose routing fields are stored, oldest first."""
+        rows = self._db.read_cached(
+            "SELECT item.id, item.n, item.author, stream.key, item.audience, item.auto, item.state,"
+            " route.kind, route.re, route.to_session, route.from_session, route.repository,"
+            " route.wake_depth, route.session, route.shown_to, route.reserved_for,"
+            " sender.session, parent.audience, asker.session, asker.is_question, asker.wake_depth"
+            " FROM item CROSS JOIN agent_inbox AS route ON route.item = item.id"
+            " LEFT JOIN stream ON stream.n = item.stream"
+            " LEFT JOIN agent_sent AS sender ON sender.item = item.id"
+            " LEFT JOIN item AS parent ON parent.id = route.re"
+            " AND (parent.mine = 1 OR parent.state = 'internal')"
+            " LEFT JOIN agent_sent AS asker ON asker.item = parent.id"
+            f" WHERE {_UNREAD} ORDER BY item.n"
+        )
+        return [RoutedMessage(*row) for row in rows]
+
+    def list_first_replies(self) -> set[int]:
+        """Return the row id of each peer's first direct reply to each question of an agent.
+
+        A message that names another session than the asking one does not count as a reply.
+        """
+        rows = self._db.read_cached(
+            "SELECT min(item.n) FROM agent_inbox AS route"
+            " CROSS JOIN agent_sent AS asker ON asker.item = route.re AND asker.is_question"
+            " CROSS JOIN item ON item.id = route.item AND item.audience <> 'all'"
+            " WHERE route.to_session IS NULL"
+            " OR route.to_session = (SELECT name FROM agent_session WHERE n = asker.session)"
+            " GROUP BY route.re, item.author"
+        )
+        return {row[0] for row in rows}
+
+    def list_read(self, session_id: int) -> list[int]:
+        """Return the row ids of the read messages that were assigned to a session or to none."""
+        rows = self._db.read(
+            "SELECT n FROM item LEFT JOIN agent_inbox ON agent_inbox.item = item.id"
+            " WHERE mine = 0 AND read_at IS NOT NULL AND coalesce(session, ?1) = ?1",
+            session_id,
+        )
+        return [row[0] for row in rows]
+
+    def assign_messages(self, session_ids: Mapping[str, int | None], now_ms: int) -> None:
+        """Assign each message, given by item id, to a session or to none."""
+        self._db.write_many(
+            "UPDATE agent_inbox SET session = ?, routed_at = ?, shown_to = NULL WHERE item = ?",
+            [(session_id, now_ms, item_id) for item_id, session_id in session_ids.items()],
+        )
+        events = MessageEventStore(self._db)
+        for item_id, session_id in session_ids.items():
+            if session_id is not None:
+                events.add(item_id, ROUTED, session_id, now_ms)
+
+    def unassign_unread(self, session_id: int) -> None:
+        """Take a session's unread messages away from it."""
+        self._db.write(
+            "UPDATE agent_inbox SET session = NULL, shown_to = NULL WHERE session = ?"
+            " AND EXISTS (SELECT 1 FROM item WHERE id = agent_inbox.item AND read_at IS NULL)",
+            session_id,
+        )
+
+    def get_assignment(self, item_id: str) -> Assignment | None:
+        """Return the session that a message is assigned to, or None."""
+        row = self._db.read_one(
+            "SELECT n, name, routed_at FROM agent_inbox JOIN agent_session ON n = session"
+            " WHERE item = ?",
+            item_id,
+        )
+        return None if row is None else Assignment(*row)
+
+    def mark_shown(self, item_ids: Iterable[str], session_id: int) -> None:
+        """Record that a session was shown some messages, except those of other sessions."""
+        self._db.write_many(
+            "UPDATE agent_inbox SET shown_to = ?1 WHERE item = ?2 AND coalesce(session, 0) = ?1",
+            [(session_id, item_id) for item_id in item_ids],
+        )
+
+    # Tasks.
+
+    def add_task(self, task_id: str, session_id: int, wake_depth: int) -> None:
+        """Record that a session submitted a task in a turn with the given wake depth."""
+        self._db.write(
+            "INSERT OR REPLACE INTO agent_task VALUES (?, ?, ?, NULL)",
+            task_id,
+            session_id,
+            wake_depth,
+        )
+
+    def list_finished_tasks(self) -> list[FinishedTask]:
+        """Return the finished tasks that their sessions have not been shown, oldest first."""
+        rows = self._db.read_cached(
+            f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session, agent_task.wake_depth"
+            " FROM agent_task CROSS JOIN task ON task.id = agent_task.task"
+            " WHERE task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input')"
+            f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since, task.n"
+        )
+        return [FinishedTask(*row) for row in rows]
+
+    def assign_tasks(self, session_ids: Mapping[str, int]) -> None:
+        """Choose the session that is told about the end of each task, given by its id."""
+        self._db.write_many(
+            "UPDATE agent_task SET session = ? WHERE task = ?",
+            [(session_id, task_id) for task_id, session_id in session_ids.items()],
+        )
+
+    def mark_tasks_seen(self, tasks: Iterable[FinishedTask]) -> None:
+        """Record that sessions were shown the end of their tasks."""
+        self._db.write_many(
+            "UPDATE agent_task SET seen_cause = ? WHERE task = ?",
+            [(task.cause, task.id) for task in tasks],
+        )
+
+    def get_submitter_id(self, task_id: str) -> int | None:
+        """Return the session that is told about the end of a task, or None."""
+        row = self._db.read_one("SELECT session FROM agent_task WHERE task = ?", task_id)
+        return None if row is None else int(row[0])
+
+    def get_task_depth(self, task_id: str) -> int:
+        """Return the wake depth of the turn in which a session submitted a task, or else 0."""
+        row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task = ?", task_id)
+        return 0 if row is None else int(row[0])
+
+    def list_claims(self) -> dict[str, int]:
+        """Return the session that took each task, by task id. A task may have ended since."""
+        rows = self._db.read_cached(
+            "SELECT task, session FROM agent_claim WHERE task IN (SELECT id FROM task)"
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def put_claim(self, task_id: str, session_id: int) -> None:
+        """Record that a session took a task, replacing an earlier claim on it."""
+        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?)", task_id, session_id)
+
+    def delete_claim(self, task_id: str) -> None:
+        """Delete the claim on a task, if there is one."""
+        self._db.write("DELETE FROM agent_claim WHERE task = ?", task_id)
+
+    def prune(self, max_ended: int) -> None:
+        """Delete the rows about deleted items and tasks, and old sessions that nothing refers to.
+
+        Args:
+            max_ended: The number of most recently ended sessions to keep in any case.
+        """
+        for table in ("agent_sent", "agent_inbox"):
+            self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
+        for table in ("agent_task", "agent_claim"):
+            self._db.write(f"DELETE FROM {table} WHERE task NOT IN (SELECT id FROM task)")
+        self._db.write(
+            "DELETE FROM agent_session WHERE ended_at IS NOT NULL"
+            " AND n NOT IN (SELECT n FROM agent_session WHERE ended_at IS NOT NULL"
+            " ORDER BY ended_at DESC, n DESC LIMIT ?)"
+            " AND n NOT IN (SELECT session FROM agent_sent)"
+            " AND n NOT IN (SELECT session FROM agent_inbox WHERE session IS NOT NULL)"
+            " AND n NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
+            " AND n NOT IN (SELECT session FROM agent_task)"
+            " AND n NOT IN (SELECT session FROM agent_claim)",
+            max_ended,
+        )

@@ -1,0 +1,1 @@
+"""Stores for tasks: the queue, its history, merge queues, spending and transfers."""

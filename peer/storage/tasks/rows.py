@@ -1,0 +1,210 @@
+"""The rows of the task queue: tasks, attempts, notes and agent sessions.
+
+`task_store` reads and writes them. Times are wall-clock milliseconds.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final, Literal, NamedTuple
+
+from peer.storage.tasks.options import TaskOptions
+from soma_protocol import canonical, tasks, wire
+from soma_protocol.task_records import TaskCode
+from soma_protocol.tasks import Lifecycle, Outcome, State
+
+HELD: Final = "held"  # The state of a session whose worker waits for a steward's approval.
+MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
+
+BLOCKED_PREFIX = "blocked: "  # Starts the reason of a task whose checks cannot run.
+_NO_CODE = TaskCode()
+
+
+class Task(NamedTuple):
+    """A snapshot of a task in the local queue.
+
+    Attributes:
+        row_id: The task's row id.
+        id: The task's public id.
+        key: An idempotency key that prevents the task from being added twice.
+        text: The task description.
+        method: The method that runs it, such as `agent` or `shell`.
+        options_json: The encoded `TaskOptions`.
+        priority: The urgency; 0 is the most urgent.
+        state: The state, as defined in `soma_protocol.tasks`.
+        open_dependencies: The number of tasks that it is still waiting for.
+        awaiting_approval: 1 while it needs a steward's approval.
+        not_before_ms: The earliest time at which it may start.
+        since_ms: The time at which it entered its state.
+        attempt: The number of attempts started.
+        failed_attempts: The number of attempts that failed.
+        interruptions: The number of attempts that ended because their worker was lost.
+        slot: The number that identifies the local worker that is running it.
+        cause: The id of the task or item that created it.
+        depth: The length of that chain of causes.
+        result: The result, which an agent may submit while the task is still running.
+        metadata_json: The result's metadata, such as files and commits, as JSON.
+        reason: The reason for its latest failure or interruption.
+        added_at: The time at which it was added.
+        assignee: The address of the peer that runs it, "" if it awaits one, or None if it runs
+            locally.
+        name: Its name in its plan, or None.
+        plan: The id of the batch in which it was submitted, or None.
+        question: Its agent's unanswered question, or None. The text is untrusted.
+        submitter: The address of the peer that wrote it, or "" for the local peer.
+        coordinator: The address of the peer that owns its state, or "" for the local peer. In the
+            first case, this row is a replica.
+        term: Raised by the submitter whenever it gives the task to a coordinator again.
+        rev: Raised by the coordinator with every change.
+        code_json: The encoded `TaskCode`.
+        commands: The number of the submitter's commands that the coordinator has processed.
+        pending_json: On the submitter, the later commands, as a JSON list.
+    """
+
+    row_id: int
+    id: str
+    key: str | None
+    text: str
+    method: str
+    options_json: str
+    priority: int
+    state: State
+    open_dependencies: int
+    awaiting_approval: int
+    not_before_ms: int
+    since_ms: int
+    attempt: int
+    failed_attempts: int
+    interruptions: int
+    slot: int | None
+    cause: str | None
+    depth: int
+    result: str | None
+    metadata_json: str
+    reason: str
+    added_at: int
+    assignee: str | None
+    name: str | None
+    plan: str | None
+    question: str | None
+    submitter: str
+    coordinator: str
+    term: int
+    rev: int
+    code_json: str
+    commands: int
+    pending_json: str
+
+    @property
+    def code(self) -> TaskCode:
+        """The task's merge queue and commits."""
+        if self.code_json == "{}":
+            return _NO_CODE
+        return wire.trusted(TaskCode, canonical.decode(self.code_json.encode()))
+
+    @property
+    def pending_commands(self) -> list[dict[str, Any]]:
+        """The user's commands that the coordinator has not confirmed, oldest first."""
+        commands: list[dict[str, Any]] = json.loads(self.pending_json)
+        return commands
+
+    @property
+    def is_merged(self) -> bool:
+        """Whether the user has merged its commits, even if the coordinator does not know yet."""
+        actions = [command["action"] for command in self.pending_commands]
+        return self.code.merged or "merged" in actions
+
+    @property
+    def pending_action(self) -> str | None:
+        """The action of the latest command that the coordinator has not confirmed, or None."""
+        return None if self.pending_json == "[]" else str(self.pending_commands[-1]["action"])
+
+    @property
+    def options(self) -> TaskOptions:
+        """The decoded task options."""
+        return TaskOptions.from_json_text(self.options_json)
+
+    @property
+    def lease_id(self) -> str:
+        """The `ID:TERM:ATTEMPT` by which heartbeats identify the current attempt."""
+        return f"{self.id}:{self.term}:{self.attempt}"
+
+    @property
+    def can_ask(self) -> bool:
+        """Whether its agent may pause the task with a question for the submitter."""
+        options = self.options
+        return not (options.is_reply or options.review_of) and self.method != tasks.THINK
+
+    @property
+    def is_autonomous(self) -> bool:
+        """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
+        return not self.submitter and self.options.autonomous
+
+    @property
+    def leaves_lesson(self) -> bool:
+        """Whether it may publish a lesson. Answers, reviews, plans and private tasks do not."""
+        return (
+            self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.options.no_lesson
+        )
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether its baseline or check cannot run until the coordinator's owner acts."""
+        return self.state in ("waiting", "merging") and self.reason.startswith(BLOCKED_PREFIX)
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the task is done, failed or cancelled."""
+        return self.state in tasks.FINISHED_STATES
+
+
+class TaskAttempt(NamedTuple):
+    """One attempt at a task. `worker` is "" for the local peer; `outcome` is None if undecided."""
+
+    attempt: int
+    worker: str
+    outcome: Outcome | None
+
+
+class TaskNote(NamedTuple):
+    """A message for the agent that runs a task. `delivered` is 1 once the agent has seen it."""
+
+    row_id: int
+    sender: str
+    text: str
+    timestamp_ms: int
+    delivered: int
+
+
+class Session(NamedTuple):
+    """One run of an agent, or of a remote worker, on a task.
+
+    Attributes:
+        row_id: The session's row id.
+        task_row_id: The task's row id.
+        attempt: The attempt that it belongs to.
+        engine: The engine's name, or the address of the remote worker.
+        model: The model's name. For a remote worker, the engine and the model that it reported.
+        handle: The engine's own session id, with which the session can be resumed.
+        started_ms: The start time.
+        ended_ms: The end time, or None if it is running or was interrupted.
+        tokens: The number of tokens used.
+        micro_usd: The cost, in millionths of a US dollar.
+        reason: The reason for a failure, or "".
+        state: The agent's latest lifecycle state, `LEASE_EXPIRED` or `HELD`.
+        requested_model: The name under which the model was selected, such as an alias, or "".
+    """
+
+    row_id: int
+    task_row_id: int
+    attempt: int
+    engine: str
+    model: str
+    handle: str | None
+    started_ms: int
+    ended_ms: int | None
+    tokens: int
+    micro_usd: int
+    reason: str
+    state: Lifecycle | Literal["lease-expired", "held"]
+    requested_model: str

@@ -1,0 +1,835 @@
+"""Store the task queue: tasks, their states and their dependencies.
+
+State changes follow `soma_protocol.tasks` and use compare-and-swap: a caller whose copy of the task
+is stale changes nothing and gets False. Finishing a task and updating its dependents are one
+transaction.
+
+Times are wall-clock milliseconds. Setting the clock back never delays a task; see `promote_due`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from peer.storage.tasks.history import TaskHistory
+from peer.storage.tasks.merge_queues import MergeQueueStore
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.private_records import PrivateRecordStore
+from peer.storage.tasks.rows import HELD, Task, TaskAttempt
+from soma_protocol import canonical, tasks, wire
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.task_records import TaskCode
+from soma_protocol.tasks import Event, State
+
+_CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
+_COLUMNS = (
+    "n, id, key, text, method, options, priority, state, waits, held, not_before, since, attempt,"
+    " tries, cuts, slot, cause, depth, result, made, why, added_at, worker, name, plan,"
+    " question, submitter, coordinator, term, rev, code, commands, pending"
+)
+_SELECT_TASKS = f"SELECT {_COLUMNS} FROM task"
+# An aggregate task waits until its dependencies finish; any other task until they succeed.
+_SET_OPEN_DEPENDENCIES = (
+    "waits = (SELECT count(*) FROM task_after AS link JOIN task AS other ON other.n = link.before"
+    " WHERE link.task = task.n AND other.state <> 'done'"
+    " AND NOT (task.method = 'aggregate' AND other.state IN ('failed', 'cancelled')))"
+)
+_NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
+_OPEN_LOCALLY = "state = 'open' AND worker IS NULL"
+_FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
+# A replica changes locally only while it is assigned to a local worker.
+_CHANGES_LOCALLY = "(coordinator = '' OR worker IS NULL)"
+# This must match the index `task_over`.
+_FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
+_HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
+_HELD_BY_ASSIGNEE = (
+    "state = 'running' AND EXISTS (SELECT 1 FROM session WHERE session.task = task.n"
+    f" AND session.attempt = task.attempt AND session.state = '{HELD}')"
+)
+_RESET_COLUMNS = {"tries": 0, "cuts": 0, "result": None, "made": "{}", "why": "", "not_before": 0}
+_OUTCOME_TEXT = {"failed": "failed", "cancelled": "was cancelled"}
+
+
+class TaskStore(TaskHistory):
+    """The task queue, in the tables `task` and `task_after`, with the history of each task.
+
+    Writes require a transaction.
+    """
+
+    def add(
+        self,
+        task_id: str,
+        text: str,
+        method: str,
+        options: TaskOptions,
+        now_ms: int,
+        *,
+        key: str | None = None,
+        priority: int = 2,
+        after: Sequence[Task] = (),
+        not_before_ms: int = 0,
+        awaiting_approval: bool = False,
+        cause: str | None = None,
+        depth: int = 0,
+        assignee: str | None = None,
+        name: str | None = None,
+        plan: str | None = None,
+    ) -> Task:
+        """Add a task to the queue and return it.
+
+        Args:
+            task_id: The task's public id.
+            text: The task description.
+            method: The method that runs it.
+            options: Its options.
+            now_ms: The current time.
+            key: An idempotency key, which must be unique.
+            priority: The urgency; 0 is the most urgent.
+            after: The tasks that it depends on.
+            not_before_ms: The earliest time at which it may start.
+            awaiting_approval: Whether it must wait for a steward's approval.
+            cause: The id of the task or item that created it.
+            depth: The length of that chain of causes.
+            assignee: The value of `Task.assignee`. It is ignored for a remote task, which starts
+                unassigned.
+            name: Its name in its plan.
+            plan: The id of the batch that it belongs to.
+        """
+        state: State = "waiting" if awaiting_approval or not_before_ms > now_ms else "open"
+        row_id = self._db.insert(
+            "INSERT INTO task (id, key, text, method, options, priority, state, waits, held,"
+            " not_before, since, cause, depth, added_at, worker, name, plan)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            task_id,
+            key,
+            text,
+            method,
+            options.to_json_text(),
+            priority,
+            "scheduled" if options.every else state,
+            awaiting_approval,
+            not_before_ms,
+            now_ms,
+            cause,
+            depth,
+            now_ms,
+            "" if options.is_remote else assignee,
+            name,
+            plan,
+        )
+        if after:
+            self.add_dependencies(self.get_by_row_id(row_id), after)
+            self._db.write("UPDATE task SET state = 'waiting' WHERE n = ? AND waits > 0", row_id)
+        return self.get_by_row_id(row_id)
+
+    def add_dependencies(self, task: Task, after: Sequence[Task]) -> None:
+        """Make a task depend on others, and count those that it still waits for."""
+        rows = [(dependency.row_id, task.row_id) for dependency in after]
+        self._db.write_many("INSERT OR IGNORE INTO task_after VALUES (?, ?)", rows)
+        self._db.write(f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE n = ?", task.row_id)
+
+    def get(self, prefix: str) -> Task:
+        """Return the task whose id starts with a prefix.
+
+        Raises:
+            NotFoundError: No task matches.
+            UsageError: Several tasks match.
+        """
+        rows = self._db.read(
+            f"{_SELECT_TASKS} WHERE id >= ? AND id < ? ORDER BY id LIMIT 2", prefix, prefix + "\x7f"
+        )
+        if not rows or not prefix:
+            raise NotFoundError(
+                f"no task with id {prefix[:40]!r}; list tasks with `peer tasks --all`, adding "
+                "--as NAME for another peer's"
+            )
+        if len(rows) > 1:
+            raise UsageError(f"{prefix} matches several tasks; give more characters of the id")
+        return Task(*rows[0])
+
+    def exists(self, task_id: str) -> bool:
+        """Return whether a task with this exact id is stored."""
+        return self._db.read_one("SELECT 1 FROM task WHERE id = ?", task_id) is not None
+
+    def get_by_key(self, key: str) -> Task | None:
+        """Return the task with this idempotency key, or None."""
+        row = self._db.read_one(f"{_SELECT_TASKS} WHERE key = ?", key)
+        return None if row is None else Task(*row)
+
+    def get_by_row_id(self, row_id: int) -> Task:
+        """Return the current state of the task with this row id, which must exist."""
+        return Task(*self._db.read(f"{_SELECT_TASKS} WHERE n = ?", row_id)[0])
+
+    def list_by_state(
+        self, states: Iterable[State], label: str = "", limit: int = -1
+    ) -> list[Task]:
+        """Return the tasks in the given states, newest first.
+
+        Args:
+            states: The states to include.
+            label: If not empty, only tasks with this label are returned.
+            limit: The maximum number of tasks, or -1 for all.
+        """
+        state_list = ", ".join(f"'{state}'" for state in states)
+        rows = self._db.read(
+            f"{_SELECT_TASKS} WHERE state IN ({state_list}) AND {_HAS_LABEL} ORDER BY n DESC "
+            "LIMIT ?",
+            label,
+            label,
+            limit,
+        )
+        return [Task(*row) for row in rows]
+
+    def list_recent(self, since_ms: int) -> list[Task]:
+        """Return the tasks completed since a time and all queued or running ones, newest first."""
+        where = "(state = 'done' AND since >= ?) OR state IN"
+        where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
+        rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY n DESC", since_ms)
+        return [Task(*row) for row in rows]
+
+    def list_announceable(self, since_ms: int) -> list[Task]:
+        """Return candidates for announcements: started tasks, then queued, then completed ones.
+
+        These are the local user's tasks, and the running attempts at other peers' tasks.
+
+        Args:
+            since_ms: The earliest completion time of a completed task.
+        """
+        conditions = (
+            "state = 'running' AND (submitter = '' OR worker IS NULL)",
+            "state IN ('needs_input', 'merging', 'reviewing', 'review') AND submitter = ''",
+            "state IN ('submitted', 'waiting', 'open') AND submitter = ''",
+            f"{_FINISHED} AND since >= {since_ms:d} AND state = 'done' AND submitter = ''",
+        )
+        return [
+            Task(*row)
+            for condition in conditions
+            for row in self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY n DESC LIMIT 100")
+        ]
+
+    def has_delegated(self) -> bool:
+        """Return whether another peer coordinates or runs a task that this peer has submitted."""
+        where = "submitter = '' AND (coordinator != '' OR worker != '')"
+        return bool(self._db.read(f"SELECT 1 FROM task WHERE {where} LIMIT 1"))
+
+    def count_by_state(self, label: str = "") -> dict[str, int]:
+        """Count the tasks in each state, optionally only those with a label.
+
+        A task that its worker holds for approval counts as `waiting`.
+        """
+        sql = f"SELECT state, count(*) FROM task WHERE {_HAS_LABEL} GROUP BY state"
+        counts = {row[0]: row[1] for row in self._db.read_cached(sql, label, label)}
+        sql = f"SELECT count(*) FROM task WHERE {_HELD_BY_ASSIGNEE} AND {_HAS_LABEL}"
+        if "running" in counts and (held := self._db.read_cached(sql, label, label)[0][0]):
+            counts["running"] -= held
+            counts["waiting"] = counts.get("waiting", 0) + held
+        return {state: count for state, count in counts.items() if count}
+
+    def is_held_by_assignee(self, task: Task) -> bool:
+        """Return whether the peer that was assigned a task holds it for a steward's approval."""
+        sql = f"SELECT 1 FROM task WHERE n = ? AND {_HELD_BY_ASSIGNEE}"
+        return bool(task.assignee) and self._db.read_one(sql, task.row_id) is not None
+
+    def count_finished_since(self, since_ms: int) -> dict[str, int]:
+        """Count the tasks that became `done` or `failed` since a time, by state."""
+        rows = self._db.read_cached(
+            f"SELECT state, count(*) FROM task WHERE {_FINISHED} AND since >= ?"
+            " AND state <> 'cancelled' GROUP BY state",
+            since_ms,
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def get_next_due_ms(self, now_ms: int) -> int | None:
+        """Return the time at which the next delayed or recurring task is due, or None.
+
+        If the clock was set back since a task began to wait, it is due at `now_ms`.
+        """
+        rows = self._db.read_cached(
+            "SELECT min(not_before), max(since) FROM task WHERE state = 'waiting'"
+            f" AND waits + held = 0 AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY} UNION ALL"
+            " SELECT min(not_before), max(since) FROM task WHERE state = 'scheduled'"
+        )
+        return min(
+            (
+                now_ms if since_ms > now_ms + _CLOCK_SKEW_MS else due_ms
+                for due_ms, since_ms in rows
+                if due_ms is not None
+            ),
+            default=None,
+        )
+
+    def promote_due(self, now_ms: int) -> int:
+        """Make the delayed tasks whose time has come runnable, and return how many there were.
+
+        If the clock was set back since a task began to wait, it counts as due.
+        """
+        return self._db.write(
+            "UPDATE task SET state = 'open', since = ? WHERE state = 'waiting' AND waits + held = 0"
+            f" AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY} AND (not_before <= ? OR since > ?)",
+            now_ms,
+            now_ms,
+            now_ms + _CLOCK_SKEW_MS,
+        )
+
+    def list_postponed(self, reason: str) -> list[int]:
+        """Return the row ids of the waiting local tasks whose reason contains a text."""
+        sql = "SELECT n FROM task WHERE state = 'waiting' AND coordinator = '' AND instr(why, ?)"
+        return [row[0] for row in self._db.read_cached(sql, reason)]
+
+    def list_recurring(self) -> list[Task]:
+        """Return the recurring tasks."""
+        return [Task(*row) for row in self._db.read(f"{_SELECT_TASKS} WHERE state = 'scheduled'")]
+
+    def has_queued_occurrence(self, recurring: Task) -> bool:
+        """Return whether a recurring task has a queued occurrence that needs no approval."""
+        sql = "SELECT 1 FROM task WHERE cause = ? AND state IN ('waiting', 'open') AND held = 0"
+        return self._db.read_one(sql, recurring.id) is not None
+
+    def reschedule(self, row_id: int, next_run_ms: int, now_ms: int) -> None:
+        """Set the time at which a recurring task creates its next occurrence.
+
+        Args:
+            row_id: The recurring task's row id.
+            next_run_ms: The time of the next occurrence.
+            now_ms: The current time.
+        """
+        self._db.write(
+            "UPDATE task SET not_before = ?, since = ? WHERE n = ?", next_run_ms, now_ms, row_id
+        )
+
+    def has_open_task(self) -> bool:
+        """Return whether any task is ready for a local worker."""
+        return self._db.read_one(f"SELECT 1 FROM task WHERE {_OPEN_LOCALLY} LIMIT 1") is not None
+
+    def has_active_task(self) -> bool:
+        """Return whether a task needs this peer now, or is waiting only for a retry.
+
+        A task that another peer coordinates counts only while it is assigned to a local worker.
+        """
+        conditions = ("state = 'running'", "state = 'open'", "state = 'merging'")
+        queries = [
+            f"SELECT 1 FROM task WHERE {condition} AND {_CHANGES_LOCALLY}"
+            for condition in (*conditions, "state = 'waiting' AND waits + held = 0")
+        ]
+        return self._db.read_one(f"{' UNION ALL '.join(queries)} LIMIT 1") is not None
+
+    def claim(self, slot: int, now_ms: int, task_id: str = "") -> Task | None:
+        """Start the most urgent, then oldest, open local task, or return None if there is none.
+
+        The task is recorded under `slot`, the number of the local worker that runs it. With
+        `task_id`, no other task is started.
+        """
+        sql = f"SELECT n FROM task WHERE {_OPEN_LOCALLY}"
+        if task_id:
+            row = self._db.read_one(f"{sql} AND id = ?", task_id)
+        else:
+            row = self._db.read_one(f"{sql} ORDER BY priority, n LIMIT 1")
+        if row is None:
+            return None
+        # The trigger `task_claimed_by_old_worker` requires two statements.
+        sql = "UPDATE task SET attempt = attempt + 1 WHERE n = ? AND coordinator = ''"
+        self._db.write(sql, *row)
+        sql = "UPDATE task SET state = 'running', slot = ?, since = ? WHERE n = ?"
+        self._db.write(sql, slot, now_ms, *row)
+        task = self.get_by_row_id(*row)
+        self.record_attempt(task, TaskAttempt(task.attempt, "", None))
+        return task
+
+    def count_waiting_for_subtasks(self) -> int:
+        """Count the running tasks that have unfinished subtasks."""
+        rows = self._db.read_cached(
+            "SELECT count(*) FROM task WHERE state = 'running' AND EXISTS"
+            " (SELECT 1 FROM task AS own WHERE own.cause = task.id"
+            " AND own.state IN ('waiting', 'open', 'running'))"
+        )
+        return int(rows[0][0])
+
+    def list_running(self, slot: int | None = None) -> list[Task]:
+        """Return the tasks marked as running locally, optionally only by worker number `slot`.
+
+        This includes tasks whose worker has died.
+        """
+        rows = self._db.read(
+            f"{_SELECT_TASKS} WHERE state = 'running' AND worker IS NULL"
+            " AND (? IS NULL OR slot = ?)"
+            " ORDER BY slot, n",
+            slot,
+            slot,
+        )
+        return [Task(*row) for row in rows]
+
+    def list_awaiting_dispatch(self) -> list[Task]:
+        """Return the remote tasks that are ready but have no worker, most urgent first."""
+        condition = "state = 'open' AND worker = '' AND coordinator = ''"
+        rows = self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY priority, n")
+        return [Task(*row) for row in rows]
+
+    def list_dispatched(self) -> list[Task]:
+        """Return the tasks that are running on another peer rather than on this one."""
+        sql = f"{_SELECT_TASKS} WHERE state = 'running' AND worker IS NOT NULL ORDER BY n"
+        return [Task(*row) for row in self._db.read(sql)]
+
+    def list_foreign(self, local_address: str) -> list[Task]:
+        """Return the unfinished tasks that this peer coordinates or runs for another peer."""
+        rows = self._db.read_cached(
+            f"{_SELECT_TASKS} WHERE {_FOREIGN} AND NOT {_FINISHED}"
+            f" AND ({_CHANGES_LOCALLY} OR (state = 'running' AND worker = ?)) ORDER BY n",
+            local_address,
+        )
+        return [Task(*row) for row in rows]
+
+    def list_coordinated_for_others(self) -> list[Task]:
+        """Return all tasks of other peers that this peer coordinates."""
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND coordinator = '' ORDER BY n"
+        return [Task(*row) for row in self._db.read(sql)]
+
+    def list_own_remote(self) -> list[Task]:
+        """Return the user's tasks for other peers, each after its dependencies; none recurring."""
+        rows = self._db.read_cached(
+            f"{_SELECT_TASKS} WHERE submitter = '' AND json_extract(options, '$.every') IS NULL AND"
+            " coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS NOT NULL"
+            " ORDER BY n"
+        )
+        return [Task(*row) for row in rows]
+
+    def list_own_replicas(self) -> list[Task]:
+        """Return the user's tasks that other peers coordinate, each after its dependencies."""
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND submitter = '' ORDER BY n"
+        return [Task(*row) for row in self._db.read_cached(sql)]
+
+    def count_local_active(self) -> int:
+        """Count the tasks that are running locally or waiting only for a free worker.
+
+        Planning cycles, answers and votes do not count. They end long before the heartbeat that
+        reports this number is replaced.
+        """
+        sql = (
+            f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running' AND worker "
+            "IS NULL)) AND method <> 'think' AND json_extract(options, '$.question') IS NULL"
+            " AND json_extract(options, '$.proposal') IS NULL"
+        )
+        return int(self._db.read_cached(sql)[0][0])
+
+    def set_assignee(self, task: Task, assignee: str | None = None) -> None:
+        """Reserve an open task for a peer, or release it to local workers if `assignee` is None."""
+        self._db.write(
+            "UPDATE task SET worker = ? WHERE n = ? AND state = 'open'", assignee, task.row_id
+        )
+
+    def assign(self, task: Task, assignee: str, now_ms: int) -> bool:
+        """Start a new attempt of an open task on a worker.
+
+        Args:
+            task: The task, as the caller last read it.
+            assignee: The worker's full address.
+            now_ms: The current time.
+
+        Returns:
+            False if another process changed the task first.
+        """
+        changed = self._db.write(
+            "UPDATE task SET state = 'running', attempt = attempt + 1, worker = ?, since = ?"
+            " WHERE n = ? AND state = 'open' AND attempt = ? AND coordinator = ''",
+            assignee,
+            now_ms,
+            task.row_id,
+            task.attempt,
+        )
+        if changed:
+            self.record_attempt(task, TaskAttempt(task.attempt + 1, assignee, None))
+        return bool(changed)
+
+    def set_code(self, task: Task, code: TaskCode) -> None:
+        """Replace a task's merge queue and commits."""
+        encoded = canonical.encode(wire.dump(code)).decode()
+        self._db.write("UPDATE task SET code = ? WHERE n = ?", encoded, task.row_id)
+
+    def list_by_queue(self, queue_id: str) -> list[Task]:
+        """Return the tasks of a merge queue, each after its dependencies."""
+        sql = f"{_SELECT_TASKS} WHERE json_extract(code, '$.queue') = ? ORDER BY n"
+        return [Task(*row) for row in self._db.read(sql, queue_id)]
+
+    def list_awaiting_merge_queue(self) -> list[Task]:
+        """Return the coordinated tasks that are `merging` or ready for a baseline, oldest first."""
+        rows = self._db.read_cached(
+            f"{_SELECT_TASKS} WHERE state = 'merging' AND held = 0 AND coordinator = '' UNION ALL"
+            f" {_SELECT_TASKS} WHERE state = 'waiting' AND waits + held = 0 AND coordinator = ''"
+            f" AND {_NEEDS_BASELINE} ORDER BY since, n"
+        )
+        return [Task(*row) for row in rows]
+
+    def postpone(self, task: Task, reason: str, until_ms: int, interruptions: int) -> None:
+        """Set the reason and the end of a task's delay, and its number of interruptions."""
+        sql = "UPDATE task SET why = ?, not_before = ?, cuts = ? WHERE n = ?"
+        self._db.write(sql, reason, until_ms, interruptions, task.row_id)
+
+    def apply_event(self, task: Task, event: Event, now_ms: int, **columns: object) -> bool:
+        """Move a task to its next state, and update its dependents if it has finished.
+
+        Args:
+            task: The task, as the caller last read it.
+            event: The event, as defined in `soma_protocol.tasks`.
+            now_ms: The current time.
+            **columns: Further columns of the table `task` to set.
+
+        Returns:
+            False if the event is not allowed in that state, another process changed the task
+            first, or the row is a replica.
+        """
+        state = tasks.next_state(task.state, event)
+        if state is None or not self._change_state(task, event, state, now_ms, columns):
+            return False
+        if state in tasks.FINISHED_STATES:
+            self._release_dependents(task, state, now_ms)
+        elif state in ("waiting", "open") and event != "retried" and task.method != "aggregate":
+            # A dependency that was done may have been cancelled during this task's attempt.
+            for dependency in self.list_dependencies(task):
+                if dependency.state in ("failed", "cancelled"):
+                    self._release_dependents(dependency, dependency.state, now_ms)
+        return True
+
+    def _change_state(
+        self, task: Task, event: Event, state: State, now_ms: int, columns: dict[str, object]
+    ) -> bool:
+        """Do what `apply_event` does, except for releasing or failing the task's dependents."""
+        defaults = {
+            "slot": None,
+            "question": None,
+            "worker": "" if task.options.is_remote else None,
+        }
+        columns = defaults | columns
+        assignments = "".join(f", {name} = ?" for name in columns)
+        changed = self._db.write(
+            f"UPDATE task SET state = ?, since = ?{assignments}"
+            " WHERE n = ? AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
+            state,
+            now_ms,
+            *columns.values(),
+            task.row_id,
+            task.state,
+            task.term,
+            task.attempt,
+        )
+        if changed and event in tasks.EVENT_OUTCOMES:
+            self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
+        if changed:
+            self._update_private_records(task, now_ms)
+        if changed and task.state == "done":
+            self._db.write("UPDATE task SET day = NULL WHERE n = ?", task.row_id)
+            self._recount_dependents(task)
+        if changed and (task.state == "done" or state == "open"):
+            self._db.write(
+                "UPDATE task SET state = 'waiting' WHERE state = 'open' AND coordinator = ''"
+                f" AND (waits + held > 0 OR {_NEEDS_BASELINE})"
+            )
+        return bool(changed)
+
+    def set_replica_state(self, task: Task, state: State, now_ms: int) -> None:
+        """Give a replica a state, and update the local tasks that depend on it."""
+        sql = "UPDATE task SET state = ?, since = ? WHERE n = ? AND state <> ?"
+        if self._db.write(sql, state, now_ms, task.row_id, state):
+            self._update_private_records(task, now_ms)
+            if state in tasks.FINISHED_STATES:
+                self._release_dependents(task, state, now_ms)
+            else:
+                self._recount_dependents(task)
+
+    def _update_private_records(self, before: Task, now_ms: int) -> None:
+        if before.method not in tasks.BUILTIN_METHODS:
+            after = self.get_by_row_id(before.row_id)
+            PrivateRecordStore(self._db).record_change(before, after, now_ms)
+
+    def _release_dependents(self, task: Task, state: State, now_ms: int) -> None:
+        """Unblock the dependents of a finished task, or fail them if it did not succeed."""
+        if not self._recount_dependents(task):
+            return
+        # A chain can be longer than the recursion limit.
+        ended = [] if state == "done" else [(task, state)]
+        while ended:
+            cause, outcome = ended.pop()
+            columns: dict[str, object] = {
+                "why": f"its dependency {cause.id[:8]} {_OUTCOME_TEXT[outcome]}"
+            }
+            for dependent in self._list_dependents(cause, "waiting"):
+                # An aggregate task reports the missing parts itself.
+                if dependent.method != "aggregate":
+                    self._change_state(dependent, "failed permanently", "failed", now_ms, columns)
+                    self._recount_dependents(dependent)
+                    ended.append((dependent, "failed"))
+        self.promote_due(now_ms)
+
+    def _recount_dependents(self, task: Task) -> int:
+        """Recount the open dependencies of a task's dependents, and return how many there are."""
+        return self._db.write(
+            f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE n IN (SELECT task FROM task_after "
+            # An aggregate that is done never runs again.
+            "WHERE before = ?) AND NOT (method = 'aggregate' AND state = 'done')",
+            task.row_id,
+        )
+
+    def _list_dependents(self, task: Task, state: State) -> list[Task]:
+        rows = self._db.read(
+            f"{_SELECT_TASKS} WHERE n IN (SELECT task FROM task_after WHERE before = ?) AND state "
+            "= ? AND coordinator = ''",
+            task.row_id,
+            state,
+        )
+        return [Task(*row) for row in rows]
+
+    def retry(self, task: Task, now_ms: int) -> list[Task]:
+        """Requeue a finished task with fresh attempts, and the dependents that failed with it.
+
+        Returns:
+            The requeued tasks; none if the task cannot be retried in its state.
+        """
+        row_ids = []
+        pending = [task]
+        while pending:
+            current = pending.pop()
+            if self.apply_event(current, "retried", now_ms, **_RESET_COLUMNS, day=None):
+                row_ids.append(current.row_id)
+                pending += reversed(self._prepare_dependents_for_retry(current))
+        return [self.get_by_row_id(row_id) for row_id in row_ids]
+
+    def _prepare_dependents_for_retry(self, task: Task) -> list[Task]:
+        """Block the dependents of a retried task again, and return those that failed with it."""
+        if task.options.every:
+            self._db.write("UPDATE task SET state = 'scheduled' WHERE n = ?", task.row_id)
+        self._recount_dependents(task)
+        # The task may have unmet dependencies, and an aggregate that was ready has one again.
+        self._db.write(
+            "UPDATE task SET state = 'waiting' WHERE state = 'open' AND waits + held > 0"
+            " AND coordinator = ''"
+        )
+        return [
+            dependent
+            for dependent in self._list_dependents(task, "failed")
+            if dependent.open_dependencies
+            and all(
+                other.state not in ("failed", "cancelled")
+                for other in self.list_dependencies(dependent)
+            )
+        ]
+
+    def hold(self, task: Task) -> None:
+        """Keep a task that is `waiting` or `merging` where it is until a steward approves it."""
+        self._db.write("UPDATE task SET held = 1 WHERE n = ?", task.row_id)
+
+    def approve(self, task_id: str, now_ms: int) -> None:
+        """Release a task that was waiting for a steward's approval."""
+        self._db.write(
+            "UPDATE task SET held = 0, why = iif(submitter = '', why, '') WHERE id = ?", task_id
+        )
+        self.promote_due(now_ms)
+
+    def is_awaiting_approval(self, task_id: str) -> bool:
+        """Return whether a task is waiting for a steward's approval."""
+        sql = "SELECT 1 FROM task WHERE id = ? AND state IN ('waiting', 'merging') AND held = 1"
+        return self._db.read_one(sql, task_id) is not None
+
+    def deny(self, task_id: str, reason: str, now_ms: int) -> None:
+        """Fail a task whose approval was denied or has lapsed. A retry requests approval again.
+
+        Args:
+            task_id: The task's id.
+            reason: The explanation shown to the user.
+            now_ms: The current time.
+        """
+        if self.is_awaiting_approval(task_id):
+            task = self.get(task_id)
+            if task.coordinator:  # The next tick reports this to the coordinator.
+                sql = "UPDATE task SET state = 'failed', held = 0, why = ? WHERE n = ?"
+                self._db.write(sql, reason, task.row_id)
+            else:
+                self.apply_event(task, "failed permanently", now_ms, held=0, why=reason)
+
+    def list_unreported_denials(self) -> list[Task]:
+        """Return the assigned attempts whose denial was not yet reported to their coordinator."""
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND state = 'failed' AND coordinator <> ''"
+        sql += " AND worker IS NULL"
+        return [Task(*row) for row in self._db.read_cached(sql)]
+
+    def submit_result(
+        self, task_id: str, attempt: int, result: str | None, metadata_json: str
+    ) -> bool:
+        """Save an agent's result while its attempt is still running.
+
+        Args:
+            task_id: The task's id.
+            attempt: The attempt that the agent belongs to.
+            result: The result text, which replaces a question, or None to save only metadata.
+            metadata_json: The result's metadata, as JSON.
+
+        Returns:
+            False if that attempt has already ended.
+        """
+        return bool(
+            self._db.write(
+                "UPDATE task SET result = ?1, made = ?2,"
+                " question = CASE WHEN ?1 IS NULL THEN question END"
+                " WHERE id = ?3 AND attempt = ?4 AND state = 'running'",
+                result,
+                metadata_json,
+                task_id,
+                attempt,
+            )
+        )
+
+    def submit_question(self, task: Task, question: str) -> bool:
+        """Save an agent's question, in place of any result, while its attempt is still running.
+
+        Returns:
+            False if that attempt has already ended.
+        """
+        return bool(
+            self._db.write(
+                "UPDATE task SET question = ?, result = NULL, made = '{}' WHERE n = ?"
+                " AND attempt = ? AND state = 'running'",
+                question,
+                task.row_id,
+                task.attempt,
+            )
+        )
+
+    def withdraw_question(self, task: Task, question: str) -> None:
+        """Delete the question of a running attempt, which the user has answered in a terminal."""
+        sql = "UPDATE task SET question = NULL WHERE n = ? AND attempt = ? AND state = 'running'"
+        self._db.write(f"{sql} AND question = ?", task.row_id, task.attempt, question)
+
+    def reopen_result(self, task: Task, metadata_json: str, now_ms: int) -> None:
+        """Requeue a task that awaits review. Unlike a return, this keeps and does not judge it."""
+        self._change_state(task, "ready", "open", now_ms, {"made": metadata_json, "why": ""})
+
+    def count_by_key_prefix(self, prefix: str, since_ms: int) -> int:
+        """Count the tasks added since a time whose key has a prefix, excluding cancelled ones."""
+        row = self._db.read_one(
+            "SELECT count(*) FROM task WHERE key >= ? AND key < ? AND added_at >= ?"
+            " AND state <> 'cancelled'",
+            prefix,
+            prefix + "\x7f",
+            since_ms,
+        )
+        return 0 if row is None else int(row[0])
+
+    def list_ancestry(self, task: Task) -> list[Task]:
+        """Return a task, followed by the task that created it, and so on up to the root."""
+        ancestry = [task]
+        while ancestry[-1].cause is not None:
+            rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE id = ?", ancestry[-1].cause)
+            if not rows:
+                break
+            ancestry.append(Task(*rows[0]))
+        return ancestry
+
+    def start_session(
+        self, task: Task, engine: str, model: str, handle: str | None, now_ms: int
+    ) -> int:
+        """Record the start of an agent session, and return its row id.
+
+        Args:
+            task: The running task.
+            engine: The engine's name, or the address of a remote worker.
+            model: The model's name, or "".
+            handle: The engine's id of an earlier session that is being resumed, or None.
+            now_ms: The current time.
+        """
+        # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
+        ancestry = self.list_ancestry(task)
+        owner = next((each for each in ancestry if each.submitter or each.coordinator), task)
+        # An agent chooses the labels of its subtasks, so their cost is reported as its own task's.
+        public = [each for each in ancestry if not each.options.private]
+        named = public or ancestry
+        origins = (MergeQueueStore(self._db).find_origin(each.code.queue) for each in named)
+        return self._db.insert(
+            "INSERT INTO session (task, attempt, engine, model, handle, began, own, project,"
+            " labels, private, submitted_by, allowance) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?,"
+            " (SELECT n FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
+            task.row_id,
+            task.attempt,
+            engine,
+            model,
+            handle,
+            now_ms,
+            not (task.submitter and "@" in engine),
+            next((origin.project or "" for origin in origins if origin), ""),
+            " ".join(named[0].options.labels),
+            not public,
+            owner.submitter,
+            owner.submitter,
+            owner.coordinator,
+        )
+
+    def list_by_plan(self, plan: str) -> list[Task]:
+        """Return the tasks of a plan, each after its dependencies."""
+        rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY n", plan)
+        return [Task(*row) for row in rows]
+
+    def set_plan_budget(self, plan: str, micro_usd: int) -> None:
+        """Replace the spending limit that the tasks of a plan share."""
+        sql = "UPDATE task SET options = json_set(options, '$.plan_budget', ?) WHERE plan = ?"
+        self._db.write(sql, micro_usd, plan)
+
+    def list_reviewing(self) -> list[Task]:
+        """Return the tasks coordinated here whose results wait for another agent's verdict."""
+        sql = f"{_SELECT_TASKS} WHERE state = 'reviewing' AND coordinator = '' ORDER BY n"
+        return [Task(*row) for row in self._db.read_cached(sql)]
+
+    def list_open_reviews(self) -> list[Task]:
+        """Return the unfinished or failed reviews that this peer coordinates or has asked for."""
+        rows = self._db.read_cached(
+            f"{_SELECT_TASKS} WHERE cause IS NOT NULL AND state NOT IN ('done', 'cancelled')"
+            " AND json_extract(options, '$.review_of') IS NOT NULL ORDER BY n"
+        )
+        return [Task(*row) for row in rows]
+
+    def list_subtasks(self, task: Task) -> list[Task]:
+        """Return the tasks that a task created, oldest first."""
+        rows = self._db.read(f"{_SELECT_TASKS} WHERE cause = ? ORDER BY n", task.id)
+        return [Task(*row) for row in rows]
+
+    def list_dependencies(self, task: Task) -> list[Task]:
+        """Return the tasks that a task depends on, finished or not, oldest first."""
+        rows = self._db.read(
+            f"{_SELECT_TASKS} WHERE n IN (SELECT before FROM task_after WHERE task = ?) ORDER BY n",
+            task.row_id,
+        )
+        return [Task(*row) for row in rows]
+
+    def cancel_delays(self, now_ms: int) -> None:
+        """Cancel the start delays and retry backoff of all waiting tasks.
+
+        Tasks that also need an approval or another task keep waiting.
+        """
+        self._db.write("UPDATE task SET not_before = 0 WHERE state = 'waiting'")
+        self.promote_due(now_ms)
+
+    def record_finish_day(self, day: int) -> None:
+        """Stamp newly finished tasks with the home's age in days, for retention."""
+        self._db.write(f"UPDATE task SET day = ? WHERE {_FINISHED} AND day IS NULL", day)
+
+    def list_prunable(self, day: int) -> list[Task]:
+        """Return the tasks finished by a home age in days that no unfinished task depends on."""
+        rows = self._db.read(
+            f"{_SELECT_TASKS} WHERE {_FINISHED} AND day <= ? AND NOT EXISTS"
+            " (SELECT 1 FROM task_after JOIN task AS later ON later.n = task_after.task WHERE"
+            " before = task.n AND later.state NOT IN ('done', 'failed', 'cancelled'))",
+            day,
+        )
+        return [Task(*row) for row in rows]
+
+    def delete(self, finished: Iterable[Task]) -> None:
+        """Delete tasks and their notes. Their sessions are kept for usage accounting."""
+        row_ids = [(task.row_id,) for task in finished]
+        for sql in (
+            "DELETE FROM task_after WHERE before = ?1 OR task = ?1",
+            "DELETE FROM task_note WHERE task = ?",
+            "DELETE FROM task_attempt WHERE task = ?",
+            "DELETE FROM task_choice WHERE task = ?",
+            "DELETE FROM task_insight WHERE task = ?",
+            "DELETE FROM lesson WHERE task = ?",
+            "DELETE FROM task_reservation WHERE task = ?",
+            "DELETE FROM task_subscriber WHERE task = ?",
+            "UPDATE session SET task = 0 WHERE task = ?",  # A new task may get the same row id.
+            "DELETE FROM task WHERE n = ?",
+        ):
+            self._db.write_many(sql, row_ids)

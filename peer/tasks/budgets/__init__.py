@@ -1,0 +1,1 @@
+"""Spending limits of tasks, of autonomy and of the cluster."""

@@ -1,0 +1,132 @@
+"""Account for the daily budget of autonomy.
+
+The budget covers every task that autonomy starts, with its subtasks, on whichever peer it runs. The
+local peer coordinates all of them, so it sees every attempt before that starts. Each attempt gets a
+*portion*, which is reserved until its cost is known; parallel attempts therefore cannot spend the
+same money. A cost counts for 24 hours after its session has ended.
+
+`budgets` combines this budget with the others. All amounts are in millionths of a dollar.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.core.autonomy import get_daily_budget
+from peer.core.local_peer import Context
+from peer.governance.trusted_peers import is_trusted_name
+from peer.storage.tasks.rows import Task
+from soma_protocol import DAY_MS
+from soma_protocol.errors import NotFoundError
+
+# These rates apply to engines that report no cost.
+MIN_RUN_COST = 100_000
+_COST_PER_TOKEN = 5
+_CENT = 10_000
+_MS_PER_CENT = 12_000  # Five cents a minute.
+
+_GOAL_PERCENT = 80  # The rest of the budget is kept for answers and votes.
+_UNTRUSTED_PERCENT = 25  # For the questions and proposals of all untrusted peers together.
+_PORTIONS_PER_DAY = 4
+_MIN_PORTION = 500_000
+
+
+class Spending(NamedTuple):
+    """The state of the daily budget.
+
+    Attributes:
+        spent: The cost of the last 24 hours.
+        reserved: The amount that running attempts, or workers that have not reported, may add.
+    """
+
+    spent: int
+    reserved: int
+
+
+def compute_spending(peer: Context, *, excluded: Task | None = None) -> Spending:
+    """Return how much of the daily budget is in use, without the local portion of `excluded`."""
+    store = peer.home.tasks
+    since_ms = peer.clock.wall_ms() - DAY_MS
+    reserved = 0
+    for task in store.list_running():
+        if task.is_autonomous and (excluded is None or task.id != excluded.id):
+            reserved += max(task.options.portion - sum_session_cost(peer, task), 0)
+    for reservation in peer.home.allowances.list_reservations():
+        task = store.get_by_row_id(reservation.task)
+        is_running = (task.state, task.attempt) == ("running", reservation.attempt)
+        if task.is_autonomous and (is_running or reservation.reserved_at_ms >= since_ms):
+            reserved += reservation.micro_usd
+    return Spending(sum(sum_costs(peer, since_ms).values()), reserved)
+
+
+def sum_costs(peer: Context, since_ms: int) -> dict[int, int]:
+    """Return the cost of each autonomous task since a time, by row id.
+
+    A session more than a day in the future ran under a wrong clock, and would count for years.
+    """
+    return peer.home.tasks.sum_autonomous_cost(since_ms, peer.clock.wall_ms() + DAY_MS)
+
+
+def is_for_untrusted_peer(peer: Context, task: Task) -> bool:
+    """Return whether a task replies to a question or proposal whose author is not trusted."""
+    if not task.options.is_reply:
+        return False
+    try:
+        author = peer.home.messages.get(task.options.question or task.options.proposal).author
+    except NotFoundError:
+        return True
+    return not is_trusted_name(peer, peer.short_name(author))
+
+
+def compute_available_for_untrusted(peer: Context, task: Task) -> int:
+    """Return how much of the untrusted peers' share is left for a new attempt at a task."""
+    store = peer.home.tasks
+    costs = sum_costs(peer, peer.clock.wall_ms() - DAY_MS)
+    for other in store.list_running():
+        if other.is_autonomous and other.id != task.id:
+            costs[other.row_id] = max(costs.get(other.row_id, 0), other.options.portion)
+    used = sum(
+        cost
+        for row_id, cost in costs.items()
+        if is_for_untrusted_peer(peer, store.get_by_row_id(row_id))
+    )
+    return _compute_usable_rest(get_daily_budget(peer) * _UNTRUSTED_PERCENT // 100, used)
+
+
+def _compute_usable_rest(limit: int, used: int) -> int:
+    """Return the rest of a limit, or 0 if it is too small for an agent to start."""
+    return limit - used if limit - used >= min(MIN_RUN_COST, limit // 4) else 0
+
+
+def compute_available(peer: Context, spending: Spending, *, is_for_goal: bool) -> int:
+    """Return how much a new attempt may spend, or 0 if too little is left for an agent to start.
+
+    Args:
+        peer: The local peer.
+        spending: The result of `compute_spending`.
+        is_for_goal: Whether the attempt plans or works on a goal, instead of answering or voting.
+    """
+    limit = get_daily_budget(peer)
+    if is_for_goal:
+        limit -= limit * (100 - _GOAL_PERCENT) // 100
+    return _compute_usable_rest(limit, spending.spent + spending.reserved)
+
+
+def can_pursue_goals(peer: Context) -> bool:
+    """Return whether enough of the daily budget is left to plan or work on a goal now."""
+    return compute_available(peer, compute_spending(peer), is_for_goal=True) > 0
+
+
+def get_usual_portion(peer: Context) -> int:
+    """Return the portion of a task's first attempt, provided that enough is available."""
+    return max(get_daily_budget(peer) // _PORTIONS_PER_DAY, _MIN_PORTION)
+
+
+def sum_session_cost(peer: Context, task: Task) -> int:
+    """Return the cost of a task's own sessions. Its subtasks get separate portions."""
+    return sum(session.micro_usd for session in peer.home.tasks.list_sessions(task))
+
+
+def estimate_cost(tokens: int, elapsed_ms: int) -> int:
+    """Estimate the cost of a session whose engine has reported none, from its tokens and time."""
+    return max(tokens * _COST_PER_TOKEN, elapsed_ms // _MS_PER_CENT * _CENT)

@@ -1,0 +1,434 @@
+"""Enforce token and money budgets for tasks that use an agent.
+
+The charter's budgets (`tokens`, and `money` in millionths of a dollar) cover the user's own tasks,
+wherever they run, and every agent that runs locally. A task's own budget also covers its subtasks.
+Each occurrence of a recurring task gets the full budget. The tasks of a plan share its budget.
+
+A coordinator cannot see the charter of a task's submitter. It spends from an *allowance* instead,
+which the submitter has reserved there; see `allowances`.
+
+A worker reports its usage only when the attempt ends. Each attempt therefore gets a *portion* of
+the budgets, which is reserved until the report arrives. If no report ever arrives, the portion
+counts as spent. The coordinator's own attempts at another peer's task get portions too.
+
+The tasks that autonomy starts also spend from its daily budget; see `autonomy_budget`.
+The budgets of the whole cluster are not divided into portions; see `cluster_budget`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from peer.core.autonomy import get_daily_budget
+from peer.core.local_peer import Context
+from peer.core.text import format_usd
+from peer.governance.authorization import get_authorization
+from peer.storage.tasks.allowances import Amounts, Reservation, StoredAllowance
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import cluster
+from peer.tasks.budgets import daily as autonomy_budget
+from soma_protocol import HOUR_MS, limits
+from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
+from soma_protocol.records import record, replace
+from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL
+
+MAX_BUDGET_DOLLARS = 1_000_000
+RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
+_MONEY = RESOURCES.index("money")
+DAILY_BUDGET_EXHAUSTED = "the daily budget of autonomy is spent or reserved"
+UNTRUSTED_SHARE_EXHAUSTED = "the share of the daily budget for untrusted peers is spent or reserved"
+_RESERVED_RETRY_MS = 2 * 60_000
+
+
+@record
+class Budget:
+    """The current state of one token or money budget that applies to a task.
+
+    Attributes:
+        resource: `tokens`, or `money` for amounts in millionths of a dollar.
+        remaining: The amount that is neither spent nor reserved.
+        exhausted_reason: The message to show once nothing remains.
+        refills: Whether the budget recovers by itself, as a charter's does.
+        share: The usual portion of one attempt, or 0 for a task's own budget.
+        reserved: The amount that other attempts or coordinators may still spend.
+        keeps_last_portion: Whether the last portion is left for local agents.
+        retry_ms: How long a local task waits if this budget is exhausted and refills.
+    """
+
+    resource: str
+    remaining: int
+    exhausted_reason: str
+    refills: bool
+    share: int = 0
+    reserved: int = 0
+    keeps_last_portion: bool = False
+    retry_ms: int = HOUR_MS
+
+
+class _Portion(NamedTuple):
+    """The unspent portion of an attempt. It `is_running` until that attempt has ended."""
+
+    task: Task
+    amounts: Amounts
+    is_running: bool
+    allowance: int | None
+
+
+def find_exhausted_budget(peer: Context, task: Task) -> Budget | None:
+    """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
+    exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
+    if reason := cluster.find_exhausted_reason(peer):
+        exhausted.insert(0, Budget("money", 0, reason, refills=True))
+    return min(exhausted, key=lambda budget: budget.refills, default=None)
+
+
+def remaining_micro_usd(peer: Context, task: Task) -> int:
+    """Return how much a task's agent may still spend, in millionths of a dollar; 0 if unlimited."""
+    amounts = [each.remaining for each in _list_budgets(peer, task) if each.resource == "money"]
+    return min([*amounts, *cluster.list_remaining_micro_usd(peer)], default=0)
+
+
+def compute_portion(peer: Context, task: Task) -> Amounts:
+    """Return the tokens and money that a task's next attempt may spend. Zero means no limit."""
+    portions = [
+        (budget.resource, min(budget.remaining, _compute_portion(peer, task, budget)))
+        for budget in _list_budgets(peer, task)
+    ]
+    tokens, micro_usd = (
+        min((max(portion, 1) for kind, portion in portions if kind == resource), default=0)
+        for resource in RESOURCES
+    )
+    return tokens, micro_usd
+
+
+def is_fully_reserved(peer: Context, task: Task) -> bool:
+    """Return whether a task must wait because too much of its budget is promised to others."""
+    return any(
+        budget.reserved
+        and budget.remaining < _compute_portion(peer, task, budget) + budget.keeps_last_portion
+        for budget in _list_budgets(peer, task)
+    )
+
+
+def _compute_portion(peer: Context, task: Task, budget: Budget) -> int:
+    """Return one attempt's portion: the task's own budget, a share, or twice the usage so far."""
+    if not budget.share:
+        return budget.remaining
+    spent = peer.home.tasks.sum_task_usage(task)[RESOURCES.index(budget.resource)]
+    if task.options.budget and budget.resource == "money":
+        return task.options.budget - spent
+    return max(budget.share, 2 * spent)
+
+
+def list_squad_peers(peer: Context) -> list[str]:
+    """Return the full addresses of the other peers that belong to any squad."""
+    roster = get_authorization(peer).roster
+    return [
+        peer.full_address(member.name)
+        for member in (roster.members if roster else ())
+        if member.active
+        and member.name != peer.name
+        and any(role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles)
+    ]
+
+
+def _compute_share(peer: Context, amount: int) -> int:
+    """Return an equal part of an amount for each slot of each peer in a squad."""
+    slots = peer.settings.work.slots * (1 + max(len(list_squad_peers(peer)), 1))
+    return -(-amount // slots)
+
+
+def reserve_portion(peer: Context, task: Task, worker: str, attempt: int, portion: Amounts) -> None:
+    """Set aside the tokens and money that another peer may spend, inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The task, in the term of the attempt.
+        worker: The worker's full address.
+        attempt: The attempt's number.
+        portion: The tokens and money that the worker may spend.
+    """
+    if any(portion):
+        allowance = peer.home.allowances.find(task.submitter, task.coordinator)
+        now_ms = peer.clock.wall_ms()
+        row_id = allowance.row_id if allowance else None
+        peer.home.allowances.reserve(
+            Reservation(task.row_id, task.term, attempt, worker, now_ms, *portion, row_id)
+        )
+
+
+def list_reservations(peer: Context, task: Task) -> list[Reservation]:
+    """Return the portions of a task's attempts whose usage has not been reported."""
+    reservations = peer.home.allowances.list_reservations()
+    return [reservation for reservation in reservations if reservation.task == task.row_id]
+
+
+def get_reserved_portion(peer: Context, task: Task) -> Amounts:
+    """Return the tokens and money that are set aside for a task's current attempt."""
+    for reservation in list_reservations(peer, task):
+        if (reservation.term, reservation.attempt) == (task.term, task.attempt):
+            return reservation.amounts
+    return 0, 0
+
+
+def set_local_portion(peer: Context, task: Task, portion: Amounts) -> None:
+    """Limit the next local attempt at a task, inside a transaction. Zero means no limit."""
+    pairs = zip(portion, peer.home.tasks.sum_local_usage(task), strict=True)
+    tokens, micro_usd = (
+        min(amount + used, limits.int_abs_max) if amount else 0 for amount, used in pairs
+    )
+    options = peer.home.tasks.get_by_row_id(task.row_id).options
+    limited = replace(options, tokens=tokens, allowance=micro_usd)
+    if limited != options:
+        peer.home.task_sync.update(task.row_id, options=limited.to_json_text())
+
+
+def has_spent_local_portion(peer: Context, task: Task) -> bool:
+    """Return whether the local attempt at a task has used up its portion."""
+    return any(budget.remaining <= 0 for budget in _list_local_limits(peer, task))
+
+
+def passes_on_budget(peer: Context, parent: Task) -> bool:
+    """Return whether a task's subtasks spend from a budget that only the local peer can count."""
+    return any(
+        options.budget or options.plan_budget or options.tokens or options.allowance
+        for options in (ancestor.options for ancestor in peer.home.tasks.list_ancestry(parent))
+    )
+
+
+def may_spend(task: Task) -> bool:
+    """Return whether a task might start an agent on another peer, whose methods are unknown."""
+    return task.method not in (*BUILTIN_METHODS, SHELL) or bool(task.options.reviewer)
+
+
+def list_spending_tasks(peer: Context, coordinator: str, since_ms: int = 0) -> list[Task]:
+    """Return the user's tasks on which a coordinator can spend without another command.
+
+    Args:
+        peer: The local peer.
+        coordinator: The coordinator's full address.
+        since_ms: A task that the user has cancelled is left out, even without the coordinator's
+            confirmation, if the allowance was last granted before this time.
+    """
+    allowance = peer.home.allowances.find("", coordinator)
+    is_recent = allowance is None or allowance.terms.rev >= since_ms
+    return [
+        task
+        for task in peer.home.tasks.list_own_replicas()
+        if task.coordinator == coordinator
+        and may_spend(task)
+        and (is_recent or task.pending_action != "cancel")
+        and (
+            task.state not in SETTLED_STATES
+            or any(can_restart(task, command["action"]) for command in task.pending_commands)
+        )
+    ]
+
+
+def can_restart(task: Task, action: str) -> bool:
+    """Return whether a command on a task can lead to new attempts, also at other tasks."""
+    # Withdrawing a commit can put later ones into conflict.
+    return bool(task.code.landed) if action == "cancel" else action not in ("tell", "merged")
+
+
+def list_charter_budgets(peer: Context, coordinator: str = "") -> Iterator[Budget]:
+    """Yield the charter's budgets. The allowance of `coordinator`, if any, counts as available."""
+    for index, resource in enumerate(RESOURCES):
+        for budget in get_authorization(peer).policy.get_budgets(resource):
+            since_ms = peer.clock.wall_ms() - budget.ms
+            reserved = _sum_reserved(peer, index, since_ms, coordinator)
+            remaining = budget.amount - peer.home.tasks.sum_usage(since_ms)[index] - reserved
+            reason = f"the charter's budget of {resource} is exhausted"
+            if reserved:
+                reason += " or reserved for other peers"
+            share = _compute_share(peer, budget.amount)
+            yield Budget(resource, remaining, reason, True, share, reserved, True)
+
+
+def _sum_reserved(peer: Context, index: int, since_ms: int, exempt_coordinator: str) -> int:
+    """Return how much of a resource other peers may still spend on the user's tasks."""
+    store = peer.home.allowances
+    total = 0
+    open_ids = set()
+    for allowance in store.list_all():
+        limit = allowance.terms.limits[index]
+        if allowance.submitter or limit is None:
+            continue
+        if list_spending_tasks(peer, allowance.coordinator, since_ms):
+            open_ids.add(allowance.row_id)
+            if allowance.coordinator != exempt_coordinator:
+                total += max(limit - store.sum_spent(allowance)[index], 0)
+    for reservation in store.list_reservations():
+        task = peer.home.tasks.get_by_row_id(reservation.task)
+        is_running = not task.coordinator and _is_running(task, reservation)
+        is_counted = is_running or reservation.reserved_at_ms >= since_ms
+        if is_counted and not task.submitter and reservation.allowance not in open_ids:
+            total += reservation.amounts[index]
+    return total
+
+
+def _is_running(task: Task, reservation: Reservation) -> bool:
+    is_current = (task.term, task.attempt) == (reservation.term, reservation.attempt)
+    return is_current and task.state == "running"
+
+
+def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
+    """Yield the charter's budgets, then those of the task, its ancestors and their submitter."""
+    ancestry = peer.home.tasks.list_ancestry(task)
+    if task.assignee is None or task.coordinator or not task.submitter:
+        # The user's own attempt at a replica is paid from its coordinator's allowance.
+        root = ancestry[-1]
+        is_covered = not root.submitter and any(other.assignee is None for other in ancestry)
+        yield from list_charter_budgets(peer, root.coordinator if is_covered else "")
+    if task.is_autonomous:
+        yield from _list_autonomy_budgets(peer, task)
+    for ancestor in ancestry:
+        local_limits = _list_local_limits(peer, ancestor)
+        yield from local_limits
+        if local_limits or ancestor.coordinator:
+            return  # The coordinator has divided the remaining budgets.
+        options = ancestor.options
+        if options.budget and not options.every:
+            remaining = options.budget - _sum_cost(peer, ancestor)
+            reason = _describe_task_budget(ancestor, format_dollars(options.budget))
+            yield Budget("money", remaining, reason, refills=False)
+        if options.plan_budget:
+            yield _compute_plan_budget(peer, ancestor)
+    submitter = ancestry[-1].submitter
+    if submitter and (allowance := peer.home.allowances.find(submitter, "")):
+        yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
+
+
+def _list_autonomy_budgets(peer: Context, task: Task) -> Iterator[Budget]:
+    """Yield the portion of an autonomous task's local attempt, or the limits for a new attempt."""
+    cost = autonomy_budget.sum_session_cost(peer, task)
+    if task.state == "running" and task.assignee is None and task.options.portion:
+        reason = "the attempt used up its portion of the daily budget"
+        yield Budget("money", task.options.portion - cost, reason, refills=True, retry_ms=0)
+        return
+    # Without this limit, a task that never ends would take the budget of every following day.
+    daily = get_daily_budget(peer)
+    reason = f"the task has cost a whole day's budget ({format_dollars(daily)})"
+    yield Budget("money", daily - cost, reason, refills=False)
+    if task.options.is_reply:  # Its author could talk the agent into working all day.
+        portion = autonomy_budget.get_usual_portion(peer)
+        reason = f"an answer or a vote may cost at most {format_dollars(portion)}"
+        yield Budget("money", portion - cost, reason, refills=False)
+    if autonomy_budget.is_for_untrusted_peer(peer, task):
+        available = autonomy_budget.compute_available_for_untrusted(peer, task)
+        yield Budget("money", available, UNTRUSTED_SHARE_EXHAUSTED, refills=True)
+    spending = autonomy_budget.compute_spending(peer, excluded=task)
+    is_for_goal = not task.options.is_reply
+    is_only_reserved = autonomy_budget.compute_available(
+        peer, spending._replace(reserved=0), is_for_goal=is_for_goal
+    )
+    yield Budget(
+        "money",
+        autonomy_budget.compute_available(peer, spending, is_for_goal=is_for_goal),
+        DAILY_BUDGET_EXHAUSTED,
+        refills=True,
+        share=autonomy_budget.get_usual_portion(peer),
+        reserved=spending.reserved,
+        retry_ms=_RESERVED_RETRY_MS if is_only_reserved else HOUR_MS,
+    )
+
+
+def _describe_task_budget(task: Task, amount: str) -> str:
+    return f"the budget of task {task.id[:8]} is exhausted ({amount})"
+
+
+def _list_local_limits(peer: Context, task: Task) -> list[Budget]:
+    """Return the state of the portion that a local attempt at a task was given."""
+    options = task.options
+    has_portion = options.tokens or options.allowance
+    if not has_portion or not (task.coordinator or task.assignee is None):
+        return []
+    amounts = (options.tokens, options.allowance)
+    labels = (f"{options.tokens} tokens", format_dollars(options.allowance))
+    usage = peer.home.tasks.sum_local_usage(task)
+    return [
+        Budget(resource, amount - used, _describe_task_budget(task, label), refills=False)
+        for resource, amount, used, label in zip(RESOURCES, amounts, usage, labels, strict=True)
+        if amount
+    ]
+
+
+def _list_portions(peer: Context) -> Iterator[_Portion]:
+    """Yield the reserved portions, and the rest of those that local attempts were given."""
+    for reservation in peer.home.allowances.list_reservations():
+        task = peer.home.tasks.get_by_row_id(reservation.task)
+        is_running = _is_running(task, reservation)
+        yield _Portion(task, reservation.amounts, is_running, reservation.allowance)
+    for task in peer.home.tasks.list_foreign(peer.address):
+        if not task.coordinator and (local_limits := _list_local_limits(peer, task)):
+            remaining = {budget.resource: max(budget.remaining, 0) for budget in local_limits}
+            amounts = (remaining.get("tokens", 0), remaining.get("money", 0))
+            allowance = peer.home.allowances.find(task.submitter, "")
+            yield _Portion(task, amounts, True, allowance.row_id if allowance else None)
+
+
+def _subtract_portions(unspent: int, portions: Sequence[_Portion], index: int) -> tuple[int, int]:
+    """Return the free and the reserved part of an amount. Unreported portions count as spent."""
+    reserved = sum(portion.amounts[index] for portion in portions if portion.is_running)
+    return unspent - sum(portion.amounts[index] for portion in portions), reserved
+
+
+def _sum_cost(peer: Context, task: Task) -> int:
+    """Return the micro-USD that a task has cost, with its subtasks and reviews."""
+    return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.options.review_cost
+
+
+def _compute_plan_budget(peer: Context, task: Task) -> Budget:
+    """Return the state of the budget that a task shares with the other tasks of its plan."""
+    tasks = peer.home.tasks
+    members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
+    # The budget may have been replaced since the caller read the task.
+    amount = members.get(task.id, task).options.plan_budget
+    spent = sum(_sum_cost(peer, member) for member in members.values())
+    portions = [
+        portion
+        for portion in _list_portions(peer)
+        if portion.task.id in members or portion.task.cause in members
+    ]
+    remaining, reserved = _subtract_portions(amount - spent, portions, _MONEY)
+    refills = reserved > 0 and remaining + reserved > 0
+    reason = f"the plan's budget ({format_dollars(amount)}) is " + (
+        "reserved for other attempts"
+        if refills
+        else f"exhausted; raise it with `peer task retry {task.id[:8]} --plan --budget DOLLARS`"
+    )
+    return Budget("money", remaining, reason, refills, _compute_share(peer, amount), reserved)
+
+
+def _list_allowance_budgets(
+    peer: Context, task: Task, allowance: StoredAllowance
+) -> Iterator[Budget]:
+    """Yield the state of the allowance that a task shares with its submitter's other tasks."""
+    terms = allowance.terms
+    name = peer.short_name(allowance.submitter)
+    for index, (resource, limit) in enumerate(zip(RESOURCES, terms.limits, strict=True)):
+        if limit is None:
+            continue
+        unspent = limit - peer.home.allowances.sum_spent(allowance)[index]
+        portions = [each for each in _list_portions(peer) if each.allowance == allowance.row_id]
+        remaining, reserved = _subtract_portions(unspent, portions, index)
+        # The submitter tops up an empty allowance by itself once its charter's budget recovers.
+        refills = not limit or (reserved > 0 and remaining + reserved > 0)
+        amount = format_dollars(limit) if index == _MONEY else f"{limit} tokens"
+        reason = f"the allowance from {name}'s charter budget ({amount}) is " + (
+            "not available yet"
+            if refills
+            else f"used up; send a new one with `peer task retry {task.id[:8]}`"
+        )
+        yield Budget(resource, remaining, reason, refills, max(terms.shares[index], 1), reserved)
+
+
+def to_micro_usd(dollars: float) -> int:
+    """Convert a budget to millionths of a dollar. Only zero, which means no limit, becomes zero."""
+    return max(round(dollars * 1_000_000), 1) if dollars else 0
+
+
+def format_dollars(micro_usd: int) -> str:
+    """Format millionths of a dollar as `$0.42`, or as `$0.0042` for less than a cent."""
+    return format_usd(micro_usd / 1_000_000)

@@ -1,0 +1,131 @@
+"""Select the tasks that the local peer announces to its cluster.
+
+Tasks are announced in heartbeats, not as items. An announcement therefore ends with its task, never
+enters an inbox or the knowledge graph, and is not forwarded over a link. The submitter announces a
+task from its submission, and so does the worker that runs it, because the submitter may be asleep.
+`peer.tasks.dispatch.team_work` is the readers' side.
+
+Anyone who can read the shared folder can read a heartbeat, so only a task's first line and labels
+are disclosed (ANN-1).
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from hashlib import sha256
+
+from peer.core.local_peer import Context
+from peer.core.secret_formats import find_secret, mask_secrets
+from peer.core.text import one_line
+from peer.delivery import announced_tasks
+from peer.governance.authorization import get_authorization
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.methods import uses_agent
+from soma_protocol import DAY_MS, limits
+from soma_protocol.peer_documents import AnnouncedTask, ResultTally
+from soma_protocol.relay import cluster_of
+from soma_protocol.tasks import THINK
+
+MAX_TITLE_CHARS = 200
+_MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
+_UPGRADE_KEY = "unannounced_until"  # The time of the last task that an older version added.
+_BRAIN_LABEL = "brain"
+_TALLY_DAYS = 30
+_MAX_TALLY_LABELS = 5  # This bounds the size of a heartbeat.
+FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
+
+
+def extract_title(text: str) -> str:
+    """Return the first line of a task description, shortened to the length that is announced."""
+    first_line = text.strip().splitlines()[0] if text.strip() else ""
+    return one_line(mask_secrets(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)
+
+
+def digest_repository(identifier: str | None) -> str | None:
+    """Hash a repository's identifier, so that heartbeats can be compared without naming it."""
+    return sha256(identifier.encode()).hexdigest() if identifier else None
+
+
+def _digest_task_repository(peer: Context, task: Task) -> str | None:
+    """Apply `digest_repository` to a task's repository, without running git."""
+    state = peer.home.merge_queues.find_origin(task.code.queue)
+    return digest_repository(state.scope if state else None)
+
+
+def may_announce_new_task(peer: Context, parent: Task | None) -> bool:
+    """Return whether a task that is being submitted may be announced (ANN-1).
+
+    An agent's subtask is covered by its parent, and its text could carry data out of a sandbox.
+
+    Args:
+        peer: The submitter.
+        parent: The task whose agent submits it, if any.
+    """
+    return (parent is None or parent.method == THINK) and announced_tasks.is_announcing(peer)
+
+
+def _is_announceable(peer: Context, task: Task) -> bool:
+    """Return whether a task may be announced (ANN-1).
+
+    Commands, answers, reviews and brain cycles are not work that another peer could duplicate.
+    """
+    options = task.options
+    if options.private or options.question or options.review_of:
+        return False
+    if task.added_at <= peer.home.state.get_int(_UPGRADE_KEY):
+        return False
+    if task.method == THINK or not uses_agent(peer, task.method):
+        return False
+    return not task.submitter or cluster_of(task.submitter) == peer.identity.cluster
+
+
+def record_announcements(peer: Context) -> None:
+    """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
+    recent = peer.home.tasks.list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
+    selected = [task for task in recent if _is_announceable(peer, task)]
+    if selected and not (get_authorization(peer).may_act and announced_tasks.is_announcing(peer)):
+        selected = []
+    announcements = [
+        AnnouncedTask(
+            id=task.id,
+            title=extract_title(task.text),
+            state=_summarize_state(task),
+            labels=tuple(label for label in task.options.labels if not find_secret(label)),
+            repository=_digest_task_repository(peer, task),
+            submitter=task.submitter or None,
+        )
+        for task in selected[: limits.announced_tasks_max]
+    ]
+    announced_tasks.store_own_tasks(peer, announcements)
+
+
+def tally_results(peer: Context) -> tuple[ResultTally, ...] | None:
+    """Count the recent results of the brain's tasks by worker and labels, newest first (ANN-3).
+
+    Every autonomous peer coordinates its own tasks. Without these counts, each of them would have
+    to pay for the same failures in order to find a specialist.
+    """
+    first_day = peer.home.state.age_days - _TALLY_DAYS
+    counts: dict[tuple[str, frozenset[str]], Counter[bool]] = defaultdict(Counter)
+    for result in reversed(peer.home.task_results.list_all()):
+        worker = result.worker or peer.address
+        is_local = cluster_of(worker) == peer.identity.cluster
+        if _BRAIN_LABEL in result.labels and result.day >= first_day and is_local:
+            counts[worker, result.labels - {_BRAIN_LABEL}][result.is_accepted] += 1
+    if not counts or not announced_tasks.is_announcing(peer):
+        return None
+    return tuple(
+        ResultTally(
+            worker=worker,
+            labels=tuple(sorted(labels)[:_MAX_TALLY_LABELS]),
+            accepted=count[True],
+            rejected=count[False],
+        )
+        for (worker, labels), count in [*counts.items()][: limits.tallies_max]
+    )
+
+
+def _summarize_state(task: Task) -> str:
+    if task.state == "done":
+        return "done"
+    return "queued" if task.state in ("submitted", "waiting", "open") else "running"

@@ -1,0 +1,427 @@
+"""Choose a coordinator for each new task, and a worker for each attempt.
+
+1. `validate_remote_task` rejects a task that can never run, and `select_coordinator` decides which
+   peer owns it.
+2. On that peer, `dispatch_pending` assigns every ready task, and `publish` sends the records.
+3. `leases` requeues an attempt whose worker has fallen silent.
+4. `coordinator` applies the worker's result, question, failure or refusal.
+
+The worker's side is in `assignee`, and the submitter's in `submissions` and `replica`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.agents.selection.status import list_engine_programs
+from peer.core.clock import read_clock
+from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
+from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
+from peer.core.local_peer import Context
+from peer.core.validation import validate_topics
+from peer.governance.authorization import get_authorization
+from peer.governance.coordinators import find_squad_coordinator
+from peer.governance.policy import evaluate_policy
+from peer.governance.squads import list_squad_members
+from peer.health.liveness import evaluate_liveness
+from peer.mail.recipients import resolve_recipient
+from peer.storage.neighbours import Neighbour
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits as budgets
+from peer.tasks.dispatch import assignee, engine_offers
+from peer.tasks.lifecycle import leases, merge_state, reviews, updates
+from peer.tasks.lifecycle.leases import get_advertised_capacity
+from peer.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.tasks.policy import permissions
+from peer.tasks.transfer import publish, submissions
+from soma_protocol import canonical, limits
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.page import ALL
+from soma_protocol.peer_documents import Capacity
+from soma_protocol.task_messages import TaskSubmission
+from soma_protocol.tasks import (
+    BUILTIN_METHODS,
+    LOCAL_ONLY_METHODS,
+    is_method_name,
+)
+
+# The rest of a message is for the task's notes, its context and its result.
+_MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
+# After these outcomes, the same worker continues in its worktree and agent session.
+_CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "returned", "landed", "done")
+
+
+def _check_pinned_worker(peer: Context, options: TaskOptions) -> None:
+    """Raise UsageError if the peer of `on` is outside the task's squad or has an older version."""
+    if options.squad and peer.short_name(options.on) not in list_squad_members(peer, options.squad):
+        raise UsageError(
+            f"{options.on} is not in squad {options.squad}; name a member, or remove the squad"
+        )
+    if is_outdated(peer, options.on):
+        raise UsageError(f"{describe_outdated([options.on])}, which gets no tasks", UPGRADE_REMEDY)
+
+
+def select_coordinator(peer: Context, options: TaskOptions) -> str:
+    """Return the full address of the peer that should own a new task, or "" for the local peer.
+
+    That is the squad's coordinator, or else the peer of `--on`. A recurring task stays here.
+    """
+    if options.every:
+        return ""
+    if options.squad:
+        address = find_squad_coordinator(peer, options.squad)
+    else:
+        address = peer.full_address(options.on) if options.on else ""
+    is_usable = address not in ("", peer.address)
+    is_usable = is_usable and engine_offers.can_coordinate(peer, address, options)
+    return address if is_usable and can_assign_to(peer, address) else ""
+
+
+def validate_remote_task(peer: Context, text: str, method: str, options: TaskOptions) -> None:
+    """Check that a new task can be dispatched to another peer.
+
+    Args:
+        peer: The local peer.
+        text: The task description.
+        method: The method that will run the task, such as `agent` or `echo`.
+        options: The task options. `on` or `squad` is set, or both.
+
+    Raises:
+        UsageError: The options conflict, the text is too long, the method is unknown or local-only,
+            or a check was requested but there is no sandbox.
+        NotFoundError: The target peer does not exist or the squad is empty.
+        HumanNeededError: Policy forbids sending tasks to a candidate or requires approval.
+    """
+    if options.on == ALL:
+        raise UsageError("a task runs on one peer; use --on NAME or --squad SQUAD")
+    if method in LOCAL_ONLY_METHODS:
+        raise UsageError(f"method {method} can only run locally; remove --on and --squad")
+    if len(canonical.encode([text + options.check])) > _MAX_TEXT_BYTES:
+        raise UsageError("the task text is too long to send; put it in a file and use --attach")
+    candidates = [options.on] if options.on else list_squad_members(peer, options.squad)
+    if not candidates:
+        raise NotFoundError(
+            f"squad {options.squad} has no members; ask a steward to run `peer squad add "
+            f"{options.squad} NAME`"
+        )
+    if options.on:
+        _check_pinned_worker(peer, options)
+    for name in candidates:
+        if peer.full_address(name) != peer.address:
+            decision = evaluate_policy(peer, [TaskSubmission.kind], _resolve_worker(peer, name))
+            if decision.verdict in ("approve", "forbidden"):
+                raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+    engine_offers.validate_remote_engine(peer, options)
+    neighbours = peer.home.neighbours.all()
+    known_methods = {
+        *list_methods(peer),
+        *(
+            advertised
+            for name in candidates
+            for advertised in get_advertised_capacity(neighbours.get(name)).methods
+        ),
+    }
+    # A named peer may have a method that it has not advertised, and otherwise refuses the task.
+    if method not in known_methods and not (options.on and is_method_name(method)):
+        choices = ", ".join(sorted(known_methods))
+        raise UsageError(f"unknown method {method[:40]!r}; choose from {choices}")
+    if options.check and not select_coordinator(peer, options):
+        from peer.tasks.policy import confinement  # Deferred: idle ticks load this module.
+
+        if confinement.select_sandbox_mode(peer, options, trusted=False) == "no-shell":
+            need = "checking another peer's work"
+            raise UsageError(confinement.describe_missing_sandbox(peer, need))
+
+
+def _resolve_worker(peer: Context, name: str) -> str:
+    """Return a peer's full address, or raise NotFoundError, which explains a confused option."""
+    try:
+        return resolve_recipient(peer, get_authorization(peer), name)
+    except NotFoundError as error:
+        if name not in list_engine_programs(peer):
+            raise
+        raise NotFoundError(
+            f"no peer named {name}; --on selects a peer, so to use that program, pass --engine "
+            f"{name}"
+        ) from error
+
+
+def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
+    """Assign every ready task for which a peer is available, and queue all messages that are due.
+
+    Args:
+        peer: The local peer.
+        may_pack: False in a tick, which leaves the messages with attachments to a worker.
+
+    Returns:
+        The addresses that now have queued messages. Pass them to `flush_outbox`.
+    """
+    if leases.is_stale_coordinator(peer):
+        return []
+    now_ms = peer.clock.wall_ms()
+    if (due_ms := peer.home.tasks.get_next_due_ms(now_ms)) is not None and due_ms <= now_ms:
+        # Local workers also promote due tasks, but they may all be busy.
+        with peer.home.transaction():
+            peer.home.tasks.promote_due(now_ms)
+    if get_authorization(peer).may_act:
+        reviews.advance_reviews(peer)
+    _explain_missing_workers(peer)
+    for pending in _list_pending_tasks(peer):
+        if select_assignee(peer, pending) is None:
+            continue
+        # Choose again under the write lock, because other processes fill the same slots.
+        with peer.home.transaction():
+            task = peer.home.tasks.get_by_row_id(pending.row_id)
+            choice = _choose_worker(peer, task) if task == pending else None
+            if choice is None:
+                continue
+            name, reason = choice
+            peer.home.tasks.set_choice(task, task.attempt + 1, reason)
+            if name == peer.name:
+                _assign_locally(peer, task)
+            else:
+                assign_task(peer, task, peer.full_address(name))
+    return [
+        *submissions.send_submissions(peer, may_pack=may_pack),
+        *publish.publish_records(peer, may_pack=may_pack),
+    ]
+
+
+def _explain_missing_workers(peer: Context) -> None:
+    """Set or clear the reason of each pending task that waits for an upgrade or an engine."""
+    for task in _list_pending_tasks(peer):
+        reason = engine_offers.describe_outdated_workers(peer, task.options, task.submitter)
+        reason = reason or engine_offers.describe_missing_engine(peer, task.options, task.submitter)
+        was_missing = task.reason.startswith(engine_offers.MISSING_WORKER_REASONS)
+        if reason != task.reason and (reason or was_missing):
+            with peer.home.transaction():
+                if peer.home.tasks.get_by_row_id(task.row_id) == task:
+                    peer.home.task_sync.update(task.row_id, why=reason)
+                    peer.home.task_sync.raise_rev(task.row_id)
+
+
+def sync_tasks(peer: Context, tasks: Sequence[Task]) -> None:
+    """Tell other peers about a change to some tasks now, without waiting for the next tick."""
+    if any(task.options.is_remote or task.options.reviewer for task in tasks):
+        coordinators = [task.coordinator for task in tasks]
+        updates.flush_outbox(peer, [*coordinators, *dispatch_pending(peer)])
+
+
+def has_dispatchable_task(peer: Context) -> bool:
+    """Return whether any pending remote task could be assigned now."""
+    return any(select_assignee(peer, task) is not None for task in _list_pending_tasks(peer))
+
+
+def has_unsent_messages(peer: Context) -> bool:
+    """Return whether `dispatch_pending` would try to send a submission or a record."""
+    return bool(publish.list_due_records(peer) or submissions.list_unsent_batches(peer))
+
+
+def _list_pending_tasks(peer: Context) -> list[Task]:
+    return peer.home.tasks.list_awaiting_dispatch() if get_authorization(peer).may_act else []
+
+
+def can_assign_to(peer: Context, to: str) -> bool:
+    """Return whether a peer is a member that may receive tasks without a steward's approval.
+
+    A peer that needs approval is excluded because the assignment would time out during the wait.
+    """
+    verdict = (
+        "free"
+        if to == peer.name
+        else evaluate_policy(peer, [TaskSubmission.kind], peer.full_address(to)).verdict
+    )
+    is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
+    return is_member and verdict in ("free", "notice") and not is_outdated(peer, to)
+
+
+def select_assignee(peer: Context, task: Task) -> str | None:
+    """Choose the peer that should run a task next.
+
+    A task that reopens waits for its last worker while that peer is alive. Otherwise, squad members
+    are ranked by fewest failed attempts at it, then by the task's pillar and department among their
+    labels, and then as `peer.tasks.dispatch.routing` describes. Another peer's task goes back to
+    its submitter, which may be asleep, only if its options ask for that. The task's reviewer gets
+    it only if no other member could, even after waiting.
+
+    Returns:
+        The peer's short name, or None if the task has to wait. The name is the local peer's if a
+        budget is permanently exhausted, so that the task fails locally and the user is told why.
+    """
+    choice = _choose_worker(peer, task)
+    return None if choice is None else choice[0]
+
+
+def _choose_worker(peer: Context, task: Task) -> tuple[str, str] | None:
+    """Return the result of `select_assignee` and the reason for it, which may be empty."""
+    if uses_agent(peer, task.method) and (budget := budgets.find_exhausted_budget(peer, task)):
+        return None if budget.refills else (peer.name, "")
+    if uses_agent(peer, task.method) and budgets.is_fully_reserved(peer, task):
+        return None
+    if task.options.on:
+        name = _select_pinned_worker(peer, task)
+        return None if name is None else (name, "")
+    if not (free_slots := _find_available_members(peer, task)):
+        return None
+    from peer.tasks.dispatch.routing import choose_member  # Deferred: idle ticks load this module.
+
+    return choose_member(peer, task, free_slots)
+
+
+def _find_available_members(peer: Context, task: Task) -> dict[str, int]:
+    """Return the free slots of the most suitable members among those that can run a task now."""
+    options = task.options
+    neighbours = peer.home.neighbours.all()
+    attempts = peer.home.tasks.list_attempts(task)
+    past_workers = [peer.short_name(attempt.worker or peer.address) for attempt in attempts]
+    failed_workers = [
+        name
+        for name, attempt in zip(past_workers, attempts, strict=True)
+        if attempt.outcome in ("error", "gave_up", "declined", "lease_expired")
+    ]
+    available = {}
+    capable_names = set()
+    for name in list_squad_members(peer, options.squad):
+        neighbour = neighbours.get(name)
+        is_alive = neighbour is None or _is_alive(peer, neighbour)
+        if (
+            not is_alive
+            or _is_halted(peer, name)
+            or not can_assign_to(peer, name)
+            or (peer.full_address(name) == task.submitter and not options.on_submitter)
+        ):
+            continue
+        if not engine_offers.offers_engine(peer, name, options, task.submitter):
+            continue
+        if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
+            return {name: 1}
+        if (free_slots := _count_free_slots(peer, name, neighbour, task)) is None:
+            continue
+        capable_names.add(name)
+        if free_slots > 0:
+            available[name] = free_slots
+    if options.reviewer and len(capable_names) > 1:
+        available.pop(peer.short_name(options.reviewer), None)
+    ranks = {
+        name: (failed_workers.count(name), -_count_declared_dimensions(peer, name, task))
+        for name in available
+    }
+    return {name: free for name, free in available.items() if ranks[name] == min(ranks.values())}
+
+
+def _select_pinned_worker(peer: Context, task: Task) -> str | None:
+    """Return the peer of `on` unless it is unavailable.
+
+    It gets one attempt even if it does not advertise the method, so that the user sees its refusal.
+    """
+    name = peer.short_name(task.options.on)
+    neighbour = peer.home.neighbours.all().get(name)
+    lacks_method = (
+        task.interruptions
+        and neighbour
+        and neighbour.work
+        and not _supports_method(get_advertised_capacity(neighbour), task.method)
+    )
+    is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
+    if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
+        return None
+    has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)
+    return name if has_engine else None
+
+
+def _is_alive(peer: Context, neighbour: Neighbour) -> bool:
+    """Return whether a member was alive at the last tick, or has sent a heartbeat since then."""
+    return "alive" in (
+        neighbour.state,
+        evaluate_liveness(peer, get_authorization(peer), neighbour, read_clock(peer.clock)),
+    )
+
+
+def _is_halted(peer: Context, name: str) -> bool:
+    """Return whether a halt applies to a member. Its liveness shows that only after a tick."""
+    return "@" not in name and bool(get_authorization(peer).get_halts_for(peer.full_address(name)))
+
+
+def _supports_method(capacity: Capacity, method: str) -> bool:
+    return method in BUILTIN_METHODS or method in capacity.methods
+
+
+def _count_declared_dimensions(peer: Context, name: str, task: Task) -> int:
+    """Count the task's `pillar` and `department` labels that a peer lists in `work.labels`."""
+    declared = (
+        validate_topics(peer.settings.work.labels.split())
+        if name == peer.name
+        else get_advertised_capacity(peer.home.neighbours.all().get(name)).labels
+    )
+    shared = set(declared).intersection(task.options.labels)
+    return sum(bool(select_dimension(shared, dimension)) for dimension in DIMENSIONS)
+
+
+def _count_free_slots(
+    peer: Context, name: str, neighbour: Neighbour | None, task: Task
+) -> int | None:
+    """Return how many more such tasks a peer can start, or None if it takes none of this kind.
+
+    The tasks that were sent since its heartbeat count as started.
+    """
+    tasks = peer.home.tasks
+    labels = task.options.labels
+    capacity = (
+        assignee.get_local_capacity(
+            peer, is_own_task=not permissions.list_involved_peers(peer, task)
+        )
+        if name == peer.name
+        else get_advertised_capacity(neighbour)
+    )
+    if not _supports_method(capacity, task.method) or not accepts_labels(capacity.labels, labels):
+        return None
+    if name == peer.name:
+        charter = budgets.list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
+        return capacity.free if all(budget.remaining > 0 for budget in charter) else 0
+    held_ids = [lease_id.partition(":")[0] for lease_id in capacity.holds]
+    advertised_leases = sum(
+        tasks.exists(task_id) and not tasks.get(task_id).coordinator for task_id in held_ids
+    )
+    return (
+        capacity.free
+        + advertised_leases
+        - sum(
+            assigned.assignee == peer.full_address(name)
+            for assigned in leases.list_assigned_tasks(peer)
+        )
+    )
+
+
+def _assign_locally(peer: Context, task: Task) -> None:
+    """Pass an open task to the local workers, with a portion if another peer pays for it."""
+    if task.submitter and uses_agent(peer, task.method):
+        # Without a portion, the worker finds the exhausted budget and fails the task.
+        is_exhausted = budgets.find_exhausted_budget(peer, task) is not None
+        portion = (0, 0) if is_exhausted else budgets.compute_portion(peer, task)
+        budgets.set_local_portion(peer, task, portion)
+    peer.home.tasks.set_assignee(task)
+
+
+def assign_task(peer: Context, task: Task, worker: str) -> bool:
+    """Start a new attempt on another peer. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: An open task.
+        worker: The worker's full address.
+
+    Returns:
+        False if another process changed the task first.
+    """
+    store = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    if not store.assign(task, worker, now_ms):
+        return False
+    task = merge_state.fix_base(peer, store.get_by_row_id(task.row_id))
+    if uses_agent(peer, task.method):
+        portion = budgets.compute_portion(peer, task)
+        budgets.reserve_portion(peer, task, worker, task.attempt, portion)
+    store.start_session(task, worker, "", leases.find_epoch(peer, worker), now_ms)
+    peer.home.task_sync.subscribe(task.row_id, worker)
+    return True

@@ -1,0 +1,239 @@
+"""Run the attempts that another peer assigns to this one: the worker's side of `dispatch`.
+
+While it has an attempt, a replica moves through the states `waiting` (for an approval), `open` and
+`running` like a local task. The attempt ends in the same transaction that queues its report, and
+the replica then waits for the coordinator's next record.
+"""
+
+from __future__ import annotations
+
+from peer.agents.selection.ranking import list_offered_engines
+from peer.core.local_peer import Context
+from peer.core.validation import validate_topics
+from peer.governance.answering import has_answering_agent
+from peer.governance.authorization import get_authorization
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits as budgets
+from peer.tasks.dispatch.announcements import tally_results
+from peer.tasks.lifecycle import merge_state, transitions
+from peer.tasks.lifecycle.leases import is_lost_epoch
+from peer.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
+from peer.tasks.policy import permissions, stolen_keys
+from peer.tasks.workspace import network_access
+from soma_protocol import canonical, limits, wire
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.peer_documents import Capacity
+from soma_protocol.records import replace
+from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
+from soma_protocol.task_records import RepositoryConfig
+from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
+
+CAPACITY_KEY = "work"  # The stored `Capacity` that heartbeats advertise.
+
+
+def start_assignment(
+    peer: Context, task: Task, assignment: Assignment, *, was_claimed: bool
+) -> str | None:
+    """Queue an attempt that was just assigned to the local peer, or reply with a refusal.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The replica, with the record that assigned the attempt.
+        assignment: The terms of the attempt.
+        was_claimed: Whether the local user asked for the task, and will do it by hand.
+
+    Returns:
+        The reason if permissions refused the task, otherwise None.
+    """
+    home = peer.home
+    now_ms = peer.clock.wall_ms()
+    _apply_terms(peer, task, assignment)
+    home.task_sync.update(task.row_id, worker=peer.address if was_claimed else None)
+    home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
+    task = home.tasks.get_by_row_id(task.row_id)
+    if is_lost_epoch(peer, assignment.epoch):
+        reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
+        transitions.end_assignment(peer, task, "decline", reason)
+        return None
+    if was_claimed:
+        home.tasks.start_session(task, peer.address, "", None, now_ms)
+        for text in assignment.context.values():  # A person reads these among the notes.
+            home.tasks.add_note(task, task.coordinator, text, now_ms)
+        return None
+    try:
+        if rule := permissions.admit_foreign_task(peer, task):
+            home.task_sync.update(task.row_id, state="waiting", held=1)
+            report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
+        elif reason := network_access.find_attempt_blocker(peer, task):
+            _wait_for_access(peer, task, reason)
+    except (HumanNeededError, UsageError) as error:
+        transitions.end_assignment(peer, task, "refuse", f"{peer.name} refused: {error}")
+        return str(error)
+    return None
+
+
+def _wait_for_access(peer: Context, task: Task, reason: str) -> None:
+    """Hold an attempt until its hosts and ports are approved, or decline it if they cannot be."""
+    if network_access.is_awaiting_access(task._replace(reason=reason)):
+        peer.home.task_sync.update(task.row_id, state="waiting", held=1, why=reason)
+        report_to_coordinator(peer, task, "hold", reason)
+    else:
+        transitions.end_assignment(peer, task, "decline", reason)
+
+
+def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
+    """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
+    home = peer.home
+    options = replace(task.options, lease=assignment.lease)
+    check = canonical.decode(task.metadata_json.encode()).get("check")
+    home.task_sync.update(
+        task.row_id,
+        options=options.to_json_text(),
+        result=None,
+        made=merge_state.encode_metadata({"check": check} if check else {}),
+    )
+    budgets.set_local_portion(peer, task, (assignment.tokens, assignment.budget))
+    home.task_sync.set_context(task.row_id, assignment.context)
+
+
+def reply_to_assignment(
+    peer: Context, coordinator: str, record: TaskRecord, action: str, text: str
+) -> None:
+    """Answer an assignment for which no replica was stored. Call inside a transaction."""
+    event = TaskEvent(
+        task=record.id, term=record.term, attempt=record.attempt, action=action, text=text
+    )
+    send_update(peer, coordinator, event)
+
+
+def holds_attempt(peer: Context, task: Task) -> bool:
+    """Return whether the local peer has an unfinished attempt at another coordinator's task."""
+    is_claimed = (task.state, task.assignee) == ("running", peer.address)
+    return bool(task.coordinator) and (task.assignee is None or is_claimed)
+
+
+def report_stopped_attempt(peer: Context, task: Task) -> None:
+    """Report the usage of a local attempt that its coordinator has ended, in a transaction.
+
+    This frees the rest of the attempt's portion of the budgets.
+    """
+    has_allowance = task.options.allowance or task.options.tokens
+    if holds_attempt(peer, task) and (has_allowance or any(peer.home.tasks.sum_local_usage(task))):
+        report_to_coordinator(peer, task, "decline")
+
+
+def report_start(peer: Context, task: Task) -> None:
+    """Tell the coordinator of a task that may have been held that it has now started."""
+    if not task.coordinator:
+        return
+    merge_queue = peer.home.merge_queues.find(task.code.queue)
+    config = merge_queue.state.config if merge_queue else RepositoryConfig()
+    if config.hosts or config.ports or permissions.is_approved(peer, task):
+        with peer.home.transaction():
+            report_to_coordinator(peer, task, "start")
+        flush_outbox(peer, [task.coordinator])
+
+
+def cancel_unauthorized_tasks(peer: Context) -> None:
+    """End the tasks, and their subtasks, whose submitter or coordinator is halted or removed.
+
+    A stolen peer would not cancel them itself. Tasks that came under a stolen key end too.
+    """
+    stolen_signers = stolen_keys.list_stolen_signers(peer)
+    thefts = {
+        address: stolen_keys.describe_stolen_key(peer, address) for address, _ in stolen_signers
+    }
+    store = peer.home.tasks
+    for task in store.list_foreign(peer.address):
+        problems = (
+            _describe_lost_rights(peer, address) or thefts.get(address)
+            for address in (task.submitter, task.coordinator)
+        )
+        reason = next(filter(None, problems), None)
+        if reason is None:
+            continue
+        now_ms = peer.clock.wall_ms()
+        with peer.home.db.atomic(durable=True):
+            current = store.get_by_row_id(task.row_id)
+            if holds_attempt(peer, current):
+                transitions.end_assignment(peer, current, "decline", reason)
+                if current.submitter:
+                    store.set_replica_state(current, "cancelled", now_ms)
+                    peer.home.task_sync.update(current.row_id, why=reason)
+            elif not current.is_finished:
+                transitions.apply_cancellation(peer, current, reason)
+            pending = store.list_subtasks(task)
+            while pending:
+                subtask = pending.pop()
+                pending += store.list_subtasks(subtask)
+                if not subtask.is_finished:
+                    transitions.apply_cancellation(peer, subtask, reason)
+    for address, key in stolen_signers:
+        stolen_keys.forget_signer(peer, address, key)
+
+
+def _describe_lost_rights(peer: Context, address: str) -> str | None:
+    authorization = get_authorization(peer)
+    name = peer.short_name(address) if address else "@"
+    if "@" in name:
+        return None  # The local peer, or a peer in another cluster.
+    if not authorization.admits(address):
+        return f"{name} is no longer a member"
+    return f"{name} is halted" if authorization.get_halts_for(address) else None
+
+
+def record_capacity(peer: Context, *, may_act: bool) -> None:
+    """Store how many more tasks this peer can take and which it holds, for its next heartbeat.
+
+    Tasks whose approval a steward denied are reported to the peers that assigned them.
+
+    Args:
+        peer: The local peer.
+        may_act: False if the peer is halted, in which case it advertises no capacity.
+    """
+    tasks = peer.home.tasks
+    for task in tasks.list_unreported_denials() if may_act else ():
+        with peer.home.transaction():
+            transitions.end_assignment(peer, task, "refuse", task.reason)
+    capacity = Capacity(free=0, version=WORK_VERSION)
+    if may_act:
+        capacity = replace(get_local_capacity(peer), results=tally_results(peer))
+    encoded = canonical.encode(wire.dump(capacity))
+    if peer.home.state.get_bytes(CAPACITY_KEY) != encoded:
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(CAPACITY_KEY, encoded)
+
+
+def get_local_capacity(peer: Context, *, is_own_task: bool = False) -> Capacity:
+    """Return what the local peer tells others about its ability to run tasks.
+
+    That is the number of free workers, its methods, labels and engines, and its leases (the tasks
+    that other peers have assigned to it).
+
+    Args:
+        peer: The local peer.
+        is_own_task: Whether to count the engines that run only the user's own tasks.
+    """
+    tasks = peer.home.tasks
+    work = peer.settings.work
+    engines = list_offered_engines(peer, is_own_task=is_own_task)
+    methods = [
+        method
+        for method in list_methods(peer)
+        if method not in BUILTIN_METHODS
+        and (method != SHELL or work.shell == "yes")
+        and (engines or not uses_agent(peer, method))
+    ]
+    lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.coordinator]
+    return Capacity(
+        free=max(work.slots - tasks.count_local_active(), 0),
+        methods=tuple(methods[: limits.held_tasks_max]),
+        labels=validate_topics(work.labels.split()),
+        holds=tuple(lease_ids[: limits.held_tasks_max]),
+        version=WORK_VERSION,
+        answers=has_answering_agent(peer) or None,
+        engines=tuple(engines[: limits.engines_max]) or None,
+    )

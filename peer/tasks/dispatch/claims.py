@@ -1,0 +1,238 @@
+"""Let a user, or an agent in its own session, claim a task instead of leaving it to a worker.
+
+As in `dispatch`, the coordinator decides who gets a task. If no member of a squad has a free slot,
+the members are sent its record. Any of them may claim it, and the first claim to arrive wins. A
+claimed task ends when its claimant reports an outcome, or is reassigned like any other task.
+
+A task that an agent's session claimed is released when that session ends (SESS-49).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from peer.core.local_peer import Context
+from peer.core.text import one_line
+from peer.core.validation import validate_text
+from peer.governance.squads import list_squad_members
+from peer.sessions.claims import list_orphaned_tasks, record_claim, record_release
+from peer.storage.tasks.rows import Task, TaskAttempt
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle import transitions, updates
+from peer.tasks.policy import permissions
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.task_messages import TaskEvent
+
+MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squad.
+_SESSION_ENDED = "the agent session that had taken the task ended"
+
+
+def claim_task(peer: Context, prefix: str = "") -> Task:
+    """Claim a task for the user to do by hand; another peer's task is requested from that peer.
+
+    Args:
+        peer: The local peer.
+        prefix: A prefix of the task's ID. By default the most urgent open task is claimed.
+
+    Raises:
+        UsageError: The task is running elsewhere, is held by another session, has finished or
+            needs a steward's approval.
+    """
+    tasks = peer.home.tasks
+    task = tasks.get(prefix) if prefix else _find_most_urgent(peer)
+    permissions.check_can_modify(peer, task)
+    if not _can_claim(peer, task):
+        raise UsageError(
+            f"task {task.id[:8]} comes from a peer that shares no squad with you; "
+            "a steward must approve it before you can take it"
+        )
+    with peer.home.transaction():
+        task = tasks.get_by_row_id(task.row_id)
+        record_claim(peer, task)
+        if (task.state, task.assignee) == ("running", peer.address):
+            return task
+        if task.coordinator and task.state == "open" and task.assignee is not None:
+            tasks.set_assignee(task, peer.address)
+            event = TaskEvent(task=task.id, term=task.term, action="claim")
+            updates.send_update(peer, task.coordinator, event)
+        elif not _start_claimed_task(peer, task):
+            raise transitions.wrong_state_error(task, "claimed")
+    assign.sync_tasks(peer, [task])
+    return tasks.get_by_row_id(task.row_id)
+
+
+def _can_claim(peer: Context, task: Task) -> bool:
+    """Return whether a task may be claimed; an agent task's rules apply, whatever its method."""
+    parties = filter(None, (task.submitter, task.coordinator))
+    is_within_squad = all(permissions.list_shared_squads(peer, address) for address in parties)
+    return is_within_squad or permissions.is_approved(peer, task)
+
+
+def _find_most_urgent(peer: Context) -> Task:
+    candidates = [
+        task for task in peer.home.tasks.list_by_state(("open",)) if _can_claim(peer, task)
+    ]
+    if not candidates:
+        raise NotFoundError("there is no open task to take; list all tasks with `peer tasks`")
+    return min(candidates, key=lambda task: (task.priority, task.row_id))
+
+
+def _start_claimed_task(peer: Context, task: Task) -> bool:
+    """Mark a task as run by the local user, or return False. Call inside a transaction."""
+    tasks = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    if task.coordinator:  # The attempt must have been assigned to this peer, and not have started.
+        if task.state != "open" or task.assignee is not None:
+            return False
+        peer.home.task_sync.update(task.row_id, worker=peer.address)
+        tasks.set_replica_state(task, "running", now_ms)
+    else:
+        # Retrying a task also requeues the tasks that failed because of it.
+        if (
+            task.state in ("failed", "cancelled")
+            and not task.submitter
+            and tasks.retry(task, now_ms)
+        ):
+            task = tasks.get_by_row_id(task.row_id)
+        changes = {"attempt": task.attempt + 1, "worker": peer.address, "why": ""}
+        if not tasks.apply_event(task, "claimed", now_ms, **changes):
+            return False
+    task = tasks.get_by_row_id(task.row_id)
+    tasks.record_attempt(task, TaskAttempt(task.attempt, "", None))
+    tasks.start_session(task, peer.address, "", None, now_ms)
+    return True
+
+
+def submit_claimed_result(peer: Context, prefix: str, text: str) -> Task:
+    """Finish a task that the local user has claimed.
+
+    Args:
+        peer: The local peer.
+        prefix: The task's ID or a unique prefix of it.
+        text: The result.
+
+    Raises:
+        UsageError: The local user has not claimed the task.
+    """
+    return _end_claimed_task(
+        peer, prefix, "", lambda task: transitions.finish_attempt(peer, task, validate_text(text))
+    )
+
+
+def abandon_claimed_task(peer: Context, prefix: str, reason: str) -> Task:
+    """Fail the local user's attempt at a claimed task, so that the task can be retried.
+
+    Args:
+        peer: The local peer.
+        prefix: The task's ID or a unique prefix of it.
+        reason: The explanation, which is stored with the attempt.
+
+    Raises:
+        UsageError: The local user has not claimed the task.
+    """
+    reason = one_line(validate_text(reason), 300)
+    return _end_claimed_task(
+        peer, prefix, reason, lambda task: transitions.fail_attempt(peer, task, reason)
+    )
+
+
+def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Task], bool]) -> Task:
+    tasks = peer.home.tasks
+    task = peer.home.tasks.get(prefix)
+    permissions.check_can_modify(peer, task)
+    if (task.state, task.assignee) != ("running", peer.address):
+        short_id = task.id[:8]
+        raise UsageError(
+            f"you have not taken task {short_id}; run `peer task take {short_id}` first"
+        )
+    if end(task):
+        with peer.home.transaction():
+            tasks.end_session(tasks.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms())
+            peer.home.agent_sessions.delete_claim(task.id)
+    assign.sync_tasks(peer, [task])
+    return tasks.get_by_row_id(task.row_id)
+
+
+def release_orphaned_tasks(peer: Context) -> list[Task]:
+    """Requeue the tasks whose claiming session has ended, without counting a failed attempt.
+
+    Another peer's task is declined, so that its coordinator assigns it again. That update is only
+    queued. A task that the session had merely requested is released once it is granted.
+
+    Returns:
+        The released tasks.
+    """
+    if not list_orphaned_tasks(peer):
+        return []
+    tasks = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    released = []
+    with peer.home.transaction():
+        for task in list_orphaned_tasks(peer):
+            transitions.release_task(peer, task, _SESSION_ENDED)
+            tasks.end_session(tasks.list_sessions(task)[-1].row_id, _SESSION_ENDED, now_ms)
+            record_release(peer, task)
+            released.append(task)
+        tasks.promote_due(now_ms)
+    return released
+
+
+def advertise_tasks(peer: Context) -> None:
+    """Send squad members the records of the tasks that no member is free to run automatically."""
+    home = peer.home
+    pending = [task for task in home.tasks.list_awaiting_dispatch() if task.options.squad]
+    busy = {peer.short_name(task.assignee or "") for task in home.tasks.list_dispatched()}
+    for task in pending[:MAX_ADVERTISED_TASKS]:
+        members = list_squad_members(peer, task.options.squad)
+        subscribers = {peer.address, *home.task_sync.list_subscribers(task.row_id)}
+        newcomers = [
+            address
+            for address in map(peer.full_address, members)
+            if address not in subscribers and assign.can_assign_to(peer, address)
+        ]
+        # A busy member will be free soon.
+        if (
+            newcomers
+            and _is_text_only(task)
+            and busy.isdisjoint(members)
+            and assign.select_assignee(peer, task) is None
+        ):
+            with home.transaction():
+                for address in newcomers:
+                    home.task_sync.subscribe(task.row_id, address)
+
+
+def _is_text_only(task: Task) -> bool:
+    """Return whether a task has no repository, files or check, all of which need a worker."""
+    return not (task.options.repo or task.options.files or task.options.check)
+
+
+def handle_claim(peer: Context, task: Task, author: str) -> None:
+    """Assign an open task to the peer that asks to take it, or reply that it is unavailable.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: The claimed task.
+        author: The claimant's full address.
+    """
+    if task.assignee == author:
+        return
+    is_eligible = peer.short_name(author) in list_squad_members(peer, task.options.squad)
+    is_eligible = is_eligible and peer.full_address(task.options.on or author) == author
+    is_eligible = is_eligible and _is_text_only(task) and assign.can_assign_to(peer, author)
+    if (
+        is_eligible
+        and task.state == "open"
+        and task.assignee == ""
+        and assign.assign_task(peer, task, author)
+    ):
+        return
+    reason = (
+        f"{peer.short_name(task.assignee)} has taken the task"
+        if is_eligible and task.assignee
+        else "the task is not available now"
+    )
+    denial = TaskEvent(task=task.id, term=task.term, action="deny", text=reason)
+    updates.send_update(peer, author, denial)

@@ -1,0 +1,194 @@
+"""Match the engine and model that a remote task names with those that peers advertise.
+
+A peer with an older task protocol would ignore both names, so it never gets such a task, either as
+its worker or as its coordinator. The same holds for a peer whose heartbeat is unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.agents.selection import ranking
+from peer.agents.selection.status import list_engine_programs, list_installed_engines
+from peer.core.compatibility import describe_outdated, is_outdated
+from peer.core.config.providers import list_providers
+from peer.core.local_peer import Context
+from peer.governance.home_peers import open_home_peer
+from peer.governance.squads import list_squad_members
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.lifecycle.leases import get_advertised_capacity
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import WORK_VERSION
+
+_MISSING_ENGINE_REASON = "no eligible peer offers"
+_UPGRADE_REASON = "waiting for an upgrade"
+MISSING_WORKER_REASONS = (_MISSING_ENGINE_REASON, _UPGRADE_REASON)  # Prefixes of `Task.reason`.
+
+
+def list_peer_engines(peer: Context, name: str, *, is_own_task: bool = False) -> list[str] | None:
+    """Return the engines that a peer offers, or None if its heartbeats do not tell.
+
+    Args:
+        peer: The local peer.
+        name: The short name of any peer.
+        is_own_task: Whether the local peer may count the engines that only its user may use.
+    """
+    if name == peer.name:
+        return ranking.list_offered_engines(peer, is_own_task=is_own_task)
+    capacity = get_advertised_capacity(peer.home.neighbours.all().get(name))
+    return list(capacity.engines or ()) if capacity.version >= WORK_VERSION else None
+
+
+def can_coordinate(peer: Context, address: str, options: TaskOptions) -> bool:
+    """Return whether a peer would keep a task's engine and model as its coordinator."""
+    is_chosen = bool(options.engine or options.model)
+    return not is_chosen or list_peer_engines(peer, peer.short_name(address)) is not None
+
+
+def offers_engine(peer: Context, name: str, options: TaskOptions, submitter: str) -> bool:
+    """Return whether a peer can run a task with the engine and model that the task names.
+
+    Args:
+        peer: The local peer.
+        name: The short name of the possible worker.
+        options: The task's options.
+        submitter: The submitter's full address, or "" for the local peer.
+    """
+    if not (options.engine or options.model):
+        return True
+    if not submitter and name == peer.name and options.on:
+        return True  # The task runs like a local one, which may use any engine.
+    engines = list_peer_engines(peer, name, is_own_task=not submitter) or []
+    if options.on and not options.by_agent:
+        engines += list_home_engines(peer, name, submitter)
+    if options.engine:
+        return options.engine in engines
+    return ranking.select_model_engine(options.model, engines) is not None
+
+
+def list_home_engines(peer: Context, name: str, submitter: str) -> list[str]:
+    """Return the installed engines that a worker was connected for, if the user is at both ends.
+
+    Heartbeats omit an engine that runs only the user's own tasks. The worker checks the task's
+    origin again, with `confinement.is_sent_by_user`.
+    """
+    with (
+        open_home_peer(peer, peer.full_address(name)) as worker,
+        open_home_peer(peer, submitter) as author,
+    ):
+        if worker is None or author is None:
+            return []
+        return list_installed_engines(worker, ranking.list_connected_engines(worker))
+
+
+def list_offering_peers(peer: Context, options: TaskOptions) -> list[str]:
+    """Return the other peers that offer the engine or model that a task names, if it names one."""
+    if not (options.engine or options.model):
+        return []
+    options = split_engine_option(options)
+    names = sorted(peer.home.neighbours.all())
+    return [name for name in names if offers_engine(peer, name, options, "")]
+
+
+def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str = "") -> str:
+    """Explain that no possible worker of a remote task offers its engine, or return "".
+
+    Args:
+        peer: The local peer.
+        options: The task's options.
+        submitter: The submitter's full address, or "" for the local peer.
+    """
+    if not (options.engine or options.model):
+        return ""
+    options = split_engine_option(options)
+    names = _list_eligible_workers(peer, options, submitter)
+    if any(offers_engine(peer, name, options, submitter) for name in names):
+        return ""
+    offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
+    need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"
+    return f"{_MISSING_ENGINE_REASON} {need} now ({'; '.join(offers) or 'there is none'})"
+
+
+def describe_outdated_workers(peer: Context, options: TaskOptions, submitter: str) -> str:
+    """Explain that every possible worker of a remote task runs version 0.2, or return ""."""
+    names = _list_eligible_workers(peer, options, submitter)
+    if names and all(is_outdated(peer, name) for name in names):
+        return f"{_UPGRADE_REASON}: {describe_outdated(names)}"
+    return ""
+
+
+def _list_eligible_workers(peer: Context, options: TaskOptions, submitter: str) -> list[str]:
+    return [
+        name
+        for name in _list_possible_workers(peer, options)
+        if options.on or options.on_submitter or peer.full_address(name) != submitter
+    ]
+
+
+def _describe_offer(name: str, engines: Sequence[str] | None) -> str:
+    if engines is None:
+        return f"{name} has announced no engine"
+    return f"{name} offers {', '.join(engines) or 'none'}"
+
+
+def _list_possible_workers(peer: Context, options: TaskOptions) -> list[str]:
+    if options.on:
+        return [peer.short_name(peer.full_address(options.on))]
+    return list_squad_members(peer, options.squad)
+
+
+def split_engine_option(options: TaskOptions) -> TaskOptions:
+    """Return the options with an engine of the form ENGINE:MODEL as two separate options."""
+    engine, _, model = options.engine.partition(":")
+    return replace(options, engine=engine, model=options.model or model)
+
+
+def validate_remote_engine(peer: Context, options: TaskOptions) -> None:
+    """Check the engine and model of a task for another peer, after `split_engine_option`.
+
+    Raises:
+        UsageError: A name is malformed, no peer knows the engine, or the peer of `on` is in
+            another cluster.
+    """
+    engine = options.engine
+    _validate_names(options)
+    if not (engine or options.model):
+        return
+    names = _list_possible_workers(peer, options)
+    offers = [list_peer_engines(peer, name) for name in names]
+    if options.on and "@" in names[0]:
+        raise UsageError(
+            f"the engines of {names[0]} are not known in this cluster; use --level instead of "
+            "--engine and --model"
+        )
+    offered = list(dict.fromkeys(name for engines in offers for name in engines or ()))
+    known = [*offered, *list_engine_programs(peer), *list_providers(peer.settings)]
+    if engine and engine not in known and None not in offers:
+        remedy = f"choose from {', '.join(offered)}" if offered else "see `peer peers`"
+        raise UsageError(f"{options.on or options.squad} offers no engine named {engine}; {remedy}")
+
+
+def check_tool_choice(peer: Context, options: TaskOptions) -> None:
+    """Check the engine and model that an agent has passed to a pre-approved tool.
+
+    Raises:
+        UsageError: A name is malformed, or the task could run on this machine with an engine or
+            model that the owner's lists do not permit.
+    """
+    if not (options.engine or options.model):
+        return
+    options = split_engine_option(options)
+    _validate_names(options)
+    if options.is_remote and peer.name not in _list_possible_workers(peer, options):
+        return  # The worker applies its own lists.
+    for candidate in ranking.list_candidates(peer, options)[:1]:
+        if refusal := ranking.find_choice_refusal(peer, candidate):
+            raise UsageError(refusal)
+
+
+def _validate_names(options: TaskOptions) -> None:
+    if options.engine and not ranking.is_engine_name(options.engine):
+        raise UsageError(f"invalid engine {options.engine[:40]!r}; name one, such as codex")
+    if options.model and not ranking.is_model_name(options.model):
+        raise UsageError(f"invalid model {options.model[:40]!r}; use a name such as sonnet")

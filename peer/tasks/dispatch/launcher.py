@@ -1,0 +1,159 @@
+"""Start a worker as a detached process that outlives its parent.
+
+This is attempted whenever a task is added and at the end of every tick, but only if there is work.
+A worker that finds no free slot or no task exits at once.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import suppress
+
+from peer.agents.base.accounts import remove_agent_values
+from peer.core import lock
+from peer.core.config.settings import AGENT_MARKERS, effective_environment
+from peer.core.local_peer import Context
+from peer.core.notification_scan import is_scan_due
+from peer.core.task_environment import (
+    ATTEMPT_LOCK,
+    TASK_VARIABLE,
+    WAITING_LOCK,
+    is_called_by_agent,
+    list_open_attempts,
+    list_worker_slots,
+    slot_lock_name,
+)
+from peer.core.task_paths import get_task_dir
+from peer.core.version import PEER_COMMAND
+from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
+from peer.storage.paths import get_home_root, write_private
+from peer.tasks.dispatch.awake import is_awake_worker_needed
+from peer.tasks.dispatch.shell_logins import is_login_needed
+from peer.tasks.lifecycle.merge_state import list_ready_tasks
+from soma_protocol import HOUR_MS
+
+MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
+_WORKER_REQUEST = "worker.request"  # In the identity's directory.
+# A daemon may run for weeks, so it must reap its children.
+_started_workers: list[subprocess.Popen[bytes]] = []
+
+
+def start_worker(peer: Context, attached_task_id: str = "") -> bool:
+    """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
+
+    Args:
+        peer: The local peer.
+        attached_task_id: A task that the worker starts first, even if all slots are busy.
+
+    Returns:
+        False if no worker is needed or the process cannot be created.
+    """
+    if peer.folder is None or not (attached_task_id or _is_worker_needed(peer)):
+        return False
+    if os.environ.get(TASK_VARIABLE) and not CAN_LEAVE_PROCESS_TREE:
+        # The new worker would be killed with this task, so the task's worker must start it.
+        with suppress(OSError):
+            write_private(os.path.join(peer.folder, _WORKER_REQUEST), b"")
+        return False
+    home = get_home_root(peer.folder)
+    environment = dict(effective_environment(os.environ))
+    if is_called_by_agent():
+        environment = remove_agent_values(peer, environment)
+    # A worker belongs to the user, even if an agent's `peer do` starts it.
+    for name in AGENT_MARKERS:
+        environment.pop(name, None)
+    # Polling reaps the workers that have exited.
+    _started_workers[:] = [worker for worker in _started_workers if worker.poll() is None]
+    command = [
+        *PEER_COMMAND,
+        "work",
+        "--home",
+        home,
+        "--as",
+        peer.address,
+        "--network",
+        peer.identity.share,
+        *(["--attached", attached_task_id] if attached_task_id else []),
+    ]
+    try:
+        process = start_background_process(command, peer.folder, environment)
+    except OSError:
+        return False  # The next tick tries again.
+    _started_workers.append(process)
+    return True
+
+
+def start_requested_worker(peer: Context) -> None:
+    """Start a worker that was requested from inside a task's process tree; see `start_worker`."""
+    if peer.folder is not None:
+        with suppress(OSError):
+            os.unlink(os.path.join(peer.folder, _WORKER_REQUEST))
+            start_worker(peer)
+
+
+def start_parallel_worker(peer: Context) -> None:
+    """Start another worker if a task is ready and a slot is free."""
+    if peer.home.tasks.has_open_task() and any(
+        not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in list_worker_slots(peer)
+    ):
+        start_worker(peer)
+
+
+def name_merge_lock(queue_id: str) -> str:
+    """Return the name of the lock file that a worker holds while it runs a merge queue's step."""
+    return f"merge-{queue_id}.lock"
+
+
+def list_free_merge_queues(peer: Context) -> list[str]:
+    """Return the ids of the merge queues that have a step to run, and no worker that runs one.
+
+    A task without a repository is a queue of its own, which has the task's id.
+    """
+    queue_ids = [task.code.queue or task.id for task in list_ready_tasks(peer)]
+    return [
+        queue_id
+        for queue_id in dict.fromkeys([*peer.home.merge_queues.list_changed(), *queue_ids])
+        if not lock.is_held(peer.folder, name_merge_lock(queue_id))
+    ]
+
+
+def _is_worker_needed(peer: Context) -> bool:
+    # Only a worker polls Telegram and sends notifications.
+    if peer.settings.telegram.chat or is_scan_due(peer):
+        return True
+    if list_free_merge_queues(peer) or peer.home.transfers.has_pending() or is_login_needed(peer):
+        return True
+    # The agent of a dead worker may still run, even if its task has been stopped since.
+    for task_id in list_open_attempts(peer):
+        if not lock.is_held(get_task_dir(peer, task_id), ATTEMPT_LOCK):
+            return True
+    tasks = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    due_ms = tasks.get_next_due_ms(now_ms)
+    if (
+        due_ms is not None
+        and due_ms <= now_ms + MAX_IDLE_WAIT_MS
+        and not lock.is_held(peer.folder, WAITING_LOCK)
+    ):
+        return True
+    sync = peer.home.task_sync
+    if (
+        tasks.list_awaiting_dispatch()
+        or sync.list_unsent_records()
+        or sync.list_unsent_submissions()
+    ):
+        from peer.tasks.dispatch import assign  # Deferred: ticks load this module.
+
+        if assign.has_dispatchable_task(peer) or assign.has_unsent_messages(peer):
+            return True
+    # If one of these slots is unlocked, its worker has died.
+    occupied_slots = {task.slot or 0 for task in tasks.list_running()}
+    if (
+        not occupied_slots
+        and is_awake_worker_needed(peer)
+        and not lock.is_held(peer.folder, WAITING_LOCK)
+    ):
+        return True
+    candidate_slots = list_worker_slots(peer) if tasks.has_open_task() else occupied_slots
+    return any(not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in candidate_slots)

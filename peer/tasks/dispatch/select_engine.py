@@ -1,0 +1,264 @@
+"""Select the engine for a task: the cheapest one for its level that is installed and available.
+
+`peer.agents.selection.ranking` ranks the candidates. Each failed attempt escalates to the next
+level. An interrupted session is resumed with the same engine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from peer.agents.acp.engine import AcpEngine
+from peer.agents.api.engine import ApiEngine
+from peer.agents.selection.acp_profiles import ACP_PROFILES, CustomProfile
+from peer.agents.selection.catalog import ENGINES, CommandEngine, Engine
+from peer.agents.selection.login_exposure import find_login_refusal
+from peer.agents.selection.ranking import (
+    Candidate,
+    find_choice_refusal,
+    list_candidates,
+    list_connected_engines,
+    list_required_engines,
+)
+from peer.agents.selection.status import (
+    ALL_PAUSED_REASON,
+    get_cooldown,
+    list_engine_programs,
+    list_installed_engines,
+)
+from peer.core.config.providers import describe_disabled_provider, list_providers
+from peer.core.local_peer import Context
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Session, Task
+from peer.tasks.dispatch.engine_offers import list_offering_peers
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy.confinement import (
+    SandboxMode,
+    describe_missing_sandbox,
+    is_own_task,
+    is_sent_by_user,
+)
+from peer.tasks.policy.permissions import get_access_level
+from peer.terminal.state import is_attached
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.records import record
+from soma_protocol.tasks import THINK
+
+
+@record
+class EngineChoice:
+    """The engine (an agent program such as Claude Code) and model selected to run a task.
+
+    Attributes:
+        name: The engine's name in the settings.
+        engine: The engine.
+        model: The model, or empty for the engine's default.
+        previous_session: The session to resume, if any.
+    """
+
+    name: str
+    engine: Engine
+    model: str
+    previous_session: Session | None = None
+
+
+def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
+    """Select the agent program that runs a task, preferring one whose session can be resumed.
+
+    Args:
+        peer: The local peer.
+        task: The task to run.
+        mode: The sandbox mode. "no-shell" excludes the engines that run inside the sandbox.
+
+    Returns:
+        The engine and model, or an outcome that says why no engine is available.
+    """
+    is_own = is_own_task(peer, task)
+    own_engines = list_connected_engines(peer) if is_sent_by_user(peer, task) else []
+    is_answer = task.method == THINK or get_access_level(peer, task) == "answer"
+
+    def find_obstacle(name: str, model: str) -> str:
+        is_custom = name in (*peer.settings.engines, *peer.settings.acp)
+        # Without a sandbox, nothing keeps an ACP agent's file tools in the task's directory.
+        if mode == "no-shell" and (is_custom or (name in ACP_PROFILES and not is_answer)):
+            return describe_missing_sandbox(peer, f"the engine {name}")
+        if is_answer and name in peer.settings.acp:
+            return f"{name} cannot run without a shell; use another engine to answer or plan"
+        if is_answer and name in ACP_PROFILES:
+            return ""  # The agent has only the task's tools, and none of them reaches its login.
+        return find_login_refusal(
+            peer, name, model, is_own_task=is_own or name in own_engines, is_confined=mode != "off"
+        )
+
+    previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
+    is_resumable = previous is not None and _is_resumable(previous)
+    if (
+        previous is not None
+        and not find_obstacle(previous.engine, previous.requested_model)
+        and (
+            (is_resumable and is_engine_available(peer, previous.engine, previous.requested_model))
+            # The user wants to see this session, even if it has failed or reached a usage limit.
+            or (is_attached(peer, task) and is_engine_installed(peer, previous.engine))
+        )
+    ):
+        return EngineChoice(
+            previous.engine, get_engine(peer, previous.engine), previous.requested_model, previous
+        )
+    candidates = list_candidates(peer, task.options, task.failed_attempts)
+    obstacles = {
+        candidate: find_obstacle(*candidate)
+        for candidate in candidates
+        if is_engine_installed(peer, candidate.engine)
+    }
+    permitted = [candidate for candidate, obstacle in obstacles.items() if not obstacle]
+    if refusal := _find_refusal(peer, task, candidates, obstacles):
+        # No other peer can take a task that was sent to this one.
+        is_final = bool(task.options.on) and task.result is None
+        return (
+            AttemptOutcome(error=refusal, is_permanent=True)
+            if is_final
+            else reject_task(peer, task, refusal)
+        )
+    for name, model in permitted:
+        if is_engine_available(peer, name, model):
+            # A plain command is never told the model, so its session must not name one.
+            is_command = name in peer.settings.engines
+            return EngineChoice(name, get_engine(peer, name), "" if is_command else model)
+    cooldowns = [
+        cooldown
+        for name, model in permitted
+        if is_engine_installed(peer, name) and (cooldown := get_cooldown(peer, name, model))
+    ]
+    if cooldowns:
+        until_ms, reason = min(cooldowns)
+        names = ", ".join(dict.fromkeys(name for name, _ in permitted))
+        return AttemptOutcome(
+            error=f"{ALL_PAUSED_REASON} for this task ({names}): {reason}",
+            retry_at_ms=until_ms,
+        )
+    if obstacles:
+        return reject_task(peer, task, next(iter(obstacles.values())))
+    if task.coordinator or task.options.squad:  # Another peer may have a suitable engine.
+        return reject_task(peer, task, "no suitable agent is installed")
+    names = ", ".join(dict.fromkeys(name for name, _ in candidates))
+    return AttemptOutcome(
+        error=f"no suitable agent is installed ({names}); see `peer engines` for instructions",
+        is_permanent=True,
+    )
+
+
+def _is_resumable(session: Session) -> bool:
+    """Return whether an agent's session has an id and has not ended with an error."""
+    return bool(session.handle) and (session.ended_ms is None or not session.reason)
+
+
+def _find_refusal(
+    peer: Context, task: Task, candidates: Sequence[Candidate], obstacles: Mapping[Candidate, str]
+) -> str:
+    """Return why this peer does not run another peer's task as it was requested, or "".
+
+    Args:
+        peer: The local peer.
+        task: The task to run.
+        candidates: Its candidates, of which the first has the engine and model that it names.
+        obstacles: For each installed candidate, the reason why it must not run the task, or "".
+    """
+    options = task.options
+    if not task.submitter or not candidates:
+        return ""
+    if options.engine or options.model:
+        refusal = find_choice_refusal(peer, candidates[0])
+        return refusal or obstacles.get(candidates[0], "")
+    required = list_required_engines(peer, options)
+    usable = [candidate.engine for candidate, obstacle in obstacles.items() if not obstacle]
+    if not required or not usable or not set(required).isdisjoint(usable):
+        return ""
+    problems = (text for candidate, text in obstacles.items() if candidate.engine == required[0])
+    problem = next(problems, "it is not installed")
+    return (
+        f"{peer.name} was connected for {required[0]}, but {problem}; for another program, "
+        f"add --engine {usable[0]}"
+    )
+
+
+def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
+    """Return the outcome for a task that cannot run on this machine.
+
+    Another peer's task is declined, so that it can be assigned elsewhere. A result that only awaits
+    its check is kept for another try. Any other task fails.
+
+    Args:
+        peer: The local peer.
+        task: The task that cannot run.
+        reason: The explanation, which becomes the outcome's error.
+    """
+    if task.coordinator or task.options.squad or task.result is not None:
+        return AttemptOutcome(error=reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
+    return AttemptOutcome(error=reason, is_permanent=True)
+
+
+def predict_engine(peer: Context, options: TaskOptions) -> str:
+    """Return the name of the agent program that would run a new task with these options.
+
+    Raises:
+        UsageError: The options name an unknown engine.
+        HumanNeededError: No suitable engine is installed or enabled.
+    """
+    entries = list_candidates(peer, options)
+    candidates = [name for name, _ in entries]
+    providers = list_providers(peer.settings)
+    for name in candidates if options.engine else ():
+        if name in (*list_engine_names(peer), *providers):
+            continue
+        if name in peer.home.neighbours.all():
+            raise UsageError(
+                f"no engine named {name}; --engine selects a program, so to use that peer, pass "
+                f"--on {name}"
+            )
+        raise UsageError(
+            f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_names(peer))}, "
+            "or add one with `peer config set engines.NAME COMMAND`"
+        )
+    installed = [name for name in candidates if is_engine_installed(peer, name)]
+    for name in () if installed else filter(providers.__contains__, candidates):
+        if remedy := describe_disabled_provider(peer.settings, providers[name]):
+            raise HumanNeededError(f"the {name} engine is disabled; {remedy}")
+    if not installed:
+        remedy = "see `peer engines` for instructions"
+        unused = [name for name in peer.settings.engines if is_engine_installed(peer, name)]
+        if unused and not options.engine:
+            remedy = f"to use {unused[0]}, run `peer config set work.{options.level} {unused[0]}`"
+        elif workers := list_offering_peers(peer, options):
+            remedy = f"to run the task on {workers[0]}, which offers it, pass --on {workers[0]}"
+        raise HumanNeededError(
+            f"no suitable agent is installed ({', '.join(dict.fromkeys(candidates))}); {remedy}"
+        )
+    available = (name for name, model in entries if is_engine_available(peer, name, model))
+    return next(available, installed[0])
+
+
+def list_engine_names(peer: Context) -> list[str]:
+    """Return the names of all built-in and configured agent programs, installed or not."""
+    return list(list_engine_programs(peer))
+
+
+def get_engine(peer: Context, name: str) -> Engine:
+    """Return the adapter that runs the agent program with a name from `list_engine_names`."""
+    command = peer.settings.engines.get(name)
+    if command is not None:
+        return CommandEngine(command, ENGINES)
+    if name in peer.settings.acp:
+        return AcpEngine(CustomProfile(peer.settings.acp[name]))
+    provider = list_providers(peer.settings).get(name)
+    return ENGINES[name] if provider is None else ApiEngine(provider)
+
+
+def is_engine_installed(peer: Context, name: str) -> bool:
+    """Return whether an agent program is known and its executable is on PATH."""
+    return bool(list_installed_engines(peer, [name]))
+
+
+def is_engine_available(peer: Context, name: str, model: str | None = None) -> bool:
+    """Return whether an agent program is installed and not paused after a rate limit or error."""
+    return is_engine_installed(peer, name) and get_cooldown(peer, name, model) is None

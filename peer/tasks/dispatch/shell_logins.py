@@ -1,0 +1,79 @@
+"""Get a task to a worker that has the secrets of its account, which are never stored.
+
+A worker that a scheduler or another shell started postpones such a task. The worker that the
+submitting shell starts therefore stays until the task has begun, and takes it back.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+
+from peer.agents.base.accounts import list_own_secrets, load_account
+from peer.core import lock
+from peer.core.clock import sleep_ms
+from peer.core.local_peer import Context
+from peer.core.task_environment import list_worker_slots, slot_lock_name
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.methods import uses_agent
+
+MISSING_LOGIN_REASON = "the worker lacks a login that only a shell has"  # The start of a reason.
+_START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.
+_POLL_INTERVAL_MS = 500
+_MAX_EXAMINED_TASKS = 20  # The newest ones. Every submission looks, so a long queue must not count.
+
+
+def is_login_needed(peer: Context) -> bool:
+    """Return whether a task may need this process's secrets, and no worker with them is waiting."""
+    return bool(_list_dependent_tasks(peer)) and not lock.is_held(peer.folder, _name_lock(peer))
+
+
+def wait_with_login(peer: Context) -> bool:
+    """Wait briefly for the tasks that may need this process's secrets, and reopen postponed ones.
+
+    Returns:
+        False if there is no such task, or another worker with the same secrets is waiting.
+    """
+    if not _list_dependent_tasks(peer):
+        return False
+    with lock.try_acquire(peer.folder, _name_lock(peer)) as is_locked:
+        if not is_locked:
+            return False
+        sleep_ms(_POLL_INTERVAL_MS)
+    if not all(lock.is_held(peer.folder, slot_lock_name(slot)) for slot in list_worker_slots(peer)):
+        with peer.home.transaction():
+            for task in _list_dependent_tasks(peer):
+                if task.state == "waiting":
+                    peer.home.task_sync.update(task.row_id, not_before=0, why="")
+            peer.home.tasks.promote_due(peer.clock.wall_ms())
+    return True
+
+
+def _list_dependent_tasks(peer: Context) -> list[Task]:
+    """Return the local tasks that are about to start and whose secrets this process has."""
+    store = peer.home.tasks
+    tasks = store.list_by_state(("open", "running"), limit=_MAX_EXAMINED_TASKS)
+    tasks += map(store.get_by_row_id, store.list_postponed(MISSING_LOGIN_REASON))
+    pending = [task for task in tasks if task.assignee is None and _is_about_to_start(peer, task)]
+    secrets = list_own_secrets(peer).items() if pending else {}.items()
+    return [
+        task
+        for task in (pending if secrets else ())
+        if (needed := load_account(peer, task.options.account).secrets)
+        and needed.items() <= secrets
+    ]
+
+
+def _is_about_to_start(peer: Context, task: Task) -> bool:
+    if not uses_agent(peer, task.method) or task.result is not None:
+        return False
+    if task.state != "running":
+        return True
+    sessions = peer.home.tasks.list_sessions(task)
+    has_started = any(session.attempt == task.attempt for session in sessions)
+    return not has_started and peer.clock.wall_ms() - task.since_ms < _START_MS
+
+
+def _name_lock(peer: Context) -> str:
+    secrets = json.dumps(list_own_secrets(peer), sort_keys=True)
+    return f"login-{hashlib.sha256(secrets.encode()).hexdigest()[:8]}.lock"

@@ -1,0 +1,153 @@
+"""Publish the lessons of accepted results as insights, and retract them if a result is taken back.
+
+1. An agent submits a lesson with its result, and `queue.finish_attempt` stores it on the worker.
+2. The coordinator accepts the result: it passes its checks and reviews, and its commits land.
+3. `settle_lessons` on the worker queues the insight and records its id in one transaction.
+
+The user can still return or cancel a result that has landed, until it is merged. Its lesson is then
+retracted.
+
+A lesson carries the topic `local`, so that bridges of any version keep it in the cluster. It also
+names the other peers whose text its agent has read, because each of them could have dictated it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+from peer.core.local_peer import Context
+from peer.governance.authorization import get_authorization
+from peer.knowledge.trust import filter_trustworthy, list_writers
+from peer.mail.publication import flush_feed, queue_publication, withdraw_insight
+from peer.reputation.scores import ReputationScorer
+from peer.storage.tasks.lessons import Lesson
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.topics import derive_task_topics
+from peer.tasks.policy.readers import list_readers
+from peer.tasks.workspace.repositories import identify_task_repository
+from soma_protocol import canonical, limits
+from soma_protocol.errors import HumanNeededError, SomaError
+from soma_protocol.messages import Insight
+from soma_protocol.relay import LOCAL_TOPIC
+from soma_protocol.tasks import THINK
+
+_RETRACTION_REASON = "the result of its task was not accepted"
+
+
+def publish_lessons_now(peer: Context) -> None:
+    """Settle the lessons that are due, and write them without waiting for the next tick."""
+    if peer.home.lessons.list_due() and get_authorization(peer).may_act:
+        settle_lessons(peer)
+        flush_feed(peer)
+
+
+def settle_lessons(peer: Context) -> list[str]:
+    """Queue the insights and retractions that are due. The peer must be allowed to act.
+
+    Returns:
+        The problems. A lesson that the charter forbids is dropped; any other is tried again.
+    """
+    problems = []
+    with peer.home.transaction():
+        for lesson in peer.home.lessons.list_due():
+            task = peer.home.tasks.get_by_row_id(lesson.task_row_id)
+            try:
+                if lesson.insight_id is None:
+                    _publish_lesson(peer, task, lesson)
+                else:
+                    _retract_lesson(peer, lesson, lesson.insight_id)
+            except HumanNeededError as error:
+                peer.home.lessons.delete(lesson)
+                problems.append(f"the lesson of task {task.id[:8]} was dropped: {error}")
+            except SomaError as error:
+                problems.append(
+                    f"the lesson of task {task.id[:8]} will be published later: {error}"
+                )
+                break
+    return problems
+
+
+def _publish_lesson(peer: Context, task: Task, lesson: Lesson) -> None:
+    sources = _list_source_tasks(peer, task)
+    contributors = _list_contributors(peer, sources)
+    if len(contributors) > limits.contributors_max:
+        raise HumanNeededError(
+            "too many peers have influenced it; publish it yourself with `peer share`"
+        )
+    # One untrusted name has the effect of many, so a long search result never costs the lesson.
+    names = dict.fromkeys([*contributors, *_list_recalled_outsiders(peer, sources)])
+    contributors = tuple(sorted([*names][: limits.contributors_max]))
+    repository = identify_task_repository(peer, task)
+    body = Insight(
+        text=lesson.text,
+        topics=(*derive_task_topics(task, repository), LOCAL_TOPIC),
+        repository=repository,
+        squad=_find_squad(peer, task),
+        task=task.id,
+        contributors=contributors or None,
+    )
+    # A recurring task would otherwise publish the same lesson on every run.
+    content = [body.text, body.repository or "", body.squad or "", *body.topics, *contributors]
+    digest = hashlib.sha256(canonical.encode(content)).hexdigest()
+    insight_id = peer.home.lessons.find_insight(digest)
+    insight_id = insight_id or queue_publication(peer, body, is_automatic=True)
+    peer.home.lessons.mark_published(lesson, insight_id, digest)
+
+
+def _retract_lesson(peer: Context, lesson: Lesson, insight_id: str) -> None:
+    if peer.home.lessons.count_uses(insight_id) == 1:
+        withdraw_insight(peer, insight_id, _RETRACTION_REASON, is_automatic=True)
+    peer.home.lessons.delete(lesson)
+
+
+def _find_squad(peer: Context, task: Task) -> str | None:
+    """Return the squad to which a task, or the nearest task that added it, was submitted."""
+    squads = (ancestor.options.squad for ancestor in peer.home.tasks.list_ancestry(task))
+    return next(filter(None, squads), None)
+
+
+def _list_source_tasks(peer: Context, task: Task) -> list[Task]:
+    """Return a task and the stored tasks whose results lead to it, at any depth."""
+    store = peer.home.tasks
+    sources = {task.row_id: task}
+    pending = [task]
+    while pending:
+        current = pending.pop()
+        for source in (*store.list_dependencies(current), *store.list_subtasks(current)):
+            if source.row_id not in sources:
+                sources[source.row_id] = source
+                pending.append(source)
+    return list(sources.values())
+
+
+def _list_recalled_outsiders(peer: Context, tasks: list[Task]) -> list[str]:
+    """Return the untrusted or discredited peers whose unendorsed text `recall` showed to agents.
+
+    The agents are those of the tasks and of their ancestors, which wrote the tasks' texts. The
+    brain is exempt: it searches so widely that one outsider could devalue every lesson.
+    """
+    store = peer.home.tasks
+    prefixes = {
+        prefix
+        for task in tasks
+        for ancestor in store.list_ancestry(task)
+        if ancestor.method != THINK
+        for prefix in store.list_shown_insights(ancestor)
+    }
+    nodes = [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
+    trustworthy_ids = {node.id for node in filter_trustworthy(peer, nodes)}
+    writers = {
+        writer for node in nodes if node.id not in trustworthy_ids for writer in list_writers(node)
+    }
+    scorer = ReputationScorer(peer.home, peer.address)
+    return sorted(writer for writer in writers if not scorer.is_credible(writer))
+
+
+def _list_contributors(peer: Context, tasks: list[Task]) -> tuple[str, ...]:
+    """Return the other peers that wrote part of these tasks, their code or their notes."""
+    store = peer.home.tasks
+    addresses = set[str]()
+    for task in tasks:
+        addresses |= {note.sender for note in store.list_notes(task) if "@" in note.sender}
+        addresses |= list_readers(peer, task)
+    return tuple(sorted(addresses - {peer.address}))

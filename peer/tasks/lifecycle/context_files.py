@@ -1,0 +1,40 @@
+"""Texts that an agent receives as files, never in its prompt.
+
+These are the results of a task's predecessors and the output of its last failed check. Both can be
+long, and both may have been written by another peer.
+"""
+
+from __future__ import annotations
+
+from peer.core.local_peer import Context
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.reviews import find_reviewed_task
+from soma_protocol import canonical
+from soma_protocol.tasks import is_method_name
+
+CHECK_OUTPUT = "check-output"
+REVIEWED_RESULT = "reviewed-result"
+REVIEWED_NOTES = "reviewed-notes"
+
+
+def collect_context_files(peer: Context, task: Task) -> dict[str, str]:
+    """Return the texts that a task's agent gets as files, keyed by a safe name without suffix.
+
+    They are the results of the tasks that it depends on, and the output of its last failed check.
+    A review gets the result and the notes of the reviewed task.
+    """
+    if task.coordinator:
+        received = peer.home.task_sync.get_context(task.row_id)
+        return {name: text for name, text in received.items() if is_method_name(name)}
+    if (reviewed := find_reviewed_task(peer, task)) is not None:
+        notes = "\n\n".join(note.text for note in peer.home.tasks.list_notes(reviewed))
+        texts = {REVIEWED_RESULT: reviewed.result or "", REVIEWED_NOTES: notes}
+        return {name: text for name, text in texts.items() if text}
+    files = {
+        f"result-{predecessor.id[:8]}": f"Task: {predecessor.text}\n\n{predecessor.result or ''}"
+        for predecessor in peer.home.tasks.list_dependencies(task)
+    }
+    check = canonical.decode(task.metadata_json.encode()).get("check", {})
+    if check.get("status"):
+        files[CHECK_OUTPUT] = check["said"]
+    return files

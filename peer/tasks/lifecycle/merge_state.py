@@ -1,0 +1,607 @@
+"""Make the merge queue's decisions on the coordinator, without running git.
+
+A merge queue has one *integration branch*, which starts at the user's commit (`root`) and ends at
+`tip`. The database defines that branch: a commit has landed once `record_landing` has stored it.
+
+- Before any agent starts, the *baseline* runs the repository's commands on `root`.
+- Every attempt starts at the tip, and its result waits in the state `merging`.
+- To remove a commit or to change the root, the tip is moved back and all later commits are
+  *withdrawn*: their tasks land again, in their former order.
+
+`peer.worker.merge_queue` does the slow work and passes in the task and the queue as it read them
+beforehand. If either has changed since, the `record_` functions change nothing and return False.
+
+Every function that writes must be called inside a transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from peer.core.local_peer import Context
+from peer.core.text import one_line
+from peer.core.untrusted import quote_untrusted
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from soma_protocol import canonical, limits, tasks
+from soma_protocol.records import replace
+from soma_protocol.task_records import MAX_LANDED_COMMITS, MergeQueueState, TaskCode
+from soma_protocol.tasks import Event
+
+MAX_CONFLICTS = 5
+MAX_FAILED_CHECKS = 3
+MAX_ERRORS = 10  # Of the merge queue itself, such as a full disk.
+RETRY_DELAY_MS = 30_000
+_MAX_REASON_CHARS = 300
+
+Metadata = Mapping[str, Any]
+
+
+def accept_submission(peer: Context, submitter: str, state: MergeQueueState, path: str) -> None:
+    """Create or update a merge queue, just before tasks are added to it.
+
+    If the user's commit has changed, the unmerged tasks land again on the new one, so that the new
+    tasks get both.
+
+    Args:
+        peer: The local peer, which coordinates the queue.
+        submitter: The submitter's full address, or "" for the local peer.
+        state: The result of `repositories.prepare_submission` on the submitter.
+        path: The user's repository, or "" if another peer is the submitter.
+    """
+    queue = peer.home.merge_queues.find(state.id)
+    if queue is None:
+        initial = replace(state, tip=state.root, rev=0, baseline="pending")
+        peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
+    else:
+        current = replace(queue.state, scope=state.scope, project=state.project)
+        peer.home.merge_queues.put(queue._replace(coordinator="", path=path, state=current))
+        rebase_queue(peer, state)
+    if not submitter:
+        peer.home.merge_queues.set_origin(state)
+
+
+def admit_task(peer: Context, task: Task, *, skip_baseline: bool = False) -> None:
+    """Make a task that was just added, retried or moved here wait for its queue's baseline.
+
+    For a task that `is_paused_by_baseline`, this call alone is the retry.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: The task.
+        skip_baseline: Whether to continue although the baseline fails.
+    """
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    is_paused = is_paused_by_baseline(task)
+    if task.state not in ("waiting", "open") and not is_paused:
+        return
+    task = _update_code(peer, task, conflicts=0, failed_checks=0)
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None:
+        if task.options.repo:  # A worker adds it to the queue of the user's current commit.
+            task = _update_code(peer, task, needs_baseline=True)
+            _apply_event(peer, task, "baseline pending")
+        return
+    if queue.state.baseline == "failed" or (skip_baseline and queue.state.baseline == "pending"):
+        queue = _update_queue(peer, queue, baseline="skipped" if skip_baseline else "pending")
+        _resume_paused_tasks(peer, queue)
+    elif is_paused:
+        _resume_task(peer, task)
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    has_commands = bool(task.options.check) or is_baseline_due(queue)
+    task = _update_code(peer, task, needs_baseline=has_commands and not skip_baseline)
+    now_ms = peer.clock.wall_ms()
+    if task.code.needs_baseline:
+        peer.home.tasks.apply_event(task, "baseline pending", now_ms)
+    else:
+        peer.home.tasks.promote_due(now_ms)
+
+
+def is_paused_by_baseline(task: Task) -> bool:
+    """Return whether a task needs the user because of its baseline, not because its agent asked."""
+    return task.state == "needs_input" and task.code.needs_baseline
+
+
+def is_baseline_due(queue: MergeQueue) -> bool:
+    """Return whether a repository has commands that have not passed on the user's commit."""
+    config = queue.state.config
+    return bool(config.setup or config.check) and queue.state.baseline in ("pending", "failed")
+
+
+def fix_base(peer: Context, task: Task) -> Task:
+    """Start a task's new attempt at the tip of the integration branch, and return the task."""
+    if task.code.queue is None or task.options.review_of:  # A review keeps the reviewed commit.
+        return task
+    tip = peer.home.merge_queues.get(task.code.queue).state.tip
+    return update_authors(peer, _update_code(peer, task, base=tip, is_withdrawn=False))
+
+
+def update_authors(peer: Context, task: Task) -> Task:
+    """Record who wrote the unmerged commits and the saved work that a task is combined with."""
+    contributors = [
+        other
+        for other in peer.home.tasks.list_by_queue(task.code.queue or "")
+        if has_unmerged_commits(other) or (other.id == task.id and other.code.saved)
+    ]
+    authors = {
+        author
+        for other in contributors
+        for author in list_authors(peer, other, is_starting=other.id == task.id)
+    }
+    return _update_code(
+        peer,
+        task,
+        authors=tuple(sorted(authors)[: limits.held_tasks_max]),
+        has_agent_commits=any(other.options.by_agent for other in contributors),
+    )
+
+
+def list_authors(peer: Context, task: Task, *, is_starting: bool = False) -> set[str]:
+    """Return the full addresses of the peers that may have written a part of a task's work.
+
+    A worker can send work even when it declines, and an earlier coordinator can name any worker.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: The task.
+        is_starting: Whether to leave out the worker of a running attempt.
+    """
+    authors = {
+        attempt.worker or peer.address
+        for attempt in peer.home.tasks.list_attempts(task)
+        if not (is_starting and task.state == "running" and attempt.attempt >= task.attempt)
+    }
+    if task.term > 1 and not task.submitter:
+        authors.update(peer.home.task_sync.list_subscribers(task.row_id))
+    return authors
+
+
+def has_unmerged_commits(task: Task) -> bool:
+    """Return whether a task has commits on the integration branch that the user's branch lacks."""
+    return bool(task.code.landed) and not task.code.merged
+
+
+def withdraw_commits(peer: Context, task: Task) -> None:
+    """Take the commits of a task that was just cancelled off the integration branch."""
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    if not has_unmerged_commits(task):
+        return
+    queue = peer.home.merge_queues.get(task.code.queue)
+    on_branch = [
+        other
+        for other in peer.home.tasks.list_by_queue(queue.id)
+        if other.code.landed and other.code.first_rev
+    ]
+    # A task is withdrawn whole, so a later follow-up takes the task's first commit with it.
+    first = task
+    withdrawn = []
+    for other in sorted(on_branch, key=lambda other: -other.code.last_rev):
+        if other.code.last_rev >= first.code.first_rev:
+            withdrawn.append(other)
+            first = min(first, other, key=lambda other: other.code.first_rev)
+    _update_queue(peer, queue, tip=first.code.parent)
+    for other in withdrawn:
+        _withdraw_task(peer, other)
+
+
+def rebase_queue(peer: Context, state: MergeQueueState) -> None:
+    """Rebuild an integration branch on the user's new commit, `state.root`.
+
+    Merged tasks are left out, because that commit is taken to contain them.
+    """
+    queue = peer.home.merge_queues.get(state.id)
+    members = peer.home.tasks.list_by_queue(queue.id)
+    if (state.root, state.config) == (queue.state.root, queue.state.config):
+        is_idle = all(task.is_finished and not has_unmerged_commits(task) for task in members)
+        if not is_idle or queue.state.tip == state.root:
+            return
+    queue = _update_queue(
+        peer, queue, root=state.root, tip=state.root, config=state.config, baseline="pending"
+    )
+    for task in members:
+        if task.code.merged:
+            _update_code(peer, task, first_rev=0, last_rev=0)
+        elif task.code.landed:
+            _withdraw_task(peer, task)
+    _resume_paused_tasks(peer, queue)
+    if is_baseline_due(queue):
+        for task in peer.home.tasks.list_by_queue(queue.id):
+            if task.state in ("waiting", "open") and not task.options.review_of:
+                _update_code(peer, task, needs_baseline=True)
+                peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
+
+
+def mark_merged(peer: Context, task: Task) -> None:
+    """Record that the user's branch has a task's commits.
+
+    Nothing changes if an agent has gone back to work on the task, because the user lacks that work.
+    """
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    is_rebuilding = task.code.is_withdrawn and (
+        task.state == "merging" or is_paused_by_baseline(task)
+    )
+    if task.code.queue is not None and (task.state == "done" or is_rebuilding):
+        _update_code(peer, task, merged=True)
+
+
+def detach_from_queue(code: TaskCode, queue_id: str) -> TaskCode:
+    """Return a task's commits for a new coordinator's queue, where they have to land again."""
+    if code.merged:
+        return replace(code, queue=queue_id, first_rev=0, last_rev=0)
+    return replace(_withdraw_code(code) if code.landed else code, queue=queue_id, base=None)
+
+
+def list_ready_tasks(peer: Context) -> list[Task]:
+    """Return the tasks for which a baseline, a check or a landing can start, in that order.
+
+    Withdrawn tasks land first, in their former order. No task lands before its predecessors.
+    """
+    now_ms = peer.clock.wall_ms()
+    ready = [
+        task
+        for task in peer.home.tasks.list_awaiting_merge_queue()
+        # A delay that is longer than any that is set here means that the clock was set back.
+        if not now_ms < task.not_before_ms <= now_ms + tasks.RETRY_BACKOFF_MS[-1] + RETRY_DELAY_MS
+        and all(other.is_finished for other in _list_missing_predecessors(peer, task))
+    ]
+
+    def rank_task(task: Task) -> tuple[int, int]:
+        if task.code.is_withdrawn and task.state == "merging":
+            return 0, task.code.first_rev
+        return 1 if task.state == "waiting" else 2, task.priority
+
+    return sorted(ready, key=rank_task)
+
+
+def fail_without_predecessor(peer: Context, task: Task) -> bool:
+    """Fail a `merging` task whose predecessor can no longer land, and return whether it did."""
+    for other in _list_missing_predecessors(peer, task):
+        if other.is_finished:
+            outcome = "failed" if other.state == "failed" else "was cancelled"
+            reason = f"its dependency {other.id[:8]} {outcome}"
+            return _apply_event(peer, task, "failed permanently", why=reason)
+    return False
+
+
+def record_baseline(
+    peer: Context, queue: MergeQueue, failure: str = "", check: Metadata | None = None
+) -> bool:
+    """Record the result of the repository's setup and check on the user's commit.
+
+    After a failure, every task that was ready for the merge queue needs the user.
+
+    Args:
+        peer: The local peer.
+        queue: The queue, as it was before the commands ran.
+        failure: A description of the failure, or "" if the commands passed.
+        check: The failed command's status and output, for the tasks' metadata.
+    """
+    current = peer.home.merge_queues.find(queue.id)
+    if current is None or current.coordinator or not is_baseline_due(current):
+        return False
+    if (current.state.root, current.state.config) != (queue.state.root, queue.state.config):
+        return False
+    current = _update_queue(peer, current, baseline="failed" if failure else "passed")
+    if not failure:
+        _resume_paused_tasks(peer, current)
+        return True
+    for task in peer.home.tasks.list_awaiting_merge_queue():
+        if task.code.queue == queue.id:
+            _pause_task(peer, task, f"before any task, {failure}", check)
+    return True
+
+
+def record_task_baseline(
+    peer: Context, queue: MergeQueue, task: Task, failure: str = "", check: Metadata | None = None
+) -> bool:
+    """Let a task start, or pause it because its own check command cannot be run.
+
+    Args:
+        peer: The local peer.
+        queue: The queue, as it was before the command ran.
+        task: The task, likewise.
+        failure: A description of the failure, or "" if the command could be run.
+        check: The failed command's status and output, for the task's metadata.
+    """
+    current = _reload_unchanged(peer, queue, task)
+    if current is None:
+        return False
+    if failure:
+        _pause_task(peer, current, f"before the task, {failure}", check)
+        return True
+    _update_code(peer, current, needs_baseline=False)
+    peer.home.tasks.postpone(current, "", 0, 0)
+    peer.home.tasks.promote_due(peer.clock.wall_ms())
+    return True
+
+
+def record_landing(
+    peer: Context, queue: MergeQueue | None, task: Task, commit: str | None, metadata: Metadata
+) -> bool:
+    """Finish a task whose checks have passed, or send it to review if it has not been accepted.
+
+    Args:
+        peer: The local peer.
+        queue: The queue as it was before the checks, or None for a task without a repository.
+        task: The task, likewise.
+        commit: The checked child of the queue's tip, or None if the task changes nothing.
+        metadata: The task's new result metadata.
+    """
+    current = _reload_unchanged(peer, queue, task)
+    if current is None:
+        return False
+    code = current.code
+    columns = {"made": encode_metadata(metadata), "why": "", "not_before": 0, "cuts": 0}
+    changes: dict[str, Any] = {"conflicts": 0, "failed_checks": 0, "needs_baseline": False}
+    review_event = task.options.review_event
+    if review_event and not metadata.get("accepted") and not code.is_withdrawn:
+        return _apply_event(peer, _update_code(peer, current, **changes), review_event, **columns)
+    if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
+        reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
+        return _apply_event(peer, current, "failed permanently", why=reason)
+    changes |= {"saved": None, "is_withdrawn": False}
+    if commit is not None:
+        assert queue is not None
+        rev = _update_queue(peer, peer.home.merge_queues.get(queue.id), tip=commit).state.rev
+        columns["made"] = encode_metadata({**metadata, "commit": commit})
+        changes |= {"landed": (*code.landed, commit), "last_rev": rev}
+        if not code.landed:
+            changes |= {"first_rev": rev, "parent": queue.state.tip}
+    current = _update_code(peer, current, **changes)
+    return _apply_event(peer, current, "done" if commit is None else "landed", **columns)
+
+
+def may_have_landed_elsewhere(peer: Context, task: Task) -> bool:
+    """Return whether a task that has never landed here may have landed in a lost term.
+
+    A submitter that was restored from a backup runs tasks again that its user has since merged.
+    """
+    outcomes = [attempt.outcome for attempt in peer.home.tasks.list_attempts(task)]
+    return task.term > 1 and "landed" not in outcomes
+
+
+def record_manual_merge(peer: Context, queue: MergeQueue, task: Task) -> bool:
+    """Finish a task whose commits turned out to be in the user's new commit."""
+    current = _reload_unchanged(peer, queue, task)
+    if current is None:
+        return False
+    return _finish_merged_task(peer, current)
+
+
+def record_conflict(
+    peer: Context, queue: MergeQueue, task: Task, paths: str, *, has_leftovers: bool = False
+) -> bool:
+    """Return a result that conflicts with the integration branch to its agent, or fail the task.
+
+    Args:
+        peer: The local peer.
+        queue: The queue, as it was before the merge.
+        task: The task, likewise.
+        paths: A short list of the affected files.
+        has_leftovers: Whether the result still has the markers of an earlier conflict.
+    """
+    current = _reload_unchanged(peer, queue, task)
+    if current is None:
+        return False
+    current = _update_code(peer, current, conflicts=min(current.code.conflicts + 1, MAX_CONFLICTS))
+    if has_leftovers:
+        reason = f"conflict markers are left in {paths}"
+        note = "Your result was not accepted. Remove the conflict markers that are left in:"
+    else:
+        reason = f"its changes conflict with newer commits in {paths}"
+        note = "Your result conflicts with changes that were accepted while you worked, in:"
+    metadata = _drop_verdicts(current)
+    is_final = current.code.conflicts >= MAX_CONFLICTS
+    note = f"{note}\n{quote_untrusted(paths)}"
+    return _return_to_agent(peer, current, "conflicted", reason, note, metadata, is_final)
+
+
+def record_failed_check(
+    peer: Context, queue: MergeQueue | None, task: Task, reason: str, metadata: Metadata | None
+) -> bool:
+    """Return a result that failed a check or was refused to its agent, or fail the task.
+
+    Args:
+        peer: The local peer.
+        queue: The queue as it was before the check, or None for a task without a repository.
+        task: The task, likewise.
+        reason: A description of the failure, which the agent receives.
+        metadata: The task's new result metadata with the check's output, or None if none ran.
+    """
+    current = _reload_unchanged(peer, queue, task)
+    if current is None:
+        return False
+    failed_checks = min(current.code.failed_checks + 1, MAX_FAILED_CHECKS)
+    current = _update_code(peer, current, failed_checks=failed_checks)
+    note = f"Your result was not accepted:\n{quote_untrusted(reason)}"
+    if queue is not None and metadata is not None:
+        note += (
+            "\nIt was checked in a fresh checkout, together with the other accepted changes. Your"
+            " working directory now has those changes too."
+        )
+    metadata = _drop_verdicts(current) if metadata is None else {**metadata, "accepted": False}
+    is_final = current.code.failed_checks >= MAX_FAILED_CHECKS
+    return _return_to_agent(peer, current, "refused", reason, note, metadata, is_final)
+
+
+def record_invalid_result(peer: Context, task: Task, reason: str) -> bool:
+    """Count an attempt whose result from another peer is damaged or forged as an error."""
+    current = _reload_unchanged(peer, None, task)
+    if current is None:
+        return False
+    failures = current.failed_attempts + 1
+    event: Event = "failed permanently" if failures >= tasks.MAX_ATTEMPTS else "failed"
+    retry_at_ms = peer.clock.wall_ms() + tasks.retry_backoff_ms(failures)
+    reason = one_line(reason, _MAX_REASON_CHARS)
+    columns = {"tries": failures, "not_before": retry_at_ms, "result": None, "made": "{}"}
+    return _apply_event(peer, current, event, why=reason, **columns)
+
+
+def fail_task(peer: Context, task: Task, reason: str) -> bool:
+    """Fail a task that cannot go through the merge queue until the user has done something."""
+    current = _reload_unchanged(peer, None, task)
+    return current is not None and _apply_event(peer, current, "failed permanently", why=reason)
+
+
+def postpone_task(peer: Context, task: Task, reason: str, *, is_error: bool) -> None:
+    """Leave a task where it is, because its baseline, check or landing cannot run now.
+
+    Args:
+        peer: The local peer.
+        task: The task, as it was before the step.
+        reason: The explanation to show to the user.
+        is_error: Whether the step went wrong, rather than waiting for something. The task fails
+            after `MAX_ERRORS` such steps.
+    """
+    current = _reload_unchanged(peer, None, task)
+    if current is None:
+        return
+    errors = current.interruptions + is_error
+    reason = one_line(reason, _MAX_REASON_CHARS)
+    if is_error and errors >= MAX_ERRORS:
+        _apply_event(peer, current, "failed permanently", why=reason)
+    else:
+        peer.home.tasks.postpone(current, reason, peer.clock.wall_ms() + RETRY_DELAY_MS, errors)
+
+
+def is_current(peer: Context, queue: MergeQueue | None, task: Task) -> bool:
+    """Return whether a step that started from this copy of a task and its queue still counts."""
+    return _reload_unchanged(peer, queue, task) is not None
+
+
+def encode_metadata(metadata: Metadata) -> str:
+    """Encode result metadata as JSON, even if a file name is not valid UTF-8."""
+    return canonical.encode(_replace_surrogates(dict(metadata))).decode()
+
+
+def _replace_surrogates(value: Any) -> Any:
+    if isinstance(value, str):
+        return value.encode(errors="replace").decode()
+    if isinstance(value, dict):
+        return {name: _replace_surrogates(element) for name, element in value.items()}
+    return [_replace_surrogates(element) for element in value] if isinstance(value, list) else value
+
+
+def _reload_unchanged(peer: Context, queue: MergeQueue | None, task: Task) -> Task | None:
+    """Return a task's current row, or None if the task or its branch has moved on."""
+    if not peer.home.tasks.exists(task.id):
+        return None
+    current = peer.home.tasks.get(task.id)
+    if current.coordinator or _identify_step(current) != _identify_step(task):
+        return None
+    if queue is not None:
+        state = peer.home.merge_queues.get(queue.id).state
+        expected = queue.state
+        if (state.root, state.tip, state.config) != (expected.root, expected.tip, expected.config):
+            return None
+    return current
+
+
+def _identify_step(task: Task) -> Sequence[object]:
+    return task.term, task.attempt, task.state, task.code.queue, task.code.saved, task.code.landed
+
+
+def _list_missing_predecessors(peer: Context, task: Task) -> list[Task]:
+    """Return the predecessors of a `merging` task whose code is not on its integration branch."""
+    if task.state != "merging" or task.code.queue is None or task.code.merged:
+        return []
+    return [
+        other
+        for other in peer.home.tasks.list_dependencies(task)
+        if other.code.queue == task.code.queue
+        and other.state != "done"
+        and not (other.code.landed or other.code.merged)
+    ]
+
+
+def _return_to_agent(
+    peer: Context,
+    task: Task,
+    event: Event,
+    reason: str,
+    note: str,
+    metadata: Metadata,
+    is_final: bool,
+) -> bool:
+    if task.code.merged:  # The user has the work, so the rebuilt branch can do without it.
+        return _finish_merged_task(peer, task)
+    columns = {"made": encode_metadata(metadata), "why": one_line(reason, _MAX_REASON_CHARS)}
+    peer.home.tasks.set_outcome(task, tasks.EVENT_OUTCOMES[event])
+    peer.home.tasks.add_note(task, "", note, peer.clock.wall_ms())
+    if is_final:
+        return _apply_event(peer, task, "failed permanently", **columns)
+    task = _update_code(peer, task, needs_baseline=False)
+    return _apply_event(peer, task, event, result=None, not_before=0, **columns)
+
+
+def _finish_merged_task(peer: Context, task: Task) -> bool:
+    landed = (task.code.saved,) if task.code.saved else ()
+    changes = {"saved": None, "is_withdrawn": False, "first_rev": 0, "last_rev": 0}
+    task = _update_code(peer, task, merged=True, landed=landed, needs_baseline=False, **changes)
+    return _apply_event(peer, task, "done", why="")
+
+
+def _drop_verdicts(task: Task) -> dict[str, Any]:
+    """Return a task's result metadata without the check's and the reviewer's verdict."""
+    metadata = canonical.decode(task.metadata_json.encode())
+    verdicts = ("check", "review", "accepted")
+    return {name: value for name, value in metadata.items() if name not in verdicts}
+
+
+def _pause_task(peer: Context, task: Task, failure: str, check: Metadata | None) -> None:
+    reason = one_line(failure, _MAX_REASON_CHARS)
+    question = (
+        f"The baseline failed: {reason}. Commit a fix and run `peer task rebase`, or continue"
+        f" anyway with `peer task retry {task.id[:8]} --no-baseline`."
+    )
+    metadata = canonical.decode(task.metadata_json.encode()) | {"check": dict(check or {})}
+    task = _update_code(peer, task, needs_baseline=True)
+    columns = {"why": reason, "question": question, "made": encode_metadata(metadata)}
+    _apply_event(peer, task, "baseline failed", not_before=0, **columns)
+
+
+def _resume_paused_tasks(peer: Context, queue: MergeQueue) -> None:
+    for task in peer.home.tasks.list_by_queue(queue.id):
+        if is_paused_by_baseline(task):
+            _resume_task(peer, task)
+
+
+def _resume_task(peer: Context, task: Task) -> None:
+    """Put a paused task back where it was: in the merge queue if it has a result."""
+    metadata = canonical.decode(task.metadata_json.encode())
+    metadata.pop("check", None)
+    event: Event = "answered" if task.result is None else "enqueued"
+    _apply_event(peer, task, event, why="", made=encode_metadata(metadata))
+
+
+def _withdraw_task(peer: Context, task: Task) -> None:
+    """Make a task's landed commits its saved work, and queue it again if it is done."""
+    code = replace(_withdraw_code(task.code), is_withdrawn=task.state == "done")
+    peer.home.tasks.set_code(task, code)
+    if task.state == "done":
+        _apply_event(peer, task, "enqueued", why="the integration branch is being rebuilt")
+
+
+def _withdraw_code(code: TaskCode) -> TaskCode:
+    # The task's earlier commits are ancestors of `saved`; see `saved_work.merge_saved_work`.
+    saved = code.saved or code.landed[-1]
+    return replace(code, saved=saved, landed=(), is_withdrawn=code.saved is None, parent=None)
+
+
+def _apply_event(peer: Context, task: Task, event: Event, **columns: object) -> bool:
+    return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **columns)
+
+
+def _update_code(peer: Context, task: Task, **changes: Any) -> Task:
+    code = replace(task.code, **changes)
+    if code == task.code:
+        return task
+    peer.home.tasks.set_code(task, code)
+    return peer.home.tasks.get_by_row_id(task.row_id)
+
+
+def _update_queue(peer: Context, queue: MergeQueue, **changes: Any) -> MergeQueue:
+    queue = queue._replace(state=replace(queue.state, rev=queue.state.rev + 1, **changes))
+    peer.home.merge_queues.put(queue)
+    return queue

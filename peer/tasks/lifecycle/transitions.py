@@ -1,0 +1,507 @@
+"""Apply the outcome of an attempt to its task: finish, fail, pause, or retry with backoff.
+
+Each change is one transaction. The outcome of an attempt that is no longer current changes nothing.
+If another peer coordinates the task, the outcome is reported to that peer, which calls the same
+function there.
+
+`soma_protocol.tasks` defines the state machine, `submit` adds tasks, and `commands` applies the
+user's commands.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from peer.agents.selection.status import ALL_PAUSED_REASON
+from peer.core.local_peer import Context
+from peer.core.schedule import Timetable, check_cron
+from peer.core.secret_formats import mask_secrets
+from peer.core.text import one_line
+from peer.mail.replies import send_reply
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import cluster, limits
+from peer.tasks.lifecycle import merge_state
+from peer.tasks.lifecycle.updates import report_to_coordinator
+from soma_protocol import DAY_MS, canonical, tasks
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.page import ALL
+from soma_protocol.tasks import THINK, Event, State
+
+DENIED_COMMAND_KEY_PREFIX = "task-command:"  # Of a notice; a short task ID follows.
+ALREADY_READ = "the question has already been read"
+MAX_LESSON_CHARS = 1_000
+
+_EMPTY_LESSONS = ("", "-", "n/a", "no", "none", "nothing", "nothing new", "null")
+# Models add emphasis or a reason to the word, but "Unknown hosts are refused" is an answer.
+_UNKNOWN_RESULT = re.compile(r"[\s*_`#]*(UNKNOWN|[Uu]nknown)[*_`]*[ \t]*($|[\r\n.:,;(\u2014-])")
+_DECLINE_DELAY_STEP_MS = 2 * 60_000
+_MAX_DECLINE_DELAY_MS = 60 * 60_000
+_MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
+PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
+GAVE_UP = "gave_up"  # The metadata key of a submitted result that reports a failure.
+MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
+OPEN_STATES: tuple[State, ...] = (
+    *PENDING_STATES,
+    "submitted",
+    "running",
+    "needs_input",
+    "merging",
+    "reviewing",
+    "review",
+)
+# The two halves of the error for an action that does not apply to a task's state.
+_STATE_DESCRIPTIONS: dict[State, str] = {
+    "submitted": "has not been accepted by its coordinator yet",
+    "merging": "is in the merge queue",
+    "waiting": "is waiting",
+    "open": "has not started",
+    "running": "is running",
+    "done": "is done",
+    "needs_input": "is waiting for an answer",
+    "reviewing": "is awaiting its reviewer",
+    "review": "is awaiting your review",
+    "failed": "has failed",
+    "cancelled": "was stopped",
+    "scheduled": "is recurring",
+}
+_EVENT_REQUIREMENTS: dict[Event, str] = {
+    "cancelled": "only an unfinished or unmerged task can be stopped",
+    "accepted": "only a result that is awaiting review can be accepted",
+    "returned": "only a result that is awaiting review or unmerged can be returned",
+    "answered": "only a task whose agent has asked a question can be answered",
+    "retried": "only a failed or stopped task can be retried",
+    "claimed": "only an unassigned task can be taken",
+}
+
+
+def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
+    """Check that a task with these dependencies could ever start.
+
+    An `aggregate` task may depend on failed tasks, because it reports the missing results.
+
+    Raises:
+        UsageError: A dependency is recurring, has failed or was stopped.
+    """
+    for dependency in dependencies:
+        if dependency.state == "scheduled":
+            raise UsageError(f"task {dependency.id[:8]} is recurring and cannot be a dependency")
+        if method != "aggregate" and dependency.state in ("failed", "cancelled"):
+            short_id = dependency.id[:8]
+            raise UsageError(
+                f"dependency {short_id} {_STATE_DESCRIPTIONS[dependency.state]}; run `peer task "
+                f"retry {short_id}` first"
+            )
+
+
+def has_active_brain_cycle(peer: Context) -> bool:
+    """Return whether a task that plans the peer's next work (`think`) is queued or running."""
+    return any(task.method == THINK for task in peer.home.tasks.list_by_state(OPEN_STATES, "think"))
+
+
+def next_occurrence_ms(peer: Context, cron: str, after_ms: int) -> int:
+    """Return the next time at which a recurring task is due, in Unix milliseconds.
+
+    Args:
+        peer: The local peer, whose settings give the time zone.
+        cron: The task's cron expression.
+        after_ms: The time after which to search.
+
+    Raises:
+        UsageError: The expression is invalid.
+    """
+    try:
+        check_cron(cron)
+        zone = peer.settings.schedule.zone
+        return Timetable(cron, zone, "", 0, peer.address).next_slot(after_ms).at_ms
+    except ValueError as error:
+        raise UsageError(f"invalid --every {cron!r}: {error}") from error
+
+
+def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}") -> bool:
+    """Record an attempt's result, and pass it to the merge queue or a review if necessary.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        result: The result text.
+        metadata: The result metadata as a JSON object.
+
+    Returns:
+        False if the attempt is no longer current, in which case its result is not accepted.
+    """
+    if canonical.decode(metadata.encode()).get(GAVE_UP):
+        return give_up_attempt(peer, task, result, metadata)
+    _keep_lesson(peer, task, metadata)
+    if task.coordinator:
+        return end_assignment(peer, task, "result", result, metadata)
+    event: Event = task.options.review_event or "done"
+    if (task.options.repo or task.options.check) and not task.options.review_of:
+        event = "enqueued"
+    if task.options.question:
+        return send_auto_answer(peer, task, result, metadata)
+    with peer.home.db.atomic(durable=True):
+        now_ms = peer.clock.wall_ms()
+        return peer.home.tasks.apply_event(
+            task, event, now_ms, result=result, made=metadata, why=""
+        )
+
+
+def give_up_attempt(peer: Context, task: Task, explanation: str, metadata: str = "{}") -> bool:
+    """Fail an attempt because its agent could not do the task, which counts against the worker.
+
+    Only a squad's task is retried, because only then can another agent be tried.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        explanation: The agent's text, which is untrusted.
+        metadata: The metadata of the saved work as a JSON object.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    fields = canonical.decode(metadata.encode())
+    metadata = merge_state.encode_metadata(
+        {name: fields[name] for name in fields if name != GAVE_UP}
+    )
+    reason = one_line(explanation, 300)
+    if task.coordinator:
+        return end_assignment(peer, task, "give-up", reason, metadata)
+    with peer.home.db.atomic(durable=True):
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        if (current.state, current.lease_id) != ("running", task.lease_id):
+            return False
+        peer.home.task_sync.update(task.row_id, result=None, made=metadata)
+        peer.home.tasks.set_outcome(task, "gave_up")
+        has_other_workers = task.options.squad and not task.options.on
+        return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
+
+
+def _keep_lesson(peer: Context, task: Task, metadata_json: str) -> None:
+    """Store the lesson of a local attempt, which `lessons` publishes if the result is accepted."""
+    if not task.leaves_lesson:
+        return
+    metadata = canonical.decode(metadata_json.encode())
+    if "by" in metadata:  # Only the worker publishes a lesson.
+        return
+    text = one_line(mask_secrets(str(metadata.get("learned", ""))), MAX_LESSON_CHARS)
+    # An agent that has only resolved a conflict does not repeat its lesson.
+    if not text and (task.attempt - 1, "", "conflict") in peer.home.tasks.list_attempts(task):
+        text = peer.home.lessons.find_text(task.row_id, task.attempt - 1)
+    if text and text.lower().strip(" .!()") not in _EMPTY_LESSONS:
+        with peer.home.db.atomic():
+            peer.home.lessons.add(task.row_id, task.attempt, text)
+
+
+def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
+    """Record a failed attempt, and retry the task with backoff until its attempts run out.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        reason: The error to show to the user.
+        is_permanent: Whether to fail the task without a retry.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    if task.coordinator:
+        return end_assignment(peer, task, "error", reason)
+    failures = task.failed_attempts + 1
+    now_ms = peer.clock.wall_ms()
+    is_final = is_permanent or failures >= tasks.MAX_ATTEMPTS
+    with peer.home.db.atomic(durable=True):
+        if is_final:
+            return peer.home.tasks.apply_event(
+                task, "failed permanently", now_ms, tries=failures, why=reason
+            )
+        retry_at_ms = now_ms + tasks.retry_backoff_ms(failures)
+        return peer.home.tasks.apply_event(
+            task, "failed", now_ms, tries=failures, why=reason, not_before=retry_at_ms, result=None
+        )
+
+
+def fail_budgeted_attempt(peer: Context, task: Task, reason: str, *, is_spent: bool) -> bool:
+    """Record the failure of an attempt to which the local peer gave a portion of the budgets.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: The task as it was when the attempt started.
+        reason: The worker's error.
+        is_spent: Whether the attempt used up its portion. The task then continues with a new one,
+            without counting a failure, unless a whole budget is exhausted.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    budget = limits.find_exhausted_budget(peer, task._replace(assignee=""))
+    if budget is not None and not budget.refills:
+        reason = budget.exhausted_reason if is_spent else reason
+        return fail_attempt(peer, task, reason, is_permanent=True)
+    if is_spent:
+        return interrupt_attempt(peer, task, "the attempt used up its portion of the budget")
+    return fail_attempt(peer, task, reason)
+
+
+def pause_for_answer(peer: Context, task: Task, question: str, metadata: str = "{}") -> bool:
+    """End an attempt with its agent's question, without counting a failure.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        question: The question, which is untrusted. A long one is truncated.
+        metadata: The metadata of the saved work as a JSON object.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    question = question[: tasks.MAX_QUESTION_CHARS]
+    if task.coordinator:
+        return end_assignment(peer, task, "question", question, metadata)
+    now_ms = peer.clock.wall_ms()
+    with peer.home.db.atomic(durable=True):
+        return peer.home.tasks.apply_event(
+            task, "asked", now_ms, question=question, result=None, made=metadata, why=""
+        )
+
+
+def release_task(
+    peer: Context, task: Task, reason: str, until_ms: int = 0, interruptions: int = 0
+) -> bool:
+    """Requeue a task without counting a failure, as after a halt or a rate limit.
+
+    A result that was already submitted is retained only if it still has to be checked or committed.
+    A task that another peer coordinates is declined instead.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        reason: The explanation to show to the user.
+        until_ms: The earliest time of the next attempt, in Unix milliseconds.
+        interruptions: 1 if the attempt ended with its worker. Repeated interruptions cause backoff,
+            so that other tasks run first.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    if task.coordinator:
+        return end_assignment(peer, task, "decline", reason)
+    now_ms = peer.clock.wall_ms()  # Read the clock once, because it can be set at any moment.
+    if interruptions and task.interruptions:
+        until_ms = now_ms + tasks.retry_backoff_ms(task.interruptions)
+    until_ms = min(until_ms, now_ms + _MAX_COOLDOWN_MS)
+    changes: dict[str, object] = {
+        "why": reason,
+        "not_before": until_ms,
+        "cuts": task.interruptions + interruptions,
+    }
+    if not task.options.needs_postprocessing:
+        changes["result"] = None
+    elif task.result is not None:
+        changes["worker"] = None  # The result is checked locally, even if another peer produced it.
+    with peer.home.db.atomic(durable=True):
+        return peer.home.tasks.apply_event(task, "released", now_ms, **changes)
+
+
+def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
+    """Requeue a task whose worker went away, or fail it after too many interruptions.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        reason: The explanation to show to the user.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    if task.interruptions + 1 >= MAX_INTERRUPTIONS and not task.coordinator:
+        return fail_attempt(
+            peer, task, f"the task was interrupted {MAX_INTERRUPTIONS} times", is_permanent=True
+        )
+    return release_task(peer, task, reason, interruptions=1)
+
+
+def requeue_declined_task(peer: Context, task: Task, assignee: str, reason: str) -> bool:
+    """Requeue a task that another peer declined, or fail it after too many interruptions.
+
+    A rate limit, an expired login or the cluster's budget never fails the task. It is assigned less
+    and less often instead, because each assignment carries the task's files.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was assigned.
+        assignee: The address of the peer that declined it.
+        reason: That peer's explanation.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    explanation = f"{peer.short_name(assignee)} declined: {reason}"
+    if not reason.startswith((ALL_PAUSED_REASON, cluster.EXHAUSTED_REASON)):
+        return interrupt_attempt(peer, task, explanation)
+    if not task.interruptions:  # Another peer may be able to start at once.
+        return release_task(peer, task, explanation, interruptions=1)
+    delay_ms = min(task.attempt * _DECLINE_DELAY_STEP_MS, _MAX_DECLINE_DELAY_MS)
+    return release_task(peer, task, explanation, peer.clock.wall_ms() + delay_ms)
+
+
+def end_assignment(
+    peer: Context, task: Task, action: str, text: str, metadata: str | None = None
+) -> bool:
+    """End the local attempt at a task that another peer coordinates, and report how it ended.
+
+    Args:
+        peer: The local peer.
+        task: The replica as it was when the attempt started.
+        action: The worker's action in the `TaskEvent`.
+        text: The result, question or reason.
+        metadata: The result metadata as a JSON object, or None to keep the stored one.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    home = peer.home
+    with home.db.atomic(durable=True):
+        current = home.tasks.get_by_row_id(task.row_id)
+        is_assigned = current.assignee in (None, peer.address)
+        if not is_assigned or current.lease_id != task.lease_id:
+            return False
+        home.task_sync.update(task.row_id, made=metadata or current.metadata_json)
+        report_to_coordinator(peer, task, action, text)
+        detail = "" if action in ("result", "question") else f" ({one_line(text, 200)})"
+        reason = f"the attempt has ended{detail}; waiting for {peer.short_name(task.coordinator)}"
+        home.task_sync.update(task.row_id, worker="", slot=None, held=0, result=None, why=reason)
+        options = task.options
+        is_examined = options.repo or options.check or options.review or options.reviewer
+        # Another peer's plain task needs nothing more from here, even if its coordinator sleeps.
+        is_done = action == "result" and task.submitter and not is_examined
+        home.tasks.set_replica_state(task, "done" if is_done else "waiting", peer.clock.wall_ms())
+        # The coordinator's later records omit the outcome, unless this peer is the submitter.
+        if action == "result":
+            made = metadata or current.metadata_json
+            home.private_records.add_result(task, text, made, peer.clock.wall_ms())
+        elif action in ("error", "give-up"):
+            home.private_records.add_failure(task, text, "", peer.clock.wall_ms())
+    return True
+
+
+def apply_acceptance(peer: Context, task: Task) -> None:
+    """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
+    now_ms = peer.clock.wall_ms()
+    if not task.options.repo:
+        peer.home.tasks.apply_event(task, "accepted", now_ms, why="")
+        return
+    metadata = canonical.decode(task.metadata_json.encode()) | {"accepted": True}
+    made = merge_state.encode_metadata(metadata)
+    peer.home.tasks.apply_event(task, "enqueued", now_ms, made=made, why="")
+
+
+def apply_return(peer: Context, task: Task, reason: str) -> None:
+    """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
+    now_ms = peer.clock.wall_ms()
+    made = drop_verdicts(task) if task.code.queue else "{}"
+    peer.home.tasks.apply_event(task, "returned", now_ms, result=None, made=made, why=reason)
+
+
+def drop_verdicts(task: Task) -> str:
+    """Return a task's result metadata as JSON, without its check and its acceptance."""
+    metadata = canonical.decode(task.metadata_json.encode())
+    kept = {name: value for name, value in metadata.items() if name not in ("accepted", "check")}
+    return merge_state.encode_metadata(kept)
+
+
+def apply_cancellation(peer: Context, task: Task, reason: str) -> bool:
+    """Cancel a task and take its unmerged commits off the integration branch, in a transaction.
+
+    Returns:
+        False if the task cannot be cancelled in its state, or another peer coordinates it.
+    """
+    if not is_allowed(task, "cancelled"):
+        return False
+    if not peer.home.tasks.apply_event(task, "cancelled", peer.clock.wall_ms(), why=reason):
+        return False
+    merge_state.withdraw_commits(peer, task)
+    return True
+
+
+def is_allowed(task: Task, event: Event) -> bool:
+    """Return whether an event applies to a task. A done task is final unless it is unmerged."""
+    is_final = task.state == "done" and not merge_state.has_unmerged_commits(task)
+    return not is_final and tasks.next_state(task.state, event) is not None
+
+
+def wrong_state_error(task: Task, event: Event) -> UsageError:
+    """Return the error for an action that does not apply to a task in its current state."""
+    return UsageError(
+        f"task {task.id[:8]} {_STATE_DESCRIPTIONS[task.state]}; {_EVENT_REQUIREMENTS[event]}"
+    )
+
+
+def is_question_handled(peer: Context, task: Task) -> bool:
+    """Return whether the question that a task answers is erased, deleted or left to a reader.
+
+    The reader of a direct question is expected to answer it. A published one reaches every inbox
+    and is read in passing, so only a reply takes it away from the agent.
+    """
+    try:
+        question = peer.home.messages.get(task.options.question)
+    except NotFoundError:
+        return True  # The question has been deleted in the meantime.
+    if question.state == "erased":
+        return True
+    if question.audience != ALL:
+        return question.read_at is not None
+    thread = peer.home.messages.list_thread(question.id)
+    return any(message.is_local and not message.auto for message in thread)
+
+
+def is_unknown_result(text: str) -> bool:
+    """Return whether an agent's result for a question is empty or starts with `UNKNOWN`."""
+    return not text.strip() or _UNKNOWN_RESULT.match(text) is not None
+
+
+def send_auto_answer(peer: Context, task: Task, text: str, metadata: str) -> bool:
+    """Send a task's result as the reply to its question, and finish the task atomically.
+
+    A result of `UNKNOWN` is not sent. If the reply cannot be sent, the attempt counts as failed.
+
+    Args:
+        peer: The local peer.
+        task: A task that `auto_answer` created for a question.
+        text: The agent's answer.
+        metadata: The result metadata as a JSON object.
+
+    Returns:
+        False if nothing was sent because the question was read or the task ended first.
+    """
+    now_ms = peer.clock.wall_ms()
+    if is_unknown_result(text):
+        with peer.home.transaction():
+            return peer.home.tasks.apply_event(
+                task, "done", now_ms, result=text, made=metadata, why=""
+            )
+
+    def finish_task() -> None:
+        apply_event = peer.home.tasks.apply_event
+        if is_question_handled(peer, task) or not apply_event(
+            task, "done", now_ms, result=text, made=metadata, why=""
+        ):
+            raise _AnswerObsoleteError
+
+    try:
+        send_reply(peer, task.options.question, text, auto=True, in_transaction=finish_task)
+    except _AnswerObsoleteError:
+        with peer.home.transaction():
+            peer.home.tasks.apply_event(
+                task, "cancelled", now_ms, result=text, made=metadata, why=ALREADY_READ
+            )
+        return False
+    except SomaError as error:
+        # If the reply was stored despite the error, the task is done and this has no effect.
+        fail_attempt(peer, task, one_line(str(error), 300))
+    return True
+
+
+class _AnswerObsoleteError(Exception):
+    """Aborts a reply because its task has ended or its question has been read."""

@@ -1,0 +1,136 @@
+"""Queue and deliver the messages about tasks, and report an attempt's end to its coordinator.
+
+A message is queued in the same transaction as the state change that it reports, and is written to
+the shared folder by `flush_outbox` or by the next tick.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from peer.agents.selection.ranking import format_shared_engine
+from peer.core.local_peer import Context
+from peer.core.text import one_line
+from peer.delivery.send import send_messages
+from peer.governance import approval_requests, policy
+from peer.governance.approval_requests import compose_automatic
+from peer.governance.authorization import get_authorization
+from peer.governance.refresh import refresh_documents
+from peer.mail.attachments import register_attachments
+from peer.storage.tasks.rows import Task
+from soma_protocol import canonical, wire
+from soma_protocol.errors import HumanNeededError, ShareError
+from soma_protocol.messages import Attachment, Body
+from soma_protocol.task_messages import ResultMetadata, TaskEvent
+from soma_registry.batch import get_batching
+
+# A worker reports these fields with its result. The coordinator determines all others.
+WORKER_METADATA_FIELDS = ("command", "status", "learned", "sandbox", "omitted", "changed_by_setup")
+_WORKER_PATH_LISTS = ("conflicts", "unmarked_conflicts")
+_MAX_LISTED_PATHS = 20
+
+PACKED = "packed"  # The metadata key of the attachments that are sent with a result.
+
+# Measured as JSON. The whole message must fit into a cross-cluster message.
+_MAX_TEXT_BYTES = 24_000
+
+
+def report_to_coordinator(peer: Context, task: Task, action: str, text: str = "") -> None:
+    """Queue a worker's event for a task's coordinator, with the usage and the packed result.
+
+    Must be called inside the transaction that changes the task.
+
+    Args:
+        peer: The local peer.
+        task: The replica, as it was during the attempt.
+        action: One of the worker's actions in `TaskEvent`.
+        text: The result, question, reason or note. It is truncated to fit into a message.
+    """
+    current = peer.home.tasks.get_by_row_id(task.row_id)
+    metadata = canonical.decode(current.metadata_json.encode())
+    files = tuple(Attachment(**fields) for fields in metadata.get(PACKED, ()))
+    made: dict[str, Any] = {
+        name: one_line(str(metadata[name]), 300)
+        for name in WORKER_METADATA_FIELDS
+        if name in metadata
+    }
+    tokens, micro_usd = peer.home.tasks.sum_local_usage(task)
+    sessions = [
+        session
+        for session in peer.home.tasks.list_sessions(task)
+        if session.attempt == task.attempt and "@" not in session.engine
+    ]
+    engine, model = format_shared_engine(sessions[-1]) if sessions else (None, None)
+    event = TaskEvent(
+        task=task.id,
+        term=task.term,
+        attempt=task.attempt,
+        action=action,
+        text=truncate_for_message(text),
+        made=wire.trusted(ResultMetadata, made | select_path_lists(metadata)),
+        tokens=tokens,
+        micros=micro_usd,
+        engine=engine,
+        model=model,
+    )
+    send_update(peer, task.coordinator, event, files=files)
+
+
+def select_path_lists(metadata: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return the lists of paths that a worker reports with its result, limited in size."""
+    return {
+        name: [one_line(path, 200) for path in metadata[name][:_MAX_LISTED_PATHS]]
+        for name in _WORKER_PATH_LISTS
+        if metadata.get(name)
+    }
+
+
+def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
+    """Shorten a text to `max_bytes` of JSON, and append the number of omitted characters."""
+    prefix = text
+    while prefix and (size := len(canonical.encode([prefix]))) > max_bytes:
+        prefix = prefix[: len(prefix) * max_bytes // size]
+    return text if prefix == text else f"{prefix}\n… {len(text) - len(prefix)} more characters"
+
+
+def send_update(
+    peer: Context, to: str, body: Body, priority: int = 1, files: tuple[Attachment, ...] = ()
+) -> None:
+    """Queue a message about a task for another peer, or hold it if policy requires approval.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        to: The recipient's full address.
+        body: The message.
+        priority: From 0 (most urgent) to 4. Only messages of equal priority keep their order.
+        files: Attachments that have already been stored.
+    """
+    item = compose_automatic(peer, body, priority, files)
+    decision = policy.evaluate_policy(peer, [body.kind], to)
+    if decision.verdict != "approve":
+        if decision.verdict != "forbidden":
+            peer.home.sent.add([item], to, peer.clock.wall_ms())
+            register_attachments(peer, [item])
+    elif approval_requests.find_refusal_reason(peer, [item]) is None:
+        approval_requests.hold_for_approval(peer, item, to, decision)
+        register_attachments(peer, [item])
+
+
+def flush_outbox(peer: Context, addresses: Sequence[str]) -> None:
+    """Deliver the messages queued for these addresses without waiting for the next tick.
+
+    If the shared folder is unavailable or the local peer is halted, the messages stay queued.
+    """
+    recipients = dict.fromkeys(filter(None, addresses))
+    if not recipients:
+        return
+    with suppress(ShareError, HumanNeededError):
+        refresh_documents(peer)
+        with get_batching(peer.share).batch():
+            for address in recipients if get_authorization(peer).may_act else ():
+                with suppress(ShareError):
+                    send_messages(peer, address)

@@ -1,0 +1,98 @@
+"""Copy a task's result out of the home: commits to a git branch, files to a directory.
+
+An existing file or branch is never overwritten.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+
+from peer.core.local_peer import Context
+from peer.core.task_paths import RESULT_DIR, get_task_dir
+from peer.core.text import JsonModel
+from peer.git.user_repository import UserRepository, name_branch
+from peer.storage.paths import expand_user_path
+from peer.tasks.adoption import describe_old_branch
+from peer.tasks.transfer.artifacts import unpack_received
+from peer.tasks.workspace.repositories import open_mirror
+from soma_protocol import canonical
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.records import record
+
+
+@record
+class FetchResult(JsonModel):
+    """The locations to which a task's commits and files were copied.
+
+    Attributes:
+        task: The task's ID.
+        repo: The repository that has the branch, or empty if the task has no commits.
+        branch: The name of that branch, or empty.
+        files: The paths of the copied files.
+    """
+
+    task: str
+    repo: str
+    branch: str
+    files: tuple[str, ...]
+
+
+def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | None) -> FetchResult:
+    """Copy a task's result files to a directory and its commits to a branch.
+
+    Args:
+        peer: The local peer.
+        prefix: The task's ID or a unique prefix of it.
+        into: The target directory and repository. By default, files go to the current directory and
+            commits to the task's repository.
+        branch: The branch name. The default is `peer/ID`.
+
+    Raises:
+        NotFoundError: The task has produced neither files nor commits.
+        UsageError: A target file or branch already exists.
+    """
+    task = unpack_received(peer, peer.home.tasks.get(prefix))
+    metadata = canonical.decode(task.metadata_json.encode())
+    names = metadata.get("files", [])
+    repo = task.options.repo
+    folder = os.path.abspath(expand_user_path(into or "."))
+    if branch and not repo:
+        raise UsageError(f"task {task.id[:8]} has no branch; remove --branch")
+    commit = task.code.saved or next(reversed(task.code.landed), None)
+    if commit is None and not names and "changed" not in metadata:
+        raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
+    if not names and (old_branch := describe_old_branch(task)):
+        raise NotFoundError(old_branch)
+    if not names and (commit is None or metadata.get("changed") == []):
+        raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
+    copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
+    target_repo = ""
+    target_branch = ""
+    if commit is not None:
+        mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
+        # Another peer's task has no repository of this user, so the default is the current one.
+        target_repo = folder if into or task.submitter else repo
+        target_branch = branch or name_branch(task.id)
+        UserRepository(target_repo).create_branch(
+            mirror.path, commit, target_branch, may_advance=not branch
+        )
+    for source, target in copies:
+        try:
+            with open(source, "rb") as source_file, open(target, "xb") as target_file:
+                shutil.copyfileobj(source_file, target_file)
+        except OSError as error:
+            raise HomeError(f"cannot write {target} ({error.strerror})") from error
+    return FetchResult(task.id, target_repo, target_branch, tuple(target for _, target in copies))
+
+
+def _plan_copies(source: str, names: list[str], folder: str) -> list[tuple[str, str]]:
+    """Return the source and target path of each file, or raise UsageError if a target exists."""
+    copies = [
+        (os.path.join(source, name), os.path.join(folder, name))
+        for name in map(os.path.basename, names)
+    ]
+    for _, target in copies:
+        if os.path.lexists(target):
+            raise UsageError(f"{target} already exists; choose another directory with --into")
+    return copies

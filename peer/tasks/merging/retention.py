@@ -1,0 +1,134 @@
+"""Delete finished tasks and their files once the retention period (`work.keep_days`) is over.
+
+Work that the user has neither merged nor cancelled is never deleted. A merge queue is deleted with
+its last task, and a mirror with its last queue, so that later submissions can build on it.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from peer.core.local_peer import Context
+from peer.core.task_paths import WORKSPACE, get_task_dir
+from peer.git.mirror import list_mirrors
+from peer.platform.deletion import delete_tree
+from peer.storage.tasks.rows import Task
+from peer.tasks.adoption import check_old_folder, lacks_merge_queue
+from peer.tasks.dispatch.launcher import name_merge_lock
+from peer.tasks.lifecycle.merge_state import has_unmerged_commits
+from peer.tasks.lifecycle.transitions import DENIED_COMMAND_KEY_PREFIX
+from peer.tasks.workspace import worktree
+from peer.tasks.workspace.repositories import open_mirror
+from peer.tasks.workspace.repository_data import prune_repository_data
+from soma_protocol import DAY_MS
+from soma_protocol.errors import SomaError
+
+_RETAINED_FILES_NOTICE_KEY = "worktrees"
+
+
+def delete_old_tasks(peer: Context) -> None:
+    """Delete the tasks that finished more than `work.keep_days` days ago, with their files.
+
+    Days are counted by a monotonic clock, so a wrong date deletes nothing. A task whose working
+    directory has files that are in no commit is retained, and the user is notified.
+    """
+    day = peer.home.state.age_days
+    with peer.home.transaction():
+        peer.home.tasks.record_finish_day(day)
+    blockers = {
+        task: _delete_task_files(peer, task)
+        for task in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
+        if not _is_code_needed(peer, task)
+    }
+    reasons = [reason for reason in blockers.values() if reason]
+    with peer.home.transaction():
+        now_ms = peer.clock.wall_ms()
+        peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
+        unused_queues = [
+            queue.id
+            for queue in peer.home.merge_queues.list_all()
+            if not peer.home.tasks.list_by_queue(queue.id)
+        ]
+        for queue_id in unused_queues:
+            peer.home.merge_queues.delete(queue_id)
+        peer.home.transfers.prune()
+        _expire_denial_notices(peer, now_ms)
+        if reasons:
+            text = (
+                f"{len(reasons)} old tasks were not deleted: {reasons[0]}"
+                if reasons[1:]
+                else reasons[0]
+            )
+            remedy = "copy any files that you need, then delete that directory"
+            peer.home.notices.open_or_update(
+                _RETAINED_FILES_NOTICE_KEY, "warn", text, remedy, now_ms
+            )
+        else:
+            peer.home.notices.resolve(_RETAINED_FILES_NOTICE_KEY, now_ms)
+    if peer.folder is not None:
+        _delete_unused_mirrors(peer, peer.folder, unused_queues)
+        prune_repository_data(peer)
+
+
+def _is_code_needed(peer: Context, task: Task) -> bool:
+    """Return whether the user can still merge or retry a task's work, or a rebuild needs it."""
+    code = task.code
+    if code.queue is None or (task.submitter and task.coordinator):
+        return False
+    if code.merged:
+        others = peer.home.tasks.list_by_queue(code.queue) if code.first_rev else ()
+        return any(map(has_unmerged_commits, others))
+    return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
+
+
+def _expire_denial_notices(peer: Context, now_ms: int) -> None:
+    """Resolve the warnings about commands that were not applied, once they are a day old."""
+    for notice in peer.home.notices.list_open():
+        if notice.key.startswith(DENIED_COMMAND_KEY_PREFIX) and now_ms - notice.since_ms > DAY_MS:
+            peer.home.notices.resolve(notice.key, now_ms)
+
+
+def _delete_task_files(peer: Context, task: Task) -> str:
+    """Delete a task's files. Return the reason if they must stay, otherwise an empty string."""
+    if peer.folder is None:
+        return ""
+    folder = get_task_dir(peer, task.id)
+    try:
+        if task.options.repo and not task.submitter and not task.code.merged:
+            _check_working_directory(peer, task)
+        delete_tree(folder)
+    except SomaError as error:
+        return str(error)
+    except OSError as error:
+        return f"cannot delete {folder} ({error.strerror})"
+    return ""
+
+
+def _check_working_directory(peer: Context, task: Task) -> None:
+    """Raise SomaError if a task's working directory has files that exist nowhere else."""
+    if lacks_merge_queue(task):
+        check_old_folder(peer, task)
+        return
+    folder = get_task_dir(peer, task.id)
+    directory = os.path.join(folder, WORKSPACE)
+    state = worktree.load_state(folder)
+    if state is None or not os.path.lexists(directory):
+        return
+    if state.has_unsaved_work:
+        raise SomaError(f"{directory} may hold work that never reached your repository")
+    config = peer.home.merge_queues.get(task.code.queue).state.config
+    if state.omitted_paths and not (config.setup or config.copy):  # These leave files anyway.
+        raise SomaError(f"{directory} has files that are in no commit: {state.omitted_paths}")
+
+
+def _delete_unused_mirrors(peer: Context, folder: str, deleted_queue_ids: list[str]) -> None:
+    names = {open_mirror(peer, queue).name for queue in peer.home.merge_queues.list_all()}
+    # A failure must not fail the tick; the next call tries again.
+    for mirror in list_mirrors(folder):
+        with suppress(OSError, SomaError):
+            if mirror.name not in names:
+                mirror.delete()
+    for queue_id in deleted_queue_ids:
+        with suppress(OSError):
+            os.unlink(os.path.join(folder, name_merge_lock(queue_id)))

@@ -1,0 +1,242 @@
+"""Compare a merge queue with the user's branch, on the peer that submitted its tasks.
+
+The task records say which commit belongs to which task. The messages, authors and trailers of those
+commits come from other peers and decide nothing. Only the trailers on the user's own branch count:
+each `Peer-Task: ID` there stands for one merged commit of that task (MORN-2). A rebuild combines
+a task's commits into one, so after that the branch must have their content as well.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from peer.core.local_peer import Context
+from peer.git.command import GitCrashError, GitError
+from peer.git.merge_trees import merge_trees
+from peer.git.mirror import Mirror
+from peer.git.saved_work import TRAILER, count_landings, has_merged_change
+from peer.git.user_repository import UserRepository
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.transfer.artifacts import unpack_queue, unpack_received
+from peer.tasks.workspace.repositories import open_mirror
+from soma_protocol.errors import SomaError, UsageError
+
+# `git merge --squash` indents the messages that it combines.
+_TRAILER_LINE = re.compile(rf"^[ \t]*{TRAILER}: ([a-z2-7]{{26}})[ \t\r]*$", re.MULTILINE)
+
+
+class TaskCommit(NamedTuple):
+    """One change of a task: the difference between a commit and its only parent."""
+
+    task: Task
+    parent: str
+    commit: str
+
+
+class ReplayConflictError(SomaError):
+    """A commit of `task` cannot be applied to the user's branch because of the files in `paths`."""
+
+    def __init__(self, task: Task, paths: Sequence[str]) -> None:
+        super().__init__(f"task {task.id[:8]} conflicts with your branch; run `peer task rebase`")
+        self.task = task
+        self.paths = paths
+
+
+class UserBranch:
+    """The user's branch into which the tasks of a merge queue are merged.
+
+    Attributes:
+        queue: The merge queue.
+        name: The branch's name, or `HEAD` if the tasks were submitted without a branch.
+        head: Its latest commit when it was opened.
+        worktree: The directory in which it is checked out, or None.
+        repository: The user's repository, opened in that directory if there is one.
+        mirror: The peer's private repository that has the tasks' commits.
+    """
+
+    def __init__(self, peer: Context, queue: MergeQueue) -> None:
+        """Open the branch, or raise UsageError if it or its repository is gone."""
+        self._peer = peer
+        self._has_copied_head = False
+        self.queue = unpack_queue(peer, queue)
+        self.name = queue.state.target
+        self.mirror = open_mirror(peer, queue)
+        self.repository = UserRepository(queue.path)
+        if self.name == "HEAD":
+            self.worktree = self.repository.find_working_tree()
+        else:
+            self.worktree = self.repository.find_checkout(self.name)
+        if self.worktree not in (None, queue.path):
+            self.repository = UserRepository(self.worktree or "")
+        self.head = self.read_head()
+        if not self.head:
+            raise UsageError(
+                f"{queue.path} no longer has the branch {self.name}; create it where the tasks "
+                "should be merged"
+            )
+
+    def read_head(self) -> str:
+        """Return the branch's current commit, or "" if the branch does not exist."""
+        if self.name == "HEAD":
+            return self.repository.git.resolve_commit("HEAD")
+        return self.repository.resolve_branch(self.name)
+
+    def copy_head_to_mirror(self) -> None:
+        """Make `head` available in the peer's private repository, where merges are computed."""
+        if not self._has_copied_head:
+            self.mirror.fetch_from_user(self.repository, self.head)
+            self._has_copied_head = True
+
+    def count_merged_commits(self, tasks: Sequence[Task]) -> Counter[str]:
+        """Count the landed commits of some tasks that the branch has, by task ID."""
+        git = self.repository.git
+        # An amended root may have been pruned, in which case the whole history is searched.
+        root = git.resolve_commit(self.queue.state.root)
+        revisions = (self.head, f"^{root}") if root else (self.head,)
+        options = ("--format=%B", "--encoding=UTF-8", "--fixed-strings", f"--grep={TRAILER}: ")
+        counts = Counter(parse_trailers(git.run("rev-list", *options, *revisions, "--")))
+        for task in tasks:
+            landed = task.code.landed
+            if counts[task.id] and count_landings(self._peer, task) > len(landed):
+                self.copy_head_to_mirror()
+                count = min(counts[task.id], len(landed))
+                while count and not has_merged_change(
+                    self.mirror, task, landed[count - 1], self.head
+                ):
+                    count -= 1
+                counts[task.id] = count
+        return counts
+
+    def list_missing_commits(self, tasks: Sequence[Task]) -> list[TaskCommit]:
+        """Return the landed commits of some tasks that the branch lacks, in the order of landing.
+
+        Raises:
+            SomaError: A commit has not been received or is invalid, or a task has just changed.
+        """
+        for task in tasks:
+            if unpack_received(self._peer, task).code.landed != task.code.landed:
+                raise SomaError(f"task {task.id[:8]} has just changed; run the command again")
+        merged_counts = self.count_merged_commits(tasks)
+        owners = {
+            commit: task for task in tasks for commit in task.code.landed[merged_counts[task.id] :]
+        }
+        if not owners:
+            return []
+        commits = {
+            commit: read_commit(self.mirror, task, commit) for commit, task in owners.items()
+        }
+        revisions = "".join(f"{commit}\n" for commit in (*owners, f"^{self.queue.state.root}"))
+        order = self.mirror.git.run(
+            "rev-list", "--reverse", "--topo-order", "--stdin", stdin=revisions
+        )
+        missing = [commits[commit] for commit in order.split() if commit in commits]
+        for task in tasks:  # A task's own diff follows the order in its record.
+            landed = task.code.landed
+            ordered = tuple(step.commit for step in missing if step.commit in landed)
+            if ordered != landed[len(landed) - len(ordered) :]:
+                raise _build_invalid_commit_error(task)
+        return missing
+
+    def replay_commits(self, originals: Sequence[TaskCommit]) -> list[TaskCommit]:
+        """Apply commits to `head` in the mirror, and return the new ones that change anything.
+
+        Raises:
+            ReplayConflictError: A commit conflicts, or another coordinator's commit would change a
+                file that its own diff does not show (MORN-5).
+        """
+        self.copy_head_to_mirror()
+        mirror = self.mirror
+        tip = self.head
+        commits = []
+        for task, parent, commit in originals:
+            merged = merge_trees(mirror, parent, tip, commit, attributes_from=self.head)
+            conflicts = set(merged.conflicts)
+            if task.coordinator and not conflicts:
+                # Git follows renames, including those in a parent that the user never sees.
+                conflicts = set(mirror.list_changed_files(tip, merged.tree))
+                conflicts -= set(mirror.list_changed_files(parent, commit))
+            if conflicts:
+                raise ReplayConflictError(task, sorted(conflicts))
+            if merged.tree != mirror.git.resolve_tree(tip):
+                replayed = mirror.git.create_commit(merged.tree, [tip], "peer", "Replay a task")
+                commits.append(TaskCommit(task, tip, replayed))
+                tip = replayed
+        return commits
+
+    def find_conflicts(self, task: Task) -> list[str]:
+        """Return the files in which a task's work conflicts with the user's newer commits."""
+        code = unpack_received(self._peer, task).code
+        commits = [*code.landed, code.saved] if code.saved else code.landed
+        root = self.queue.state.root
+        if not commits or self.head == root:
+            return []
+        self.copy_head_to_mirror()
+        # A comparison from the root also blames the task for earlier tasks' changes, and one from
+        # the parent mistakes their absence for the user's change. A real conflict shows in both.
+        since_root = merge_trees(self.mirror, root, self.head, commits[-1]).conflicts
+        since_parent = {
+            path
+            for commit in (commits if since_root else ())
+            for path in merge_trees(self.mirror, f"{commit}^", self.head, commit).conflicts
+        }
+        return [path for path in since_root if path in since_parent]
+
+
+BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, with their tasks.
+
+
+def group_by_branch(peer: Context, tasks: Sequence[Task]) -> list[BranchGroup]:
+    """Group tasks by merge queue, and the queues of several coordinators by the user's branch."""
+    groups: dict[tuple[str, str], BranchGroup] = {}
+    for queue_id in dict.fromkeys(task.code.queue for task in tasks):
+        queue = peer.home.merge_queues.get(queue_id)
+        members = [task for task in tasks if task.code.queue == queue_id]
+        key = (queue.state.repository, queue.state.target)
+        groups.setdefault(key, []).append((UserBranch(peer, queue), members))
+    return list(groups.values())
+
+
+def parse_trailers(message: str) -> list[str]:
+    """Return the task IDs that the `Peer-Task` lines of commit messages name."""
+    return _TRAILER_LINE.findall(message)
+
+
+def read_commit(mirror: Mirror, task: Task, commit: str) -> TaskCommit:
+    """Look up the parent of a task's commit.
+
+    Raises:
+        SomaError: The commit has not been received, or does not have exactly one parent.
+    """
+    short_id = task.id[:8]
+    try:
+        parents = mirror.git.run("rev-list", "--no-walk", "--parents", commit, "--").split()[1:]
+    except GitCrashError:
+        raise
+    except GitError as error:
+        raise SomaError(
+            f"the commits of task {short_id} have not arrived yet; run `peer tick` and try again"
+        ) from error
+    if len(parents) != 1:
+        raise _build_invalid_commit_error(task)
+    return TaskCommit(task, parents[0], commit)
+
+
+def _build_invalid_commit_error(task: Task) -> SomaError:
+    short_id = task.id[:8]
+    return SomaError(
+        f"task {short_id} has an invalid commit; discard it with `peer task cancel {short_id}`"
+    )
+
+
+def list_user_queues(peer: Context) -> list[MergeQueue]:
+    """Return the merge queues of the local user's repositories, on any coordinator."""
+    return [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
+
+
+def list_unmerged_tasks(peer: Context, queue: MergeQueue) -> list[Task]:
+    """Return a queue's tasks, in any state, that are not merged; each after its dependencies."""
+    return [task for task in peer.home.tasks.list_by_queue(queue.id) if not task.is_merged]

@@ -1,0 +1,129 @@
+"""Decide how a task is confined, according to its origin.
+
+A task never has more permissions than its origin. Only a task that the user wrote, and that no
+other peer has worked on, is *trusted*:
+
+| origin             | sandbox works | no sandbox available | `work.sandbox off` | `--no-sandbox` |
+|--------------------|---------------|----------------------|--------------------|----------------|
+| the user           | `on`          | `unavailable`        | `off`              | `off`          |
+| another peer       | `on`          | `no-shell`           | `off`              | refused        |
+| an agent or a task | `on`          | `no-shell`           | ignored            | refused        |
+
+If the sandbox stops working although nothing was changed, the user's tasks get `no-shell` too.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from peer.core.local_peer import Context
+from peer.core.task_environment import is_called_by_agent
+from peer.governance.home_peers import open_home_peer
+from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.policy import permissions
+from soma_protocol import canonical
+from soma_protocol.records import replace
+from soma_protocol.tasks import THINK
+
+# `on`: commands run in the sandbox. `off`: the user has turned it off. `unavailable`: there is no
+# sandbox, and commands run without one. `no-shell`: there is no sandbox, so no commands run.
+SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
+
+
+def is_trusted(peer: Context, task: Task) -> bool:
+    """Return whether the user wrote a task and no other peer has had any influence on it."""
+    is_foreign = _has_foreign_influence(peer, task)
+    return not (task.options.by_agent or task.code.has_agent_commits or is_foreign)
+
+
+def is_own_task(peer: Context, task: Task) -> bool:
+    """Return whether a task comes from the user or the user's agents, and from no other peer.
+
+    Autonomous work does not, because the planning agent acts on other peers' messages.
+    """
+    return not any(
+        other.options.autonomous or other.method == THINK or _has_foreign_influence(peer, other)
+        for other in (task, *peer.home.tasks.list_ancestry(task))
+    )
+
+
+def is_sent_by_user(peer: Context, task: Task) -> bool:
+    """Return whether the user sent a task to this peer from another peer in the same home.
+
+    The submitter's own database must confirm it, and no third peer may have influenced the task.
+    An agent's task does not count, because an A2A client submits its tasks in the same way.
+    """
+    if permissions.list_involved_peers(peer, task) != {task.submitter} or _has_remote_result(task):
+        return False
+    with open_home_peer(peer, task.submitter) as submitter:
+        if submitter is None or not submitter.home.tasks.exists(task.id):
+            return False
+        original = submitter.home.tasks.get(task.id)
+        options = original.options
+        return (
+            not (original.submitter or options.by_agent or options.autonomous or options.review_of)
+            and (original.text, original.method) == (task.text, task.method)
+            and submitter.full_address(options.on) == peer.address
+            and permissions.list_involved_peers(submitter, original) <= {peer.address}
+        )
+
+
+def _has_foreign_influence(peer: Context, task: Task) -> bool:
+    is_foreign = task.options.is_reply or _has_remote_result(task)
+    return is_foreign or bool(permissions.list_involved_peers(peer, task))
+
+
+def _has_remote_result(task: Task) -> bool:
+    return "by" in canonical.decode(task.metadata_json.encode())
+
+
+def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -> SandboxMode:
+    """Decide whether a task's commands run sandboxed, unconfined or not at all on this machine.
+
+    This may run a test command to see whether the sandbox works.
+
+    Args:
+        peer: The local peer.
+        options: The task's options.
+        trusted: The result of `is_trusted`.
+    """
+    is_turned_off = peer.settings.work.sandbox == "off" or (options.no_sandbox and trusted)
+    if is_turned_off and not options.by_agent:
+        return "off"
+    problem = find_sandbox_problem(peer)
+    if problem is None:
+        return "on"
+    return "unavailable" if trusted and not problem.has_worked_before else "no-shell"
+
+
+def runs_unconfined(peer: Context, task: Task) -> bool:
+    """Return whether a worker on this machine would run a task's commands without a sandbox."""
+    # A claimed task can be abandoned, and a worker then runs it with its notes.
+    if task.assignee not in (None, "", peer.address):
+        return False
+    mode = select_sandbox_mode(peer, task.options, trusted=is_trusted(peer, task))
+    return mode in ("off", "unavailable")
+
+
+def describe_missing_sandbox(peer: Context, need: str) -> str:
+    """Return an error message for something that cannot run without a sandbox.
+
+    The message may go to another peer, so it has no details about this machine.
+
+    Args:
+        peer: The local peer.
+        need: The subject of the sentence, such as `a check`.
+    """
+    return f"{need} needs a sandbox, and {peer.name} has none; {SANDBOX_REMEDY} there"
+
+
+def describe_missing_confinement(peer: Context, options: TaskOptions) -> str | None:
+    """Return a warning if a new local task needs a sandbox and none is available, else None."""
+    by_agent = options.by_agent or is_called_by_agent()
+    mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)
+    if mode in ("on", "off"):
+        return None
+    effect = "runs with your full permissions" if mode == "unavailable" else "cannot run commands"
+    return f"warning: no sandbox is available, so this task {effect}; {SANDBOX_REMEDY}"

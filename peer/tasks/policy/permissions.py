@@ -1,0 +1,500 @@
+"""Decide which tasks may run on the local peer, and which need a steward's approval.
+
+Charters set a verdict for the effect `run` per method, and the strictest one applies. A skill also
+counts as `agent`, and a check as `shell`. Without a rule, built-in methods and agents are allowed,
+and `shell` follows the setting `work.shell`. A shell command that an agent submits needs approval
+for exactly that command. A subtask never has more permissions than its parent, and an agent may
+modify only its own subtasks. Everything is evaluated again when a task starts.
+
+A task from another peer needs approval too, unless it uses a built-in method, or uses an agent and
+this peer shares a squad with its submitter, its coordinator and the authors of the unmerged commits
+in its base. One approval covers its text, setup and checks, and all its attempts here. That agent
+can access only its directory and public knowledge, unless the squad is listed in `work.full`. The
+same applies to a local task once another peer has worked on it.
+
+`confinement` decides how a task's commands are sandboxed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Sequence
+
+from peer.core.local_peer import Context
+from peer.core.task_environment import TASK_VARIABLE
+from peer.core.text import one_line
+from peer.governance import approval_requests
+from peer.governance.authorization import get_authorization
+from peer.governance.policy import PolicyDecision, evaluate_run_policy
+from peer.governance.squads import list_common_squads
+from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import transitions as queue
+from peer.tasks.lifecycle.methods import list_methods, uses_agent
+from soma_protocol import limits
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.messages import TaskRequest
+from soma_protocol.records import replace
+from soma_protocol.tasks import (
+    AGENT,
+    BUILTIN_METHODS,
+    LOCAL_ONLY_METHODS,
+    MAX_SUBTASK_DEPTH,
+    SHELL,
+    THINK,
+    AccessLevel,
+    is_method_name,
+)
+
+MAX_OPEN_BRAIN_TASKS = 5  # This includes the subtasks of those tasks.
+
+
+def get_calling_task(peer: Context) -> Task | None:
+    """Return the task whose agent or command started this process, or None for a user or worker.
+
+    Raises:
+        HumanNeededError: The process belongs to a task of a different identity.
+    """
+    address, _, attempt_id = os.environ.get(TASK_VARIABLE, "").partition("/")
+    if not attempt_id:
+        return None
+    if address != peer.address:
+        raise HumanNeededError(
+            f"this agent runs a task of {address} and cannot act as {peer.address}"
+        )
+    return peer.home.tasks.get(attempt_id.partition(":")[0])
+
+
+def authorize_task(
+    peer: Context,
+    method: str,
+    text: str,
+    parent: Task | None,
+    options: TaskOptions = DEFAULT_TASK_OPTIONS,
+) -> PolicyDecision:
+    """Check that a task may be added, and return whether it needs approval first.
+
+    Args:
+        peer: The local peer.
+        method: The method that will run the task.
+        text: The task description.
+        parent: The task whose agent submits this one, or None for the user or another peer.
+        options: The task options.
+
+    Returns:
+        The policy decision. The verdict `approve` means that a steward must approve the task.
+
+    Raises:
+        HumanNeededError: Policy forbids the task, or an agent may not submit it.
+        UsageError: The options conflict, or shell tasks are disabled.
+    """
+    if options.no_sandbox and options.by_agent:
+        raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
+    if options.no_sandbox and options.is_remote:
+        raise UsageError("--no-sandbox applies only to local tasks; remove it, or --on and --squad")
+    if parent is not None:
+        if get_access_level(peer, parent) != "own":
+            raise HumanNeededError("a task that involves another peer cannot add subtasks")
+        if parent.depth >= MAX_SUBTASK_DEPTH:
+            raise HumanNeededError(
+                f"subtasks can be nested at most {MAX_SUBTASK_DEPTH} deep; do the work in this task"
+            )
+        if method == THINK:
+            raise HumanNeededError(
+                "a task cannot start a planning cycle of the brain (the peer's task planner)"
+            )
+        if method == "report" and any(
+            list_involved_peers(peer, task) for task in peer.home.tasks.list_ancestry(parent)
+        ):
+            raise HumanNeededError("a report is private; another peer's task cannot request one")
+        if options.every:
+            raise HumanNeededError("only the user can add recurring tasks; remove --every")
+        if options.check not in ("", parent.options.check):
+            raise HumanNeededError(
+                "a subtask can use only the check of its parent task; remove --check"
+            )
+    decision = _evaluate_run_policy(
+        peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
+    )
+    _reject_if_forbidden(peer, decision)
+    needs_approval = options.is_remote or decision.verdict == "approve"
+    _reject_unseen_files(method, options, needs_approval=needs_approval)
+    return decision
+
+
+def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]) -> None:
+    """Check that a subtask waits only for tasks that descend from the same root as its parent.
+
+    Otherwise the parent could read an unrelated task's result through the subtask, which receives
+    the results of its predecessors.
+
+    Args:
+        peer: The local peer.
+        parent: The task whose agent submits the subtask.
+        predecessors: The tasks that the subtask would wait for.
+
+    Raises:
+        HumanNeededError: A predecessor belongs to an unrelated task.
+    """
+    root = peer.home.tasks.list_ancestry(parent)[-1]
+    if any(peer.home.tasks.list_ancestry(task)[-1].id != root.id for task in predecessors):
+        raise HumanNeededError(
+            "a subtask can wait only for related tasks; name tasks that you added"
+        )
+
+
+def is_brain_task(peer: Context, task: Task) -> bool:
+    """Return whether a task comes from the brain (the peer's planning agent).
+
+    That is true of a planning task itself and of all tasks that descend from one.
+    """
+    return any(ancestor.method == THINK for ancestor in peer.home.tasks.list_ancestry(task))
+
+
+def count_open_brain_tasks(peer: Context) -> int:
+    """Count the unfinished tasks that the peer's planning agent proposed, with their subtasks."""
+    unfinished = peer.home.tasks.list_by_state(
+        ("submitted", "waiting", "open", "running", "needs_input", "merging", "reviewing", "review")
+    )
+    return sum(task.method != THINK and is_brain_task(peer, task) for task in unfinished)
+
+
+def check_brain_task_limit(peer: Context, parent: Task | None) -> None:
+    """Check that a new subtask does not give the brain (the planning agent) too many open tasks.
+
+    Must be called inside a transaction.
+
+    Raises:
+        HumanNeededError: The parent descends from the brain, and the limit is reached.
+    """
+    if (
+        parent is not None
+        and is_brain_task(peer, parent)
+        and count_open_brain_tasks(peer) >= MAX_OPEN_BRAIN_TASKS
+    ):
+        raise HumanNeededError(
+            f"the brain (the task planner) has reached its limit of {MAX_OPEN_BRAIN_TASKS} open "
+            "tasks"
+        )
+
+
+def _reject_if_forbidden(peer: Context, decision: PolicyDecision) -> None:
+    """Count the attempt and raise HumanNeededError if policy forbids it."""
+    if decision.verdict == "forbidden":
+        with peer.home.db.atomic():
+            peer.home.approvals.count_action("forbidden", RUN_EFFECT, decision.kind)
+        raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+
+
+def _evaluate_run_policy(
+    peer: Context,
+    method: str,
+    options: TaskOptions,
+    *,
+    is_from_agent: bool,
+    is_remote: bool = False,
+    parties: Sequence[str] = (),
+    check_method: str = SHELL,
+) -> PolicyDecision:
+    """Combine the charters' verdict on a method with the default rules and the user's settings.
+
+    A check follows the rule for `check_method`.
+    """
+    methods = [method]
+    if uses_agent(peer, method):
+        methods.append(AGENT)
+    if options.check:
+        methods.append(check_method)
+    decision = evaluate_run_policy(peer, methods)
+    is_shell_enabled = peer.settings.work.shell == "yes"
+    if decision.verdict in ("approve", "forbidden"):
+        return decision
+    if options.risky:
+        return PolicyDecision(
+            "approve", RUN_EFFECT, method, "the brain (the task planner) marked the task as risky"
+        )
+    # No steward is asked about a shell task while shell tasks are disabled.
+    for address in parties if method != SHELL or is_shell_enabled or is_remote else ():
+        if reason := _get_approval_reason(
+            peer, method, address, runs_code=bool(options.check or options.repo)
+        ):
+            return PolicyDecision("approve", RUN_EFFECT, methods[-1], reason)
+    if method != SHELL or is_remote:
+        return decision
+    if is_from_agent and not (is_shell_enabled and _has_shell_rule(peer)):
+        return PolicyDecision("approve", RUN_EFFECT, SHELL, "an agent requested a shell command")
+    if not is_shell_enabled:
+        raise UsageError(
+            "shell tasks are disabled; enable them with `peer config set work.shell yes`"
+        )
+    return decision
+
+
+def admit_foreign_task(peer: Context, task: Task) -> str:
+    """Check a task that another peer has submitted or assigned here, inside a transaction.
+
+    Returns:
+        The rule that requires a steward's approval, which has been requested, or else "".
+
+    Raises:
+        UsageError: The task is refused without asking a steward.
+        HumanNeededError: Policy forbids the task.
+    """
+    options = task.options
+    runs_here = bool(task.coordinator) or peer.full_address(options.on or "") == peer.address
+    # The command could run untrusted code from the repository.
+    if options.repo and task.method in (*BUILTIN_METHODS, SHELL, *peer.settings.methods):
+        raise UsageError(f"method {task.method} cannot be used with a repository")
+    is_available = task.method in list_methods(peer) if runs_here else is_method_name(task.method)
+    if task.method in LOCAL_ONLY_METHODS:
+        raise UsageError(f"method {task.method[:40]!r} is not available to other peers")
+    if not is_available:
+        raise UsageError(f"method {task.method[:40]!r} is not available on {peer.name}")
+    _reject_unseen_files(task.method, options, needs_approval=True)
+    if (
+        not runs_here
+        and list_shared_squads(peer, task.submitter)
+        and not _list_commands(peer, task)
+    ):
+        return ""  # This peer only coordinates. The worker decides for itself.
+    decision = _evaluate_task(peer, task, is_remote=not runs_here)
+    _reject_if_forbidden(peer, decision)
+    if decision.verdict != "approve" or is_approved(peer, task):
+        return ""
+    if len(peer.home.approvals.list_open()) >= limits.held_tasks_max:
+        # The remaining room is for local requests.
+        raise UsageError("too many requests are waiting for a steward's approval")
+    request_run_approval(peer, task, decision)
+    return decision.rule
+
+
+def _evaluate_task(peer: Context, task: Task, *, is_remote: bool = False) -> PolicyDecision:
+    """Return the policy's decision on a stored task, given the peers that control what it runs."""
+    parties = {task.submitter, task.coordinator} - {""}
+    options = task.options
+    if parties:
+        parties |= {*task.code.authors} - {peer.address}
+        options = replace(options, check=_list_commands(peer, task))
+    # Within a squad, sandboxed setup and checks are as free as agents.
+    is_within_squad = parties and all(list_shared_squads(peer, address) for address in parties)
+    return _evaluate_run_policy(
+        peer,
+        task.method,
+        options,
+        is_from_agent=task.depth > 0,
+        is_remote=is_remote,
+        parties=sorted(parties),
+        check_method=AGENT if is_within_squad else SHELL,
+    )
+
+
+def _list_commands(peer: Context, task: Task) -> str:
+    """Return the setup and the checks that run for a task, one per line."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    commands = () if queue is None else (queue.state.config.setup, queue.state.config.check)
+    return "\n".join(filter(None, (*commands, task.options.check)))
+
+
+def _name_approval(peer: Context, task: Task) -> str:
+    """Return a name for all that one approval covers: a task's origin, text and commands."""
+    # Another peer's shell command must not be repeated at will.
+    is_single_use = task.method == SHELL and task.submitter
+    run = [task.term, _number_run(peer, task)] if is_single_use else None
+    content = json.dumps([task.submitter, task.method, task.text, _list_commands(peer, task), run])
+    return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
+
+
+def _number_run(peer: Context, task: Task) -> int:
+    """Return a number that rises within a term whenever a task's command has run here."""
+    if task.coordinator:
+        return task.attempt
+    # A coordinator raises the attempt only after the approval. An interrupted one is repeated.
+    return max(
+        (
+            attempt.attempt
+            for attempt in peer.home.tasks.list_attempts(task)
+            if attempt.attempt <= task.attempt and attempt.outcome not in (None, "declined")
+        ),
+        default=0,
+    )
+
+
+def is_approved(peer: Context, task: Task) -> bool:
+    """Return whether a steward has approved a task with its present setup and checks."""
+    # A reset or a revocation may have voided the approval since it was applied.
+    decisions = (
+        get_authorization(peer).get_decision(request_hash, peer.address)
+        for request_hash in peer.home.approvals.list_approved_hashes(_name_approval(peer, task))
+    )
+    return any(decision and decision.decision == "approve" for decision in decisions)
+
+
+def find_missing_approval(peer: Context, task: Task) -> PolicyDecision | None:
+    """Return the decision that keeps a task's commands from running here, or None if they may.
+
+    A coordinator calls this before a baseline or a check, because a rebase can change them.
+    """
+    decision = _evaluate_task(peer, task, is_remote=True)
+    is_blocked = decision.verdict == "forbidden" or (
+        decision.verdict == "approve" and not is_approved(peer, task)
+    )
+    return decision if is_blocked else None
+
+
+def _reject_unseen_files(method: str, options: TaskOptions, *, needs_approval: bool) -> None:
+    if method == SHELL and options.files and needs_approval:
+        raise UsageError(
+            "a shell task that needs approval cannot have attachments, because the steward would "
+            "not see them; put everything into the command"
+        )
+
+
+def _get_approval_reason(peer: Context, method: str, address: str, *, runs_code: bool) -> str:
+    """Return why a task from another peer needs approval, or an empty string if it does not."""
+    if method == SHELL:
+        return f"{address} requested a shell command"
+    if not get_authorization(peer).admits(address):
+        return f"{address} is in another cluster"
+    is_costly = runs_code or uses_agent(peer, method) or method == "sleep"
+    if is_costly and not list_shared_squads(peer, address):
+        return f"{address} shares no squad with {peer.name}"
+    return ""
+
+
+def list_shared_squads(peer: Context, address: str) -> set[str]:
+    """Return the squads that contain both the local peer and the peer with this full address."""
+    return set(list_common_squads(peer, [address]))
+
+
+def get_access_level(peer: Context, task: Task) -> AccessLevel:
+    """Return how much a task's agent may access, given the peers that influenced the task.
+
+    Returns:
+        `own` to act as the local peer, `folder` for only the task's directory and public knowledge,
+        or `answer` for neither files nor commands.
+    """
+    if task.options.is_reply:
+        return "answer"
+    if task.options.review_of:  # Otherwise, a reviewer could land changes through a subtask.
+        return "folder"
+    trusted_squads = set() if task.options.by_agent else {*peer.settings.work.full.split()}
+    return (
+        "own"
+        if all(
+            list_shared_squads(peer, address) & trusted_squads
+            for address in list_involved_peers(peer, task)
+        )
+        else "folder"
+    )
+
+
+def list_involved_peers(peer: Context, task: Task) -> set[str]:
+    """Return the other peers that submitted, coordinated or worked on a task or on its base."""
+    names = {
+        task.submitter,
+        task.coordinator,
+        *task.code.authors,
+        *(session.engine for session in peer.home.tasks.list_sessions(task)),
+    }
+    if task.options.is_remote:
+        names.update(attempt.worker for attempt in peer.home.tasks.list_attempts(task))
+    if task.options.reviewer and task.attempt > 1:  # Its comments may be among the notes.
+        names.add(task.options.reviewer)
+    if task.term > 1:  # These include the earlier coordinators.
+        names.update(peer.home.task_sync.list_subscribers(task.row_id))
+    return {name for name in names if "@" in name and name != peer.address}
+
+
+def _has_shell_rule(peer: Context) -> bool:
+    """Return whether a charter has a rule for `shell` itself, rather than only a wildcard."""
+    rules = [rule for charter in get_authorization(peer).policy.charters for rule in charter.policy]
+    return any((rule.effect, rule.kind) == (RUN_EFFECT, SHELL) for rule in rules)
+
+
+def request_run_approval(peer: Context, task: Task, decision: PolicyDecision) -> None:
+    """Ask the stewards to approve a task. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The task, whose text, method, setup and checks the stewards see.
+        decision: The policy decision that requires the approval.
+
+    Raises:
+        HumanNeededError: Too many requests are already waiting.
+        UsageError: The task is too long for a request.
+    """
+    name = _name_approval(peer, task)
+    if peer.home.approvals.is_task_requested(name):
+        return
+    commands = _list_commands(peer, task)
+    request = TaskRequest(task=task.id, method=task.method, text=task.text, check=commands)
+    try:
+        item = approval_requests.compose_automatic(peer, request)
+    except ValueError as error:
+        raise UsageError(f"cannot request a steward's approval for this task: {error}") from error
+    if reason := approval_requests.find_refusal_reason(peer, [item]):
+        raise HumanNeededError(reason)
+    approval_requests.hold_for_approval(
+        peer, item, peer.address, decision, cause=f"{name}:{item.id}"
+    )
+    approval_requests.send_approval_requests(peer)
+
+
+def authorize_start(peer: Context, task: Task) -> bool:
+    """Return whether the current policy allows a task that a worker has just claimed to start.
+
+    If not, the task is held for a steward's approval or failed permanently.
+    """
+    home = peer.home
+    now_ms = peer.clock.wall_ms()
+    try:
+        decision = _evaluate_task(peer, task)
+        _reject_if_forbidden(peer, decision)
+        if decision.verdict == "notice" and task.attempt == 1:
+            with home.transaction(durable=False):
+                home.approvals.count_action("notice", RUN_EFFECT, decision.kind)
+        if decision.verdict != "approve" or is_approved(peer, task):
+            return True
+        with home.transaction():
+            if task.coordinator:  # The next assignment requests the approval.
+                queue.end_assignment(peer, task, "decline", decision.rule)
+            elif home.tasks.apply_event(task, "released", now_ms, held=1, why=""):
+                request_run_approval(peer, task, decision)
+    except SomaError as error:
+        reason = one_line(str(error), 300)
+        with home.transaction():
+            if task.coordinator:
+                queue.end_assignment(peer, task, "refuse", reason)
+            else:
+                home.tasks.apply_event(task, "failed permanently", now_ms, why=reason)
+    return False
+
+
+def check_can_modify(peer: Context, task: Task, *, is_note: bool = False) -> None:
+    """Check that the calling process may modify a task. An agent may modify only its subtasks.
+
+    Args:
+        peer: The local peer.
+        task: The task to modify.
+        is_note: Whether the caller only adds a note, which it may also do for its ancestors.
+
+    Raises:
+        HumanNeededError: The caller is the agent of an unrelated task.
+    """
+    caller = get_calling_task(peer)
+    list_ancestry = peer.home.tasks.list_ancestry
+    if caller is None:
+        return
+    if task.options.review_of:
+        raise HumanNeededError(f"task {task.id[:8]} is a review, which no other task may modify")
+    ancestor_ids = [ancestor.row_id for ancestor in list_ancestry(task)[1:]]
+    if caller.row_id not in ancestor_ids and not (
+        is_note and task.row_id in [ancestor.row_id for ancestor in list_ancestry(caller)[1:]]
+    ):
+        raise HumanNeededError(
+            f"the agent of task {caller.id[:8]} may modify only its own subtasks, not task "
+            f"{task.id[:8]}"
+        )

@@ -1,0 +1,45 @@
+"""Track the keys that signed other members' task messages, to find a thief's tasks (TEAM-37).
+
+A member whose key was stolen stays a member under a new key. Its own tasks from before that cannot
+be distinguished from the thief's, so all of them end.
+"""
+
+from __future__ import annotations
+
+from peer.core.local_peer import Context
+from peer.governance.authorization import get_authorization
+
+_SIGNER_PREFIX = "task-signer:"  # Followed by a full address, a space and a key.
+
+
+def is_stolen_key(peer: Context, address: str, key: str) -> bool:
+    """Return whether a local member's key is compromised, revoked or no longer in the roster.
+
+    An invitation key does not count, because it is marked as compromised routinely.
+    """
+    member = get_authorization(peer).find_member(peer.short_name(address))
+    if member is None or not member.active:
+        return True
+    return member.get_key_state(key) in (None, "compromised") and not member.is_invitation_key(key)
+
+
+def describe_stolen_key(peer: Context, address: str) -> str:
+    """Return the reason for ending or refusing the tasks of a member whose key was stolen."""
+    return f"a steward has withdrawn the key with which {peer.short_name(address)} sent this"
+
+
+def record_signer(peer: Context, address: str, key: str) -> None:
+    """Remember that a member's key signed a task message. Call inside a transaction."""
+    peer.home.state.put(f"{_SIGNER_PREFIX}{address} {key}", 1)
+
+
+def list_stolen_signers(peer: Context) -> list[tuple[str, str]]:
+    """Return the address and key of each recorded signer whose key now counts as stolen."""
+    signers = map(str.split, peer.home.state.list_suffixes(_SIGNER_PREFIX))
+    return [(address, key) for address, key in signers if is_stolen_key(peer, address, key)]
+
+
+def forget_signer(peer: Context, address: str, key: str) -> None:
+    """Stop tracking a key whose tasks have ended."""
+    with peer.home.db.atomic():
+        peer.home.state.delete(f"{_SIGNER_PREFIX}{address} {key}")

@@ -1,0 +1,125 @@
+"""Remember the commits that the user has reviewed, so that a merge takes no others (MORN-4).
+
+A coordinator can replace a task's commits and state at any time, and can confirm a command without
+applying it. These entries never leave the submitter, and only the user's own commands change them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple
+
+from peer.core.local_peer import Context
+from peer.core.task_environment import is_called_by_agent
+from peer.governance.authorization import get_authorization
+from peer.storage.tasks.rows import Task
+from peer.tasks.policy.permissions import list_involved_peers
+
+_STATE_KEY = "user-reviews"
+
+ReviewedCommits = Mapping[str, Sequence[str]]  # By task ID.
+
+
+class _Review(NamedTuple):
+    """The commits that the user expects of a task, and the command that recorded them."""
+
+    commits: Sequence[str]
+    source: Literal["diff", "combined diff", "accept", "cancel"]
+
+
+def list_shown_commits(task: Task) -> list[str]:
+    """Return the commits in a task's diff. A done task has only those that a merge would take."""
+    code = task.code
+    return [*code.landed, code.saved] if code.saved and task.state != "done" else [*code.landed]
+
+
+def record_diff(peer: Context, tasks: Sequence[Task], *, is_combined: bool) -> None:
+    """Record that the user was shown the change of some tasks. An agent's reading does not count.
+
+    Args:
+        peer: The local peer.
+        tasks: The rows from which the diff was computed.
+        is_combined: Whether the diff was that of all tasks that can be merged.
+    """
+    if is_called_by_agent():
+        return
+    shown = {task.id: commits for task in tasks if (commits := list_shown_commits(task))}
+    with peer.home.transaction():
+        reviews = _load_reviews(peer)
+        combined_ids = set(shown) if is_combined else _list_combined_ids(reviews)
+        for task_id in _list_combined_ids(reviews) - combined_ids:
+            reviews[task_id] = reviews[task_id]._replace(source="diff")
+        for task_id, commits in shown.items():
+            is_member = task_id in combined_ids
+            reviews[task_id] = _Review(commits, "combined diff" if is_member else "diff")
+        _store_reviews(peer, reviews)
+
+
+def record_command(peer: Context, task: Task, action: str) -> None:
+    """Record the user's decision about a task's commits. Must be called inside a transaction."""
+    if task.code.queue is None or action not in ("accept", "cancel", "answer", "return", "retry"):
+        return
+    reviews = _load_reviews(peer)
+    if action == "cancel":
+        reviews[task.id] = _Review([], "cancel")
+    elif action != "accept":  # The user has asked for further changes.
+        reviews.pop(task.id, None)
+    elif task.id not in reviews or reviews[task.id].source == "accept":
+        reviews[task.id] = _Review(list_shown_commits(task), "accept")
+    _store_reviews(peer, reviews)
+
+
+def load_reviewed_commits(peer: Context) -> ReviewedCommits:
+    """Return the commits that the user last saw or accepted of each unmerged task."""
+    return {task_id: review.commits for task_id, review in _load_reviews(peer).items()}
+
+
+def find_missing_review(peer: Context, tasks: Sequence[Task], *, is_all: bool) -> str | None:
+    """Return why the user has to read a diff before some tasks are merged, or None.
+
+    Args:
+        peer: The local peer.
+        tasks: The done tasks that have commits to merge.
+        is_all: Whether the user has asked for all tasks, instead of naming some.
+    """
+    reviews = _load_reviews(peer)
+    combined_ids = _list_combined_ids(reviews) if is_all and tasks else set()
+    # In a combined diff, one task can undo the change of another and so hide it.
+    if withdrawn_ids := combined_ids - {task.id for task in tasks}:
+        return f"task {min(withdrawn_ids)[:8]} was in the diff that you saw, but is not ready now"
+    for task in tasks:
+        short_id = task.id[:8]
+        if review := reviews.get(task.id):
+            if review.source == "cancel":
+                return f"task {short_id} is reported as done although you cancelled it"
+        elif combined_ids:
+            return f"task {short_id} has finished since the diff that you saw"
+        elif task.options.review and task.options.is_remote:
+            return f"task {short_id} is reported as done although you have not accepted it here"
+        elif names := _list_removed_authors(peer, task):
+            return f"task {short_id} has work of {names[0]}, which is no longer a member"
+    return None
+
+
+def _list_removed_authors(peer: Context, task: Task) -> list[str]:
+    names = map(peer.short_name, sorted(list_involved_peers(peer, task)))
+    admits = get_authorization(peer).admits
+    return [name for name in names if "@" not in name and not admits(peer.full_address(name))]
+
+
+def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:
+    return {task_id for task_id, review in reviews.items() if review.source == "combined diff"}
+
+
+def _load_reviews(peer: Context) -> dict[str, _Review]:
+    store = peer.home.tasks
+    return {
+        task_id: _Review(*fields)
+        for task_id, fields in json.loads(peer.home.state.get_text(_STATE_KEY) or "{}").items()
+        if store.exists(task_id) and not store.get(task_id).is_merged
+    }
+
+
+def _store_reviews(peer: Context, reviews: Mapping[str, _Review]) -> None:
+    peer.home.state.put(_STATE_KEY, json.dumps(reviews))

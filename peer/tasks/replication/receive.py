@@ -1,0 +1,131 @@
+"""Route a received message about a task to the role that this peer has in that task."""
+
+from __future__ import annotations
+
+from peer.core.compatibility import describe_outdated
+from peer.core.local_peer import Context
+from peer.governance.authorization import get_authorization
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assignee, claims
+from peer.tasks.lifecycle import updates
+from peer.tasks.policy import stolen_keys
+from peer.tasks.replication import coordinator, replica, takeover
+from peer.tasks.submission import commands
+from peer.tasks.transfer import allowances, artifacts, commit_transfer, usage
+from soma_protocol.messages import Item, TaskCommits, TaskRequest, TaskStep
+from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
+
+
+def receive_task_message(peer: Context, item: Item) -> str | None:
+    """Apply a submission, a record or an event. Must be called inside a transaction.
+
+    Returns:
+        The reason if the message was refused, otherwise None.
+    """
+    body = item.body
+    takeover.check_own_epoch(peer)
+    if reason := _check_signer(peer, item):
+        _refuse_message(peer, item, reason)
+        return reason
+    if isinstance(body, TaskSubmission):
+        return coordinator.receive_submission(peer, item, body)
+    if isinstance(body, TaskState):
+        return replica.store_record(peer, item, body)
+    if isinstance(body, TaskCommits):
+        return commit_transfer.handle_commits_message(peer, item)
+    if isinstance(body, TaskEvent):
+        return _receive_event(peer, item, body)
+    assert isinstance(body, TaskRequest)
+    return _refuse_outdated_task(peer, item.head.author, body)
+
+
+def _refuse_outdated_task(peer: Context, author: str, request: TaskRequest) -> str:
+    """Tell a peer with version 0.2 why its task will not run here, and return the reason."""
+    name = peer.short_name(author)
+    if request.attempt is not None:
+        text = f"{peer.name} takes no tasks from version 0.2; upgrade soma-network for {name}"
+        refusal = TaskStep(task=request.task, attempt=request.attempt, step="refused", text=text)
+        updates.send_update(peer, author, refusal)
+    return f"{describe_outdated([name])}, whose tasks are not accepted"
+
+
+def _check_signer(peer: Context, item: Item) -> str | None:
+    """Record a message's key, or return a reason if it was withdrawn after the message arrived."""
+    author = item.head.author
+    key = peer.home.messages.get(item.id).key
+    if key is None or "@" in peer.short_name(author):
+        return None
+    if stolen_keys.is_stolen_key(peer, author, key):
+        return stolen_keys.describe_stolen_key(peer, author)
+    if stolen_keys.list_stolen_signers(peer):  # Otherwise, a new task would end with the thief's.
+        assignee.cancel_unauthorized_tasks(peer)
+    stolen_keys.record_signer(peer, author, key)
+    return None
+
+
+def _refuse_message(peer: Context, item: Item, reason: str) -> None:
+    """Drop a message, and tell its author, who may really have sent it and be waiting."""
+    peer.home.attachments.release([item.id])
+    if not get_authorization(peer).admits(item.head.author):
+        return
+    if isinstance(item.body, TaskSubmission):
+        coordinator.reply_to_batch(peer, [item], "deny", reason)
+    elif isinstance(item.body, TaskState) and item.body.assignment is not None:
+        assignee.reply_to_assignment(peer, item.head.author, item.body.task, "decline", reason)
+
+
+def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:
+    author = item.head.author
+    task = peer.home.tasks.get(event.task) if peer.home.tasks.exists(event.task) else None
+    if task is not None and event.action in coordinator.WORKER_ACTIONS:
+        return coordinator.apply_worker_event(peer, task, item, event)
+    if task is not None and event.action == "rebase" and _is_commanded(task, author, event):
+        coordinator.apply_command_event(peer, task, event, author)
+        artifacts.record_received(peer, task, item, "rebase", keeps_code=True)
+        return None
+    peer.home.attachments.release([item.id])
+    if event.action == "move":
+        return replica.begin_term(peer, author, event)
+    if event.action in (*commands.ACTIONS, "sync"):
+        return _receive_command(peer, task, author, event)
+    if task is None:
+        return f"task {event.task[:8]} is not known to this peer"
+    if event.action == "usage":
+        return usage.receive_late_usage(peer, task, author, event)
+    return _receive_reply(peer, task, author, event)
+
+
+def _is_commanded(task: Task, author: str, event: TaskEvent) -> bool:
+    """Return whether the submitter has sent an event to its coordinator in the current term."""
+    return (task.submitter, task.coordinator, task.term) == (author, "", event.term)
+
+
+def _receive_command(peer: Context, task: Task | None, author: str, event: TaskEvent) -> str | None:
+    if task is not None and not task.submitter and event.action == "sync":
+        takeover.repeat_announcement(peer, task, author, event.term)
+        return None
+    if task is not None and task.submitter != author:
+        return f"task {task.id[:8]} was not submitted by {author}"
+    if task is not None and _is_commanded(task, author, event):
+        allowances.receive_allowance(peer, author, event.allowance)
+        if event.action == "sync":
+            peer.home.task_sync.raise_rev(task.row_id)
+        else:
+            coordinator.apply_command_event(peer, task, event, author)
+    else:
+        coordinator.send_resignation(peer, author, event.task, event.term, task.term if task else 0)
+    return None
+
+
+def _receive_reply(peer: Context, task: Task, author: str, event: TaskEvent) -> str | None:
+    if event.term != task.term:
+        return None
+    if event.action == "claim" and not task.coordinator:
+        claims.handle_claim(peer, task, author)
+    elif event.action == "deny" and author == task.coordinator:
+        replica.handle_denial(peer, task, event)
+    elif event.action == "resign" and author == task.coordinator and not task.submitter:
+        takeover.record_resignation(peer, task, event.seq)
+    else:
+        return f"task {task.id[:8]}: {author} may not send the action {event.action}"
+    return None

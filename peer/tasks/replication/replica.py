@@ -1,0 +1,277 @@
+"""Keep the replicas of the tasks that other peers coordinate, as their submitter or worker.
+
+A record counts only if it comes from the task's coordinator in the current term, and only the
+submitter can begin a new term. A record never changes a task's definition.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+
+from peer.core.local_peer import Context
+from peer.core.text import one_line
+from peer.governance.authorization import get_authorization
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assignee
+from peer.tasks.lifecycle import merge_state, reviews, updates
+from peer.tasks.policy import permissions
+from peer.tasks.submission import commands
+from peer.tasks.transfer import artifacts, records, submissions, usage
+from soma_protocol.messages import Item
+from soma_protocol.names import address_pattern
+from soma_protocol.records import replace
+from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
+
+_EARLY_TERMS_KEY_PREFIX = "terms:"  # Followed by a submitter: new terms of tasks not known here.
+_MAX_EARLY_TERMS = 500
+_MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
+
+
+def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
+    """Update a replica from its coordinator's record, and start or stop the local attempt.
+
+    Must be called inside a transaction.
+
+    Returns:
+        The reason if the record was refused, otherwise None.
+    """
+    record = message.task
+    author = item.head.author
+    store = peer.home.tasks
+    task = store.get(record.id) if store.exists(record.id) else None
+    if problem := _find_record_problem(peer, task, message, author):
+        peer.home.attachments.release([item.id])
+        if message.assignment is not None:
+            assignee.reply_to_assignment(peer, author, record, "decline", problem)
+            if task is not None and task.submitter and record.term > task.term:
+                # A restored home may have lost the announcement of that term.
+                question = TaskEvent(task=task.id, term=task.term, action="sync")
+                updates.send_update(peer, task.submitter, question)
+        return f"task {record.id[:8]}: {problem}"
+    if task is None:
+        task = _add_replica(peer, record, author)
+    elif task.submitter and task.rev < 0:
+        records.adopt_definition(peer, task, record, author)
+    if record.rev <= task.rev:
+        peer.home.attachments.release([item.id])
+        return None
+    is_assigned = message.assignment is not None
+    is_new_attempt = is_assigned and (task.rev < 0 or record.attempt > task.attempt)
+    if not task.submitter:
+        _confirm_commands(peer, task, message)
+    _store_queue(peer, task, record)
+    records.import_history(peer, task, record)
+    peer.home.task_sync.update(task.row_id, rev=record.rev)
+    keeps_state = is_assigned and not is_new_attempt
+    if not keeps_state:
+        assignee.report_stopped_attempt(peer, task)
+        _store_state(peer, task, record)
+    current = store.get_by_row_id(task.row_id)
+    purpose: artifacts.Purpose = "assignment" if is_assigned else "replica"
+    artifacts.record_received(peer, current, item, purpose, keeps_code=keeps_state)
+    if message.assignment is not None and is_new_attempt:
+        was_claimed = (task.state, task.assignee) == ("open", peer.address)
+        return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)
+    return None
+
+
+def _add_replica(peer: Context, record: TaskRecord, coordinator: str) -> Task:
+    """Store a task that is new here: another peer's, or a review of one of the user's tasks."""
+    task = records.add_foreign_task(peer, record, coordinator)
+    if record.submitter != peer.address:
+        return task
+    reviewed = peer.home.tasks.get(record.options.review_of or "")
+    # The user's own options decide what may happen on this machine.
+    options = TaskOptions(
+        on=task.options.on,
+        review_of=reviewed.id,
+        files=task.options.files,
+        level=reviewed.options.level,
+        repo=reviewed.options.repo,
+        labels=reviewed.options.labels,
+        by_agent=reviewed.options.by_agent,
+    )
+    columns = {"submitter": "", "cause": reviewed.id, "options": options.to_json_text()}
+    peer.home.task_sync.update(task.row_id, **columns)
+    return peer.home.tasks.get_by_row_id(task.row_id)
+
+
+def _find_record_problem(
+    peer: Context, task: Task | None, message: TaskState, author: str
+) -> str | None:
+    record = message.task
+    is_assigned = (record.state, record.worker) == ("running", peer.address)
+    if is_assigned != (message.assignment is not None) or record.state in (
+        "submitted",
+        "scheduled",
+    ):
+        return "its record is inconsistent"
+    if problem := records.find_inconsistency(record, author):
+        return problem
+    if record.code.landed and (task or record).options.review_of:
+        return "a review cannot have commits to merge"
+    if task is not None:
+        return _find_update_problem(peer, task, record, author)
+    if record.submitter == peer.address:
+        is_review = reviews.is_requested_review(peer, record, author)
+        is_review = is_review and (not is_assigned or record.options.on == peer.address)
+        return None if is_review else "this peer has not submitted it"
+    term, coordinator = _load_early_terms(peer, record.submitter).get(record.id, (0, ""))
+    if record.term < term or (record.term == term and author != coordinator):
+        return f"{author} is not its coordinator in term {record.term}"
+    if not is_assigned and not permissions.list_shared_squads(peer, author):
+        return f"{author} shares no squad with {peer.name}"
+    return None
+
+
+def _find_update_problem(peer: Context, task: Task, record: TaskRecord, author: str) -> str | None:
+    """Return the reason why a record must not replace the stored state of its task, or None."""
+    if (task.coordinator, task.term) != (author, record.term):
+        return f"{author} is not its coordinator in term {record.term}"
+    is_newer = record.rev > task.rev
+    # An approval of one attempt would otherwise cover its repetition.
+    if is_newer and task.rev >= 0 and record.attempt < task.attempt:
+        return "its record goes back to an earlier attempt"
+    is_same = record.submitter == (task.submitter or peer.address)
+    if not task.submitter:
+        is_requested = peer.address in (peer.full_address(task.options.on), task.assignee)
+        is_requested = is_requested or task.options.on_submitter
+        if is_newer and record.worker == peer.address and not is_requested:
+            return f"it was not submitted to run on {peer.name}"
+        steps = (
+            record.attempt - task.attempt,
+            record.commands - task.commands,
+            record.failures - task.failed_attempts,
+            record.interruptions - task.interruptions,
+        )
+        if max(steps) > _MAX_COUNTER_STEP:
+            return "its counters are implausible"
+        # A coordinator must not reach the user's other repositories.
+        is_same = is_same and record.code.queue == task.code.queue
+    return None if is_same and records.has_same_definition(task, record) else "it was altered"
+
+
+def _confirm_commands(peer: Context, task: Task, message: TaskState) -> None:
+    """Drop the commands that a record confirms, and note the epoch of the task's coordinator."""
+    pending = [item for item in task.pending_commands if item["seq"] > message.task.commands]
+    peer.home.task_sync.update(task.row_id, pending=json.dumps(pending))
+    if task.rev < 0:  # The commands may have overtaken the submission.
+        submissions.send_pending_commands(peer, peer.home.tasks.get_by_row_id(task.row_id))
+    key = submissions.EPOCH_KEY_PREFIX + task.coordinator
+    if peer.home.state.get_text(key) is None:
+        peer.home.state.put(key, message.epoch)
+
+
+def _store_queue(peer: Context, task: Task, record: TaskRecord) -> None:
+    state = record.queue
+    if state is None:
+        return
+    known = peer.home.merge_queues.find(state.id)
+    if known is None:
+        peer.home.merge_queues.put(MergeQueue(task.submitter, task.coordinator, "", state))
+    elif state.rev >= known.state.rev or task.rev < 0:
+        if not task.submitter:  # Only the user's own commit says which commands run here.
+            state = replace(state, config=known.state.config)
+        peer.home.merge_queues.put(known._replace(state=state))
+
+
+def _store_state(peer: Context, task: Task, record: TaskRecord) -> None:
+    """Overwrite a replica's state, which ends any local attempt."""
+    is_running = record.state == "running"
+    is_still_claimed = record.state == task.state == "open" and task.assignee == peer.address
+    worker = record.worker if is_running and not record.held else None
+    columns = records.get_state_columns(record) | {
+        "worker": peer.address if is_still_claimed else worker or "",
+        "held": record.held and not task.submitter,
+    }
+    peer.home.task_sync.update(task.row_id, **columns)
+    code = record.code
+    if not task.submitter:  # Only the submitter can know what the user's branch has.
+        actions = {command["action"] for command in task.pending_commands}
+        is_merged = task.code.merged and (code.merged or "merged" in actions)
+        code = replace(code, merged=is_merged)
+    peer.home.tasks.set_code(task, code)
+    state = "waiting" if is_running and record.held else record.state
+    peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
+
+
+def begin_term(peer: Context, submitter: str, event: TaskEvent) -> str | None:
+    """Follow a submitter's announcement that a task has a new coordinator (the action `move`).
+
+    If the local peer was the coordinator or a worker, it stops. Call inside a transaction.
+
+    Returns:
+        The reason if the announcement was refused, otherwise None.
+    """
+    coordinator = str(event.data.get("coordinator"))
+    store = peer.home.tasks
+    if not re.fullmatch(address_pattern, coordinator) or coordinator == peer.address:
+        return f"task {event.task[:8]}: its new coordinator is invalid"
+    if not store.exists(event.task):
+        terms = _load_early_terms(peer, submitter)
+        if get_authorization(peer).admits(submitter) and event.term > terms.get(event.task, [0])[0]:
+            latest = [*terms.items(), (event.task, (event.term, coordinator))][-_MAX_EARLY_TERMS:]
+            peer.home.state.put(_EARLY_TERMS_KEY_PREFIX + submitter, json.dumps(dict(latest)))
+        return None
+    task = store.get(event.task)
+    if task.submitter != submitter:
+        return f"task {task.id[:8]} was not submitted by {submitter}"
+    if event.term > task.term:
+        assignee.report_stopped_attempt(peer, task)
+        usage.send_late_usage(peer, task, task.term)
+        reason = f"{peer.short_name(submitter)} moved it to {peer.short_name(coordinator)}"
+        abandon_task(peer, task, coordinator, event.term, reason)
+    return None
+
+
+def abandon_task(peer: Context, task: Task, coordinator: str, term: int, reason: str) -> None:
+    """Stop all work on another peer's task until a new coordinator sends its record.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        coordinator: The full address of the only peer whose records count from now on.
+        term: The term in which they count.
+        reason: The explanation to show here.
+    """
+    if not task.coordinator:
+        merge_state.withdraw_commits(peer, task)
+    peer.home.task_sync.update(
+        task.row_id,
+        coordinator=coordinator,
+        term=term,
+        rev=-1,
+        worker="",
+        slot=None,
+        held=0,
+        question=None,
+        why=reason,
+    )
+    peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
+
+
+def _load_early_terms(peer: Context, submitter: str) -> dict[str, tuple[int, str]]:
+    return dict(json.loads(peer.home.state.get_text(_EARLY_TERMS_KEY_PREFIX + submitter) or "{}"))
+
+
+def handle_denial(peer: Context, task: Task, event: TaskEvent) -> None:
+    """Apply a coordinator's refusal of a submission, a command or a claim, in a transaction."""
+    name = peer.short_name(task.coordinator)
+    if event.seq:
+        commands.report_denied_command(peer, task, one_line(event.text, 300))
+    elif task.state == "submitted":
+        submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
+    elif (task.state, task.assignee) == ("open", peer.address):
+        peer.home.task_sync.update(task.row_id, worker="", why=one_line(event.text, 300))
+
+
+def request_records(peer: Context, tasks: list[Task]) -> None:
+    """Ask the coordinators of the user's tasks for their current records, in a transaction."""
+    for task in tasks:
+        event = TaskEvent(task=task.id, term=task.term, action="sync")
+        updates.send_update(peer, task.coordinator, event)

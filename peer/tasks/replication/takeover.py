@@ -1,0 +1,407 @@
+"""Give the user's tasks to another coordinator: on request, or because theirs is silent or reset.
+
+There is no election, because a shared folder has no compare-and-swap. Only the submitter decides.
+It raises each task's term and tells the old coordinator and the squad, so that records and events
+of earlier terms no longer count. The replica is the checkpoint; running attempts start again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+
+from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
+from peer.core.local_peer import Context
+from peer.core.task_environment import is_called_by_agent
+from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_squad_members
+from peer.mail.recipients import resolve_recipient
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import assign
+from peer.tasks.dispatch.engine_offers import can_coordinate
+from peer.tasks.lifecycle import leases, merge_state, reviews, updates
+from peer.tasks.replication import coordinator, replica
+from peer.tasks.transfer import artifacts, submissions
+from peer.tasks.workspace.repositories import name_queue
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.task_messages import TaskEvent
+from soma_protocol.tasks import State
+
+_SILENCE_KEY = "coordinator-silence"
+_RESIGNED_KEY_PREFIX = "resigned:"  # Followed by a coordinator: the highest term that it knows.
+_MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
+_ACTIVE_STATES: tuple[State, ...] = (
+    "submitted",
+    "waiting",
+    "open",
+    "running",
+    "merging",
+    "reviewing",
+)
+
+
+def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
+    """Give all the user's unmerged tasks on one peer to another coordinator, and return them.
+
+    A task that `--on` tied to the first peer now runs on the second.
+
+    Args:
+        peer: The local peer.
+        source: The name or address of the current coordinator, which may be the local peer.
+        destination: The same for the new coordinator.
+
+    Raises:
+        NotFoundError: The destination is unknown, or the source has none of the user's tasks.
+        UsageError: Both are the same peer, or the destination cannot take the tasks.
+        HumanNeededError: The caller is an agent.
+    """
+    if is_called_by_agent():
+        raise HumanNeededError("only the user can move tasks; run `peer task move` in a terminal")
+    old = peer.full_address(source)
+    new = peer.full_address(destination)
+    if new != peer.address:
+        resolve_recipient(peer, get_authorization(peer), destination)
+    if old == new:
+        raise UsageError("--from and --to name the same peer; choose another coordinator")
+    if is_outdated(peer, new):
+        raise UsageError(f"{describe_outdated([destination])}, which gets no tasks", UPGRADE_REMEDY)
+    if new != peer.address and not assign.can_assign_to(peer, new):
+        raise UsageError(f"{destination} cannot be sent tasks; check the charter")
+    check_own_epoch(peer)
+    if peer.folder is not None:
+        artifacts.unpack_all(peer)  # A result of the old term is dropped unless it is unpacked.
+    with peer.home.transaction():
+        candidates = [
+            task
+            for task in peer.home.tasks.list_own_remote()
+            if old in (task.coordinator or peer.address, _get_sole_worker(peer, task))
+            # Another coordinator could not enforce the daily budget.
+            and (new == peer.address or not task.is_autonomous)
+        ]
+        tasks = _select_movable(peer, candidates)
+        if not tasks:
+            raise NotFoundError(f"{source} has none of your unmerged tasks; see `peer tasks`")
+        if not all(can_coordinate(peer, new, task.options) for task in tasks):
+            raise UsageError(
+                f"{destination} has not announced its engines, and a task names one; run "
+                "`peer tick` there and here"
+            )
+        for task in tasks:
+            if _get_sole_worker(peer, task) == old:
+                options = replace(task.options, on=peer.short_name(new))
+                peer.home.task_sync.update(task.row_id, options=options.to_json_text())
+        recipients = hand_over(peer, tasks, new)
+    updates.flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
+    return [peer.home.tasks.get_by_row_id(task.row_id) for task in tasks]
+
+
+def _get_sole_worker(peer: Context, task: Task) -> str:
+    """Return the peer of a task's `--on`, or "" if the task belongs to a squad."""
+    return "" if task.options.squad else peer.full_address(task.options.on)
+
+
+def _select_movable(peer: Context, candidates: Sequence[Task]) -> list[Task]:
+    """Return the unfinished or unmerged candidates, with those that must stay with them.
+
+    The latter are their predecessors, and the cancelled tasks that are linked to any of them. A
+    retry of a task that had stayed behind would not get its predecessors' commits. A plan with a
+    budget moves whole, because its coordinator must know its total cost. Reviews never move.
+    """
+    candidates = [task for task in candidates if not task.options.review_of]
+    links = {
+        task.id: {task.id, *(other.id for other in peer.home.tasks.list_dependencies(task))}
+        for task in candidates
+    }
+    remaining = [task for task in candidates if _has_remaining_work(task)]
+    needed_ids = {link for task in remaining for link in links[task.id]}
+    cancelled = [links[task.id] for task in candidates if task.state == "cancelled"]
+    budgeted = [{task.id, task.plan or ""} for task in candidates if task.options.plan_budget]
+    needed_ids = _add_linked_ids(needed_ids, [*cancelled, *budgeted])
+    return [task for task in candidates if task.id in needed_ids]
+
+
+def _has_remaining_work(task: Task) -> bool:
+    is_unmerged = task.state == "done" and merge_state.has_unmerged_commits(task)
+    has_command = any(command["action"] != "merged" for command in task.pending_commands)
+    return task.state not in ("done", "cancelled") or is_unmerged or has_command
+
+
+def _add_linked_ids(ids: set[str], groups: Collection[set[str]]) -> set[str]:
+    """Return some IDs with those of all groups that overlap them, directly or indirectly."""
+    while added := {link for group in groups if group & ids for link in group} - ids:
+        ids = ids | added
+    return ids
+
+
+def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0) -> list[str]:
+    """Begin a new term for some of the user's tasks. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        tasks: The tasks, each after its predecessors.
+        new: The new coordinator's full address, which may be the local peer's or the old one's.
+        min_term: A term that the new one must exceed.
+
+    Returns:
+        The peers that were told. The new coordinator gets its batch from `dispatch_pending`.
+    """
+    store = peer.home.tasks
+    recipients = list[str]()
+    opened_queues = set[str]()
+    for task in tasks:
+        if not task.coordinator:
+            merge_state.withdraw_commits(peer, task)
+        # The new term starts from the user's latest commit, which a rebase would set back.
+        pending = [command for command in task.pending_commands if command["action"] != "rebase"]
+        peer.home.task_sync.update(task.row_id, pending=json.dumps(pending))
+    tasks = [store.get_by_row_id(task.row_id) for task in tasks]
+    for row_id in [task.row_id for task in tasks]:
+        task = store.get_by_row_id(row_id)
+        state = _get_checkpoint_state(peer, task)
+        term = _choose_term(peer, max(task.term, min_term))
+        recipients += _announce_term(peer, task, new, term)
+        peer.home.task_sync.update(row_id, term=term, slot=None, held=0, rev=0)
+        review_cost = reviews.sum_review_cost(peer, task, new)
+        options = replace(task.options, lease=0, tokens=0, allowance=0, review_cost=review_cost)
+        peer.home.task_sync.update(row_id, options=options.to_json_text())
+        if state == "waiting":
+            peer.home.task_sync.update(row_id, result=None, question=None, not_before=0, why="")
+        if task.code.queue is not None:
+            queue_id = _open_queue(peer, task, new, opened_queues)
+            store.set_code(task, merge_state.detach_from_queue(task.code, queue_id))
+        if new != peer.address:
+            submissions.mark_submitted(peer, task, new, state)
+            artifacts.forget_sent_commits(peer, store.get_by_row_id(row_id))
+            continue
+        peer.home.task_sync.update(row_id, coordinator="", pending="[]")
+        for address in peer.home.task_sync.list_subscribers(row_id):
+            peer.home.task_sync.subscribe(row_id, address)
+        coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
+    for task in tasks if new == peer.address else ():
+        for command in task.pending_commands:
+            current = store.get_by_row_id(task.row_id)
+            event = submissions.build_command_event(current, command)
+            coordinator.apply_command_event(peer, current, event, peer.address)
+    store.promote_due(peer.clock.wall_ms())
+    return list(dict.fromkeys(recipients))
+
+
+def _choose_term(peer: Context, last_term: int) -> int:
+    """Return a new term, which is at least the Unix time in seconds.
+
+    A home that was restored from a backup, and may not know that yet, would otherwise give a term
+    that it has forgotten to a second coordinator.
+    """
+    return max(last_term + 1, peer.clock.wall_ms() // 1_000)
+
+
+def _get_checkpoint_state(peer: Context, task: Task) -> State:
+    """Return the state in which a new coordinator continues a task. Landed work lands again."""
+    if task.state == "submitted":
+        return peer.home.task_sync.get_resume_state(task.row_id)
+    if task.state == "done" and task.code.landed and not task.code.merged:
+        return "merging"
+    if task.state == "reviewing" and task.code.queue is not None:
+        return "merging"  # A reviewer gets only commits that its coordinator has verified.
+    if merge_state.is_paused_by_baseline(task):
+        return "merging" if task.result is not None else "waiting"
+    return "waiting" if task.state in ("open", "running") else task.state
+
+
+def _announce_term(peer: Context, task: Task, new: str, term: int) -> list[str]:
+    """Tell every peer that may know a task about its new term, and return their addresses."""
+    addresses = sorted(_list_informed_peers(peer, task) - {new})
+    for address in addresses:
+        _send_announcement(peer, address, task, new, term)
+    return addresses
+
+
+def repeat_announcement(peer: Context, task: Task, worker: str, known_term: int) -> None:
+    """Tell a worker that asks for it the current term of one of the user's tasks.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        task: The task.
+        worker: The full address of the peer that asks.
+        known_term: The latest term that this peer knows.
+    """
+    if known_term < task.term and worker in _list_informed_peers(peer, task) - {task.coordinator}:
+        _send_announcement(peer, worker, task, task.coordinator or peer.address, task.term)
+
+
+def _list_informed_peers(peer: Context, task: Task) -> set[str]:
+    """Return the addresses of the other peers that may know a task."""
+    members = list_squad_members(peer, task.options.squad)
+    return {
+        *peer.home.task_sync.list_subscribers(task.row_id),
+        *(attempt.worker for attempt in peer.home.tasks.list_attempts(task)),
+        *map(peer.full_address, members),
+    } - {"", peer.address}
+
+
+def _send_announcement(peer: Context, to: str, task: Task, new: str, term: int) -> None:
+    is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(to)
+    if is_member and not is_outdated(peer, to):
+        event = TaskEvent(task=task.id, term=term, action="move", data={"coordinator": new})
+        # The highest priority lets it precede the new coordinator's first assignment.
+        updates.send_update(peer, to, event, priority=0)
+
+
+def _open_queue(peer: Context, task: Task, new: str, opened: set[str]) -> str:
+    """Return the ID of a task's merge queue at its new coordinator, creating that if necessary."""
+    old_queue = peer.home.merge_queues.get(task.code.queue)
+    state = peer.home.merge_queues.find_origin(old_queue.id) or old_queue.state
+    queue_id = name_queue(peer.address, new, state.repository, state.target)
+    if queue_id not in opened:
+        opened.add(queue_id)
+        if old_queue.coordinator:  # This removes its branch from the user's repository.
+            emptied = replace(old_queue.state, root=state.root, tip=state.root)
+            peer.home.merge_queues.put(old_queue._replace(state=emptied))
+        state = replace(state, id=queue_id, tip=state.root, rev=0, baseline="pending")
+        if new == peer.address:
+            merge_state.accept_submission(peer, "", state, old_queue.path)
+        else:
+            submissions.store_own_queue(peer, new, state, old_queue.path)
+    return queue_id
+
+
+def record_resignation(peer: Context, task: Task, known_term: int) -> None:
+    """Note that a task's coordinator does not have it, so that the tick submits it again."""
+    if not _select_movable(peer, [task]):
+        peer.home.task_sync.update(task.row_id, pending="[]")
+        return
+    key = _RESIGNED_KEY_PREFIX + task.coordinator
+    peer.home.state.put(
+        key, max(peer.home.state.get_int(key), min(known_term, _MAX_RESIGNED_TERM), 1)
+    )
+
+
+def check_own_epoch(peer: Context) -> None:
+    """Stop trusting the local tasks' rows if this peer has a new epoch, as after a restore.
+
+    Other peers' tasks go back to their submitters. The user's own tasks get a new term if this peer
+    coordinates them, and otherwise their coordinators are asked for the current records.
+    """
+    state = peer.home.state
+    known_epoch = state.get_text(leases.OWN_EPOCH_KEY)
+    if known_epoch == state.task_epoch:
+        return
+    may_send = get_authorization(peer).may_act
+    with peer.home.db.atomic(durable=True):
+        if known_epoch is None or may_send:
+            state.put(leases.OWN_EPOCH_KEY, state.task_epoch)
+        if known_epoch is None:
+            return
+        for task in peer.home.tasks.list_coordinated_for_others():
+            reason = f"{peer.name} was restored or reset, and no longer coordinates it"
+            replica.abandon_task(peer, task, task.submitter, task.term, reason)
+            if may_send:  # Otherwise the submitter learns of the new epoch from the heartbeat.
+                coordinator.send_resignation(peer, task.submitter, task.id, task.term, task.term)
+        if not may_send:
+            return  # A halted peer does the rest once it is resumed.
+        tasks = _select_movable(peer, peer.home.tasks.list_own_remote())
+        replica.request_records(peer, [task for task in tasks if task.coordinator])
+        for task in tasks:
+            if not task.coordinator and task.state != "done":
+                _fence_own_task(peer, task, _choose_term(peer, task.term))
+
+
+def _fence_own_task(peer: Context, task: Task, term: int) -> None:
+    """Begin a new term for a task that stays with this peer, and restart a remote attempt."""
+    store = peer.home.tasks
+    if task.state == "running" and task.assignee not in (None, peer.address):
+        reason = f"{peer.name} was restored or reset"
+        store.apply_event(task, "released", peer.clock.wall_ms(), why=reason, not_before=0)
+    elif task.state == "running":
+        return  # No other peer has an attempt, and a new term would discard the local one.
+    _announce_term(peer, task, peer.address, term)
+    peer.home.task_sync.update(task.row_id, term=term)
+
+
+def supervise_coordinators(peer: Context) -> list[str]:
+    """Submit tasks again to a coordinator that lost them, and take over from a silent one.
+
+    Call this in a tick, after the heartbeats and messages have been read.
+
+    Returns:
+        One report line for each such coordinator.
+    """
+    by_coordinator: dict[str, list[Task]] = {}
+    for task in peer.home.tasks.list_own_replicas():
+        if not submissions.is_unaccepted(task):
+            by_coordinator.setdefault(task.coordinator, []).append(task)
+    neighbours = peer.home.neighbours.all()
+    reports = []
+    renewals = {}
+    for address, tasks in by_coordinator.items():
+        if is_outdated(peer, address):
+            reports += _take_over_from_outdated(peer, address, tasks)
+        elif report := _resubmit_if_lost(peer, address, tasks):
+            reports.append(report)
+        elif any(_needs_coordinator(task) and task.options.squad for task in tasks):
+            neighbour = neighbours.get(peer.short_name(address))
+            renewals[address] = (neighbour, neighbour is not None and neighbour.state != "halted")
+    if not renewals and not peer.home.state.get_bytes(_SILENCE_KEY):
+        return reports
+    for address, age_ms in leases.update_ages(peer, _SILENCE_KEY, renewals).items():
+        name = peer.short_name(address)
+        is_removed = "@" not in name and not get_authorization(peer).admits(address)
+        if is_removed or age_ms > leases.lease_duration_ms(peer, neighbours.get(name), name):
+            with peer.home.transaction():
+                tasks = _select_squad_tasks(peer, _select_movable(peer, by_coordinator[address]))
+                hand_over(peer, tasks, peer.address)
+            reports.append(f"{name} has stopped coordinating; this peer took over your tasks")
+    if not renewals:
+        with peer.home.transaction(durable=False):
+            peer.home.state.delete(_SILENCE_KEY)
+    return reports
+
+
+def _take_over_from_outdated(peer: Context, address: str, tasks: Sequence[Task]) -> list[str]:
+    """Take back the tasks that were sent before their coordinator's version was known (TEAM-79)."""
+    if not (movable := _select_movable(peer, tasks)):
+        return []
+    with peer.home.transaction():
+        hand_over(peer, movable, peer.address)
+    return [f"{describe_outdated([peer.short_name(address)])}; this peer took over your tasks"]
+
+
+def _needs_coordinator(task: Task) -> bool:
+    actions = {command["action"] for command in task.pending_commands}
+    return task.state in _ACTIVE_STATES or bool(actions - {"merged"})
+
+
+def _resubmit_if_lost(peer: Context, address: str, tasks: Sequence[Task]) -> str | None:
+    """Submit the user's tasks again if their coordinator has a new epoch or has resigned."""
+    state = peer.home.state
+    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
+    known_epoch = state.get_text(submissions.EPOCH_KEY_PREFIX + address)
+    kept_epoch = leases.get_advertised_capacity(neighbour).epoch
+    is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch, kept_epoch)
+    known_term = state.get_int(_RESIGNED_KEY_PREFIX + address)
+    if not is_reset and not known_term:
+        return None
+    with peer.home.transaction():
+        state.delete(submissions.EPOCH_KEY_PREFIX + address)
+        state.delete(_RESIGNED_KEY_PREFIX + address)
+        movable = _select_movable(peer, tasks)
+        hand_over(peer, movable, address, known_term)
+    name = peer.short_name(address)
+    return f"{name} no longer had your tasks; they were submitted again" if movable else None
+
+
+def _select_squad_tasks(peer: Context, tasks: Sequence[Task]) -> list[Task]:
+    """Return the squad tasks, and the others that share a queue, dependency or budget with them."""
+    links = {
+        task.id: {
+            task.id,
+            task.code.queue or task.id,
+            task.plan if task.plan and task.options.plan_budget else task.id,
+            *(other.id for other in peer.home.tasks.list_dependencies(task)),
+        }
+        for task in tasks
+    }
+    selected = {link for task in tasks if task.options.squad for link in links[task.id]}
+    selected = _add_linked_ids(selected, links.values())
+    return [task for task in tasks if task.id in selected]

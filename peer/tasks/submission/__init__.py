@@ -1,0 +1,1 @@
+"""Validation and submission of tasks and plans, and the user's commands on them."""

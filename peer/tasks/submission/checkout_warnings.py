@@ -1,0 +1,247 @@
+"""Predict what works in the user's checkout but not in a task's, which is a clone of one commit.
+
+Nothing that the repository names is run: git only lists paths, and Python environments are read as
+text. Submodules and LFS files are looked up as they will be for the task, by `locate_content`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from peer.git.command import Git, join_paths, split_paths
+from peer.git.external_content import MAX_LFS_BYTES, list_external_content, locate_content
+from peer.platform.encoding import decode_losslessly
+from peer.platform.programs import find_program
+from peer.tasks.workspace.repo_config import read_repository_config
+from soma_protocol.errors import SomaError
+from soma_protocol.task_records import RepositoryConfig
+
+_MAX_NAMED_PATHS = 3
+_MAX_PATH_CHARS = 100
+_MAX_LINK_FILE_BYTES = 64 * 1024
+_MISSING_SUBMODULES = (
+    "these submodules are empty in the task's checkout, because this machine lacks their commits"
+    " (`git submodule update --init --recursive` fetches them)"
+)
+_MISSING_LFS_FILES = (
+    "these Git LFS files are only pointers in the task's checkout, because this machine lacks their"
+    f" content (`git lfs pull` fetches it) or they exceed {MAX_LFS_BYTES >> 30} GiB in all"
+)
+_EDITED_SUBMODULES = "the task does not see your uncommitted changes in these submodules"
+_REMOTE_SUBMODULES = (
+    "other peers do not receive submodules, so these are empty unless `setup` in .peer.toml fetches"
+    " them"
+)
+_REMOTE_LFS_FILES = (
+    "other peers do not receive Git LFS content, so these files are only pointers unless `setup` in"
+    " .peer.toml fetches them"
+)
+_NESTED_REPOSITORIES = "nested repositories are missing from the task's checkout"
+_UNCOMMITTED_ATTRIBUTES = (
+    "other peers cannot see uncommitted git filter rules, so new files that they cover would pass"
+    " through the shared folder unfiltered; commit these first"
+)
+_ENCRYPTED_FILES = "git-crypt files are encrypted and read-only in the task's checkout"
+_UNFILTERED_FILES = "files with a git filter are unfiltered and read-only in the task's checkout"
+_IGNORED_DIRECTORIES = (
+    "these ignored directories are missing from the task's checkout; if the check needs them,"
+    " install them with `setup` in .peer.toml"
+)
+_EDITABLE_INSTALL = (
+    "the check may import your checkout instead of the task's code; create a virtual environment"
+    " with `setup` in .peer.toml to bypass this editable install"
+)
+# A problem does not arise if the repository's setup contains this command.
+_FETCH_COMMANDS = {
+    _MISSING_SUBMODULES: "submodule update",
+    _REMOTE_SUBMODULES: "submodule update",
+    _MISSING_LFS_FILES: "lfs pull",
+    _REMOTE_LFS_FILES: "lfs pull",
+}
+_DEPENDENCY_DIRECTORY = re.compile(
+    r"(?:.*?/)??(?:node_modules|\.?venv|vendor|bower_components|Pods|__pypackages__)(?=/|$)"
+)
+_INSTALL_COMMAND = re.compile(r"\b(?:install|npm ci|uv (?:run|sync)|go mod vendor)\b")
+_COMMAND_WORD = re.compile(r"[^\s;&|()'\"]+")
+_SITE_DIRECTORIES = ("lib/python*/site-packages", "lib/python*/dist-packages", "Lib/site-packages")
+# The files in which an editable install records the location of its source code.
+_LINK_FILES = ("*.pth", "*.egg-link", "__editable__*.py", "_editable_impl_*.py")
+
+_Problem = tuple[str, str]  # A description, and a path to which it applies.
+
+
+def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> list[str]:
+    """Return one warning for each part of the user's checkout that a task cannot use.
+
+    Args:
+        repository: A directory in the user's repository.
+        check: The task's own check command, or an empty string.
+        is_remote: Whether the task is for another peer, which receives only the commits.
+
+    Returns:
+        Lines that are safe to print. There are none if the directory is not in a working tree.
+    """
+    try:
+        top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
+        git = Git.with_user_config(top)
+        commit = git.run("rev-parse", "--verify", "HEAD")
+        config = read_repository_config(git, commit)
+        if is_remote:
+            problems = _find_remote_gaps(git, commit)
+        else:
+            problems = _find_local_gaps(git, commit, top)
+        problems += [(_NESTED_REPOSITORIES, path) for path in _list_nested(git)]
+        problems += _find_filtered_files(git)
+        commands = f"{config.check}\n{check}".strip()
+        # A setup command is expected to install the dependencies and the project itself.
+        if commands and not config.setup:
+            if not _INSTALL_COMMAND.search(commands):
+                directories = _list_ignored_dependencies(git, config)
+                problems += [(_IGNORED_DIRECTORIES, path) for path in directories]
+            if not is_remote:
+                link_files = _find_editable_installs(top, commands)
+                problems += [(_EDITABLE_INSTALL, name) for name in link_files]
+    except SomaError:
+        return []  # Submitting the task reports an unusable repository.
+    paths_by_problem: dict[str, list[str]] = {}
+    for problem, path in problems:
+        fetch_command = _FETCH_COMMANDS.get(problem)
+        if fetch_command is None or fetch_command not in config.setup:
+            paths_by_problem.setdefault(problem, []).append(path)
+    return [f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items()]
+
+
+def list_missing_dependencies(repository: str, check: str, config: RepositoryConfig) -> list[str]:
+    """Return the user's ignored dependency directories that a check uses but does not install.
+
+    A check uses a directory if its command, or a committed script in that command, names it.
+
+    Args:
+        repository: A directory in the user's repository, or "" if it is on another machine.
+        check: A task's check command.
+        config: The repository's `.peer.toml`.
+    """
+    if config.setup or not os.path.isdir(repository):
+        return []
+    try:
+        top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
+        git = Git.with_user_config(top)
+        directories = _list_ignored_dependencies(git, config)
+    except SomaError:
+        return []
+    words = _COMMAND_WORD.findall(check) if directories else []
+    files = [git.query("cat-file", "blob", f"HEAD:{word}") for word in words]
+    # Tests and other source code mention such directories without needing them.
+    scripts = [
+        text
+        for word, text in zip(words, files, strict=True)
+        if word.endswith(".sh") or text.startswith("#!")
+    ]
+    text = "\n".join([check, *scripts])
+    if _INSTALL_COMMAND.search(text):
+        return []
+    return [directory for directory in dict.fromkeys(directories) if f"{directory}/" in text]
+
+
+def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
+    """Return the content of submodules and LFS files that a checkout on this machine will lack."""
+    problems: list[_Problem] = []
+    pending = [("", locate_content(git, commit, top))]
+    for prefix, content in pending:
+        problems += [(_MISSING_SUBMODULES, prefix + path) for path in content.missing_submodules]
+        problems += [(_MISSING_LFS_FILES, prefix + path) for path in content.missing_lfs_files]
+        for entry, nested in content.submodules:
+            path = prefix + entry.path
+            pending.append((f"{path}/", nested))
+            directory = os.path.join(top, path)
+            if os.path.exists(os.path.join(directory, ".git")):
+                submodule = Git.with_user_config(directory)
+                filtered = _find_filtered_files(submodule)
+                problems += [(problem, f"{path}/{name}") for problem, name in filtered]
+                # Git cannot compare a filtered file without running its filter.
+                if _list_uncommitted(submodule, ":(attr:!filter)"):
+                    problems.append((_EDITED_SUBMODULES, path))
+    return problems
+
+
+def _find_remote_gaps(git: Git, commit: str) -> list[_Problem]:
+    """Return the content and the filter rules that do not travel with a commit."""
+    content = list_external_content(git, commit)
+    attribute_files = _list_uncommitted(git, ":(glob,attr:!filter)**/.gitattributes")
+    return [
+        *((_REMOTE_SUBMODULES, entry.path) for entry in content.submodules),
+        *((_REMOTE_LFS_FILES, file.entry.path) for file in content.lfs_files),
+        *((_UNCOMMITTED_ATTRIBUTES, path) for path in attribute_files),
+    ]
+
+
+def _list_uncommitted(git: Git, pathspec: str) -> list[str]:
+    """Return the matching paths that are untracked or differ from the last commit."""
+    options = ("-z", "--porcelain", "--no-renames", "--untracked-files=all")
+    status = git.run("status", *options, "--ignore-submodules=dirty", "--", pathspec)
+    return [line[3:] for line in split_paths(status)]
+
+
+def _list_nested(git: Git) -> list[str]:
+    """Return the untracked repositories, which are the only directories that git lists here."""
+    paths = split_paths(git.run("ls-files", "-z", "--others", "--exclude-standard"))
+    return [path.removesuffix("/") for path in paths if path.endswith("/")]
+
+
+def _find_filtered_files(git: Git) -> list[_Problem]:
+    """Return the tracked files whose git filter has no replacement in a task's checkout."""
+    without_filter = (":(exclude,attr:!filter)", ":(exclude,attr:-filter)")
+    paths = split_paths(git.run("ls-files", "-z", "--", *without_filter))
+    if not paths:
+        return []
+    attributes = git.run("check-attr", "-z", "--stdin", "filter", stdin=join_paths(paths))
+    return [
+        (_ENCRYPTED_FILES if name.startswith("git-crypt") else _UNFILTERED_FILES, path)
+        for path, name in zip(paths, split_paths(attributes)[2::3], strict=True)
+        if name != "lfs"
+    ]
+
+
+def _list_ignored_dependencies(git: Git, config: RepositoryConfig) -> list[str]:
+    options = ("-z", "--others", "--ignored", "--exclude-standard", "--directory")
+    paths = split_paths(git.run("ls-files", *options))
+    directories = [match[0] for path in paths if (match := _DEPENDENCY_DIRECTORY.match(path))]
+    copied = {path.rstrip("/") for path in config.copy}
+    return [directory for directory in directories if directory not in copied]
+
+
+def _find_editable_installs(top: str, check: str) -> list[str]:
+    """Return the names of the files that make the check's Python import from `top`."""
+    source = Path(top).resolve()
+    names = []
+    for link_file in _list_link_files(check):
+        with suppress(OSError, ValueError), link_file.open("rb") as file:
+            text = decode_losslessly(file.read(_MAX_LINK_FILE_BYTES))
+            # A path is either a whole line or a string literal.
+            paths = [path for path in re.split(r"""['"\r\n]""", text) if os.path.isabs(path)]
+            if any(Path(os.path.realpath(path)).is_relative_to(source) for path in paths):
+                names.append(link_file.name)
+    return names
+
+
+def _list_link_files(check: str) -> Iterator[Path]:
+    """Yield the possible link files of the Python environments that a check command may use."""
+    words = ["python", "python3", *_COMMAND_WORD.findall(check)]
+    programs = [program for word in words if (program := find_program(os.path.expanduser(word)))]
+    prefixes = [Path(program).parent.parent for program in programs]
+    for prefix in dict.fromkeys([*prefixes, Path(os.path.expanduser("~/.local"))]):
+        for pattern in (f"{site}/{name}" for site in _SITE_DIRECTORIES for name in _LINK_FILES):
+            with suppress(OSError):
+                yield from filter(os.path.isfile, prefix.glob(pattern))
+
+
+def _format_paths(paths: Iterable[str]) -> str:
+    """List the first few distinct paths, escaping control characters."""
+    distinct = list(dict.fromkeys(paths))
+    names = [repr(path[:_MAX_PATH_CHARS]) for path in distinct[:_MAX_NAMED_PATHS]]
+    omitted = len(distinct) - len(names)
+    return ", ".join(names) + (f" and {omitted} more" if omitted else "")

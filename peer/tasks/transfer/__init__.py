@@ -1,0 +1,1 @@
+"""The records, commits, files and usage reports that task messages carry."""

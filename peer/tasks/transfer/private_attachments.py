@@ -1,0 +1,116 @@
+"""Encrypt the attachments of task messages for their recipient, and pack files into archives.
+
+An attachment can be decrypted only under its author's address and its own name. Encrypting it again
+for the same recipient gives the same bytes, so the shared folder stores it once.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+
+from peer.core.decryption import load_decryption_keys
+from peer.core.local_peer import Context
+from peer.mail.attachments import AttachmentSource, store_attachments
+from peer.mail.encryption import find_encryption_key
+from soma_protocol import canonical, limits
+from soma_protocol.encryption import decrypt_file, encrypt_file
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.messages import Attachment
+
+MAX_PLAINTEXT_BYTES = limits.blob_bytes_max - (1 << 20)  # Encryption makes a file larger.
+MAX_ARCHIVE_BYTES = 65 << 20  # Before compression.
+_MAX_INDEX_BYTES = 1 << 20
+
+
+def encrypt_attachments(
+    peer: Context, recipient: str, sources: Sequence[AttachmentSource]
+) -> tuple[Attachment, ...]:
+    """Store files in the home as attachments that only one peer can read.
+
+    Args:
+        peer: The local peer.
+        recipient: The recipient's full address.
+        sources: The files. One at a time is held in memory.
+
+    Raises:
+        UsageError: The files do not fit into a message, or the recipient's key is unknown.
+    """
+    encrypted = [
+        AttachmentSource(source.name, partial(_encrypt_source, peer, recipient, source))
+        for source in sources
+    ]
+    return tuple(entry.attachment for entry in store_attachments(peer, encrypted, encrypted=False))
+
+
+def _encrypt_source(peer: Context, recipient: str, source: AttachmentSource) -> Iterator[bytes]:
+    key = find_encryption_key(peer, recipient)
+    if key is None:
+        name = peer.short_name(recipient)
+        raise UsageError(
+            f"no encryption key of {name} is known, so the task's files and commits cannot be sent",
+            f"send {name} a message first; its receipt includes the key"
+            if "@" in name
+            else f"ask a steward to run `peer admit {name}`",
+        )
+    plaintext = bytearray()
+    for chunk in source.read():
+        plaintext += chunk
+        if len(plaintext) > MAX_PLAINTEXT_BYTES:
+            raise UsageError(
+                f"{source.name.rpartition('/')[2]} is larger than {MAX_PLAINTEXT_BYTES >> 20} MiB",
+                "split it, or run the task on this machine",
+            )
+    context = _build_context(peer.address, recipient, source.name)
+    yield encrypt_file(bytes(plaintext), context, key, peer.signer)
+
+
+def decrypt_attachments(peer: Context, author: str, attachments: Sequence[Attachment]) -> bytes:
+    """Return the joined contents of attachments that another peer has sent to the local peer.
+
+    Raises:
+        RuleError: An attachment is damaged, is not encrypted, or is meant for another key.
+    """
+    return b"".join(
+        decrypt_file(
+            b"".join(peer.blobs.read_chunks(attachment.sha256)),
+            _build_context(author, peer.address, attachment.name),
+            load_decryption_keys(peer),
+        )
+        for attachment in attachments
+    )
+
+
+def pack_archive(members: Mapping[str, bytes]) -> bytes:
+    """Return a compressed archive of files, which are given as contents by name."""
+    index = json.dumps({member: len(content) for member, content in members.items()}).encode()
+    return zlib.compress(b"".join([index, b"\n", *members.values()]))
+
+
+def unpack_archive(data: bytes) -> dict[str, bytes]:
+    """Return the files of another peer's `pack_archive`, by their untrusted names.
+
+    Raises:
+        SomaError: The archive is damaged or too large.
+    """
+    members = {}
+    try:
+        stream = zlib.decompressobj()
+        index, _, contents = stream.decompress(data, MAX_ARCHIVE_BYTES).partition(b"\n")
+        offset = 0
+        for member, size in json.loads(index[:_MAX_INDEX_BYTES]).items():
+            if size < 0:
+                raise ValueError("negative size")
+            members[member] = contents[offset : offset + size]
+            offset += size
+        if not stream.eof or offset != len(contents):
+            raise ValueError("wrong size")
+    except (AttributeError, RecursionError, TypeError, ValueError, zlib.error) as error:
+        raise SomaError("an archive that came with the task is damaged or too large") from error
+    return members
+
+
+def _build_context(author: str, recipient: str, name: str) -> bytes:
+    return canonical.encode({"audience": recipient, "author": author, "name": name})

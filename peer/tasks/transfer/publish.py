@@ -1,0 +1,183 @@
+"""Send the records of the tasks that this peer coordinates to their subscribers.
+
+Every change raises a task's `rev`, and each subscriber is sent only the latest. A record that names
+its recipient as the worker assigns the attempt; a later one that does not cancels it.
+
+Only 100 pages to one peer may lack a receipt, and a sleeping submitter sends none. After 50 such
+pages, records therefore go out every half hour, and when the last active task has stopped.
+
+A submitter gets a record even if its attachments cannot be packed, with the cause in its reason. If
+the submitter's encryption key was unknown, a new revision follows once the key has arrived.
+"""
+
+from __future__ import annotations
+
+from peer.core.local_peer import Context
+from peer.core.text import one_line
+from peer.governance.authorization import get_authorization
+from peer.mail.encryption import find_encryption_key
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits as budgets
+from peer.tasks.lifecycle import leases, transitions, updates
+from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.transfer import artifacts, records
+from soma_protocol import limits
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.messages import Attachment
+from soma_protocol.records import replace
+from soma_protocol.task_messages import Assignment, ResultMetadata, TaskState
+
+THROTTLE_PAGES = limits.stream_pages_unreceipted_max // 2
+THROTTLED_INTERVAL_MS = 30 * 60_000
+_LAST_SENT_KEY_PREFIX = "published:"  # Followed by an address.
+_AWAITING_ENCRYPTION_KEY = "awaiting-encryption"  # Task IDs, separated by spaces.
+_MAX_CONTEXT_FILES = 50
+
+
+def publish_records(peer: Context, *, may_pack: bool = True) -> list[str]:
+    """Queue the records that are due, and return their recipients.
+
+    Args:
+        peer: The local peer.
+        may_pack: False in a tick, which leaves the records with attachments to a worker.
+    """
+    _revise_incomplete_records(peer)
+    recipients = list[str]()
+    for task, address in list_due_records(peer):
+        if _send_record(peer, task, address, may_pack=may_pack):
+            recipients.append(address)
+    return list(dict.fromkeys(recipients))
+
+
+def list_due_records(peer: Context) -> list[tuple[Task, str]]:
+    """Return each task whose record should be sent now, with the recipient's address."""
+    unsent = peer.home.task_sync.list_unsent_records()
+    if not unsent or not get_authorization(peer).may_act:
+        return []
+    is_open = {address: _may_send_to(peer, address) for address in {row.address for row in unsent}}
+    rows = [(peer.home.tasks.get_by_row_id(row_id), address) for row_id, address in unsent]
+    return [
+        (task, address) for task, address in rows if is_open[address] or _is_assigned(task, address)
+    ]
+
+
+def _list_awaiting_encryption(peer: Context) -> set[str]:
+    return set((peer.home.state.get_text(_AWAITING_ENCRYPTION_KEY) or "").split())
+
+
+def _store_awaiting_encryption(peer: Context, task_ids: set[str]) -> None:
+    peer.home.state.put(_AWAITING_ENCRYPTION_KEY, " ".join(sorted(task_ids)))
+
+
+def _revise_incomplete_records(peer: Context) -> None:
+    """Make the records due again whose attachments can now be encrypted for their submitters."""
+    store = peer.home.tasks
+    for task_id in sorted(_list_awaiting_encryption(peer)):
+        if store.exists(task_id) and not find_encryption_key(peer, store.get(task_id).submitter):
+            continue
+        with peer.home.db.atomic(durable=True):
+            if store.exists(task_id) and not (task := store.get(task_id)).coordinator:
+                peer.home.task_sync.raise_rev(task.row_id)
+            _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) - {task_id})
+
+
+def _may_send_to(peer: Context, address: str) -> bool:
+    if "@" not in peer.short_name(address) and not get_authorization(peer).admits(address):
+        return False
+    open_pages = peer.home.sent.count_open_pages(address)
+    if open_pages < THROTTLE_PAGES:
+        return True
+    if open_pages >= limits.stream_pages_unreceipted_max:
+        return False
+    elapsed_ms = peer.clock.wall_ms() - peer.home.state.get_int(_LAST_SENT_KEY_PREFIX + address)
+    return abs(elapsed_ms) >= THROTTLED_INTERVAL_MS or not peer.home.tasks.has_active_task()
+
+
+def _is_assigned(task: Task, address: str) -> bool:
+    return (task.state, task.assignee) == ("running", address)
+
+
+def _needs_packing(peer: Context, task: Task, address: str) -> bool:
+    if _is_assigned(task, address):
+        return artifacts.needs_packing(peer, task, "assignment")
+    return address == task.submitter and artifacts.needs_packing(peer, task, "replica")
+
+
+def _send_record(peer: Context, task: Task, address: str, *, may_pack: bool) -> bool:
+    """Queue one record, and return False if it has to wait or the task changed meanwhile."""
+    files: tuple[Attachment, ...] = ()
+    merge_queue = peer.home.merge_queues.find(task.code.queue)
+    try:
+        if _needs_packing(peer, task, address):
+            if not may_pack:
+                return False
+            task, files = _pack_attachments(peer, task, address)
+        message = records.fit_message(peer, _build_message(peer, task, address), address)
+    except artifacts.CommitsMissingError:
+        return False
+    except (OSError, SomaError) as error:
+        if _is_assigned(task, address):
+            reason = f"cannot send the task to {peer.short_name(address)}: {error}"
+            is_permanent = isinstance(error, UsageError)
+            transitions.fail_attempt(peer, task, one_line(reason, 300), is_permanent=is_permanent)
+        return False
+    with peer.home.db.atomic(durable=True):
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        is_unsent = (task.row_id, address) in peer.home.task_sync.list_unsent_records()
+        if not is_unsent or (current.term, current.rev) != (task.term, task.rev):
+            return False
+        # A submitter is told only of a tip that the attachments contain.
+        if (
+            address == task.submitter
+            and peer.home.merge_queues.find(task.code.queue) != merge_queue
+        ):
+            return False
+        updates.send_update(peer, address, message, files=files)
+        peer.home.task_sync.subscribe(task.row_id, address, task.rev)
+        peer.home.state.put(_LAST_SENT_KEY_PREFIX + address, peer.clock.wall_ms())
+        if message.assignment is not None:
+            peer.home.tasks.mark_notes_delivered(peer.home.tasks.list_notes(task, undelivered=True))
+    return True
+
+
+def _pack_attachments(
+    peer: Context, task: Task, address: str
+) -> tuple[Task, tuple[Attachment, ...]]:
+    """Return the task as it was packed, with its attachments."""
+    if _is_assigned(task, address):
+        task = artifacts.unpack_received(peer, task)
+        return task, artifacts.pack_artifacts(peer, task, address, "assignment")
+    has_key = find_encryption_key(peer, address) is not None
+    try:
+        task = artifacts.unpack_pending(peer, task)
+        return task, artifacts.pack_artifacts(peer, task, address, "replica")
+    except (OSError, SomaError) as error:
+        problem = f"{peer.name} could not send the task's files and commits: {error}"
+    if not has_key:
+        problem = f"the task's files and commits follow once {peer.name} knows your encryption key"
+        with peer.home.db.atomic(durable=True):
+            _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) | {task.id})
+    reason = "; ".join(filter(None, [one_line(task.reason, 600), problem]))
+    return task._replace(reason=reason), ()
+
+
+def _build_message(peer: Context, task: Task, address: str) -> TaskState:
+    record = records.build_record(peer, task)
+    assignment = _build_assignment(peer, task, address) if _is_assigned(task, address) else None
+    if assignment is None and address != task.submitter:
+        record = replace(record, result=None, made=ResultMetadata(), notes=())
+    if address != task.submitter:
+        record = replace(record, usage=())
+    return TaskState(task=record, epoch=peer.home.state.task_epoch, assignment=assignment)
+
+
+def _build_assignment(peer: Context, task: Task, worker: str) -> Assignment:
+    name = peer.short_name(worker)
+    tokens, micro_usd = budgets.get_reserved_portion(peer, task)
+    return Assignment(
+        lease=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
+        budget=micro_usd,
+        tokens=tokens,
+        epoch=leases.get_assigned_epoch(peer, task),
+        context=dict(list(collect_context_files(peer, task).items())[-_MAX_CONTEXT_FILES:]),
+    )

@@ -1,0 +1,309 @@
+"""Convert between a stored task and the record that other peers get.
+
+In the database, "" stands for the local peer; a record has only full addresses.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any, TypeVar
+
+from peer.core.local_peer import Context
+from peer.core.task_paths import WORKSPACE, get_task_dir
+from peer.core.text import one_line
+from peer.mail.save_attachments import sanitize_filename
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task, TaskAttempt
+from peer.tasks.lifecycle.merge_state import encode_metadata
+from peer.tasks.lifecycle.updates import truncate_for_message
+from peer.tasks.transfer import usage
+from peer.tasks.workspace.repositories import name_queue
+from soma_protocol import canonical, limits, wire
+from soma_protocol.errors import UsageError
+from soma_protocol.records import field_names, replace
+from soma_protocol.task_messages import (
+    MAX_RECORD_ATTEMPTS,
+    MAX_RECORD_NOTES,
+    Assignment,
+    AttemptRecord,
+    NoteRecord,
+    ResultMetadata,
+    SharedOptions,
+    TaskRecord,
+    TaskState,
+    TaskSubmission,
+)
+from soma_protocol.tasks import MAX_QUESTION_CHARS
+
+_HEAD_BYTES = 5 * 1024  # Room for an item's head and its list of attachments.
+_MIN_DETAIL_BYTES = 64
+_NOTE_IDENTITY_CHARS = 12  # Every shortened copy of a note keeps this much of its text.
+
+RecordMessage = TypeVar("RecordMessage", TaskState, TaskSubmission)
+
+
+def build_record(peer: Context, task: Task) -> TaskRecord:
+    """Return a task's whole record. Pass the message that carries it to `fit_message`."""
+    store = peer.home.tasks
+    queue = peer.home.merge_queues.find(task.code.queue)
+    metadata = canonical.decode(task.metadata_json.encode())
+    if task.result is not None:
+        metadata.setdefault("by", peer.address)
+    return TaskRecord(
+        id=task.id,
+        submitter=task.submitter or peer.address,
+        term=task.term,
+        rev=task.rev,
+        text=task.text,
+        method=task.method,
+        priority=task.priority,
+        name=task.name,
+        plan=task.plan,
+        after=tuple(predecessor.id for predecessor in store.list_dependencies(task)),
+        options=_share_options(peer, task.options),
+        state=task.state,
+        reason=one_line(task.reason, 1_000),
+        worker=(task.assignee or peer.address) if task.state == "running" else None,
+        held=bool(task.awaiting_approval) or store.is_held_by_assignee(task),
+        attempt=task.attempt,
+        failures=task.failed_attempts,
+        interruptions=task.interruptions,
+        commands=task.commands,
+        question=task.question,
+        result=task.result if task.state != "running" else None,
+        made=wire.trusted(ResultMetadata, metadata),
+        attempts=_list_attempt_records(peer, task),
+        usage=usage.list_usage_records(peer, task),
+        notes=tuple(
+            NoteRecord(sender=note.sender or peer.address, text=note.text, at=note.timestamp_ms)
+            for note in store.list_notes(task)[-MAX_RECORD_NOTES:]
+        ),
+        code=task.code,
+        queue=None if queue is None else queue.state,
+    )
+
+
+def _share_options(peer: Context, options: TaskOptions) -> SharedOptions:
+    values = {
+        name: value for name in field_names(SharedOptions) if (value := getattr(options, name))
+    }
+    if options.on:
+        values["on"] = peer.full_address(options.on)
+    return SharedOptions(**values)
+
+
+def _list_attempt_records(peer: Context, task: Task) -> tuple[AttemptRecord, ...]:
+    choices = peer.home.tasks.get_choices(task)
+    return tuple(
+        AttemptRecord(
+            attempt=number,
+            worker=worker or peer.address,
+            outcome=outcome,
+            choice=choices.get(number),
+        )
+        for number, worker, outcome in peer.home.tasks.list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
+    )
+
+
+def fit_message(peer: Context, message: RecordMessage, recipient: str) -> RecordMessage:
+    """Shorten a message until it fits into an item: its details first, and its result last.
+
+    Args:
+        peer: The local peer.
+        message: A message with a task's record.
+        recipient: The recipient's full address. Messages to other clusters have a lower limit.
+
+    Raises:
+        UsageError: The task's definition alone is too long.
+    """
+    is_relayed = "@" in peer.short_name(recipient)
+    max_bytes = (limits.relayed_bytes_max if is_relayed else limits.item_bytes_max) - _HEAD_BYTES
+    detail_bytes = max_bytes
+    shortened = message
+    while len(canonical.encode(wire.dump(shortened))) > max_bytes:
+        detail_bytes = detail_bytes * 3 // 4
+        if detail_bytes < _MIN_DETAIL_BYTES:
+            raise UsageError(
+                "the task is too long to send; put its text in a file and use --attach"
+            )
+        shortened = _shorten_message(message, detail_bytes)
+    return shortened
+
+
+def _shorten_message(message: RecordMessage, detail_bytes: int) -> RecordMessage:
+    record = _shorten_record(message.task, detail_bytes)
+    assignment = getattr(message, "assignment", None)
+    if assignment is None:
+        return replace(message, task=record)
+    return replace(message, task=record, assignment=_shorten_assignment(assignment, detail_bytes))
+
+
+def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
+    """Limit the notes, the check's output and each list of paths to about `detail_bytes` each."""
+    made = record.made
+    max_paths = detail_bytes // 256
+    note_bytes = max(detail_bytes // max(len(record.notes), 1), 2 * _MIN_DETAIL_BYTES)
+    if made.check is not None:
+        output = made.check.said[-detail_bytes:]
+        made = replace(
+            made, check=replace(made.check, said=output, judges=made.check.judges[:max_paths])
+        )
+    if made.review is not None:
+        comments = truncate_for_message(made.review.comments, detail_bytes)
+        made = replace(made, review=replace(made.review, comments=comments))
+    if made.changed is not None and len(made.changed) > max_paths:
+        made = replace(made, changed=(*made.changed[:max_paths], "… and more"))
+    return replace(
+        record,
+        made=made,
+        result=record.result and truncate_for_message(record.result, 8 * detail_bytes),
+        question=record.question and truncate_for_message(record.question, 8 * detail_bytes),
+        notes=tuple(
+            replace(note, text=truncate_for_message(note.text, note_bytes)) for note in record.notes
+        ),
+    )
+
+
+def _shorten_assignment(assignment: Assignment, detail_bytes: int) -> Assignment:
+    file_bytes = detail_bytes // max(len(assignment.context), 1)
+    return replace(
+        assignment,
+        context={
+            name: truncate_for_message(text, file_bytes)
+            for name, text in assignment.context.items()
+        },
+    )
+
+
+def load_options(peer: Context, record: TaskRecord) -> TaskOptions:
+    """Return the local options for another peer's task."""
+    values: dict[str, Any] = {
+        name: value
+        for name in field_names(SharedOptions)
+        if (value := getattr(record.options, name))
+    }
+    values["files"] = tuple(map(sanitize_filename, record.options.files))
+    if record.options.on:
+        values["on"] = peer.short_name(record.options.on)
+    if record.code.queue:
+        folder = record.id if peer.folder is None else get_task_dir(peer, record.id)
+        values["repo"] = f"{folder}/{WORKSPACE}"
+    return TaskOptions(**values)
+
+
+def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Task:
+    """Store the definition of another peer's task as a row that nothing acts on yet.
+
+    Args:
+        peer: The local peer.
+        record: The task's record. No task with its id may exist.
+        coordinator: The coordinator's full address, or "" for the local peer.
+    """
+    task = peer.home.tasks.add(
+        record.id,
+        record.text,
+        record.method,
+        load_options(peer, record),
+        peer.clock.wall_ms(),
+        priority=record.priority,
+        name=record.name,
+        plan=derive_plan_id(record, coordinator or record.submitter),
+    )
+    peer.home.task_sync.update(
+        task.row_id,
+        submitter=record.submitter,
+        coordinator=coordinator,
+        state="submitted",
+        worker="",
+        term=record.term,
+        rev=-1,
+    )
+    return peer.home.tasks.get_by_row_id(task.row_id)
+
+
+def adopt_definition(peer: Context, task: Task, record: TaskRecord, sender: str) -> None:
+    """Replace the options and unread notes of another peer's task at the start of a new term.
+
+    Any member can claim to coordinate a task that is not known here yet, so what was stored before
+    may not come from the submitter. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The stored task.
+        record: The first record of the new term.
+        sender: The full address of its author.
+    """
+    options = load_options(peer, record).to_json_text()
+    peer.home.task_sync.update(task.row_id, options=options, plan=derive_plan_id(record, sender))
+    peer.home.tasks.delete_undelivered_notes(task)
+
+
+def derive_plan_id(record: TaskRecord, sender: str) -> str | None:
+    """Return the local ID of a record's plan, to which only the record's sender can add tasks."""
+    if record.plan is None:
+        return None
+    digest = hashlib.sha256(f"{sender} {record.plan}".encode()).digest()
+    return canonical.encode_base32(digest[:16])
+
+
+def find_inconsistency(record: TaskRecord, coordinator: str) -> str | None:
+    """Return the reason why no honest peer would have written a record, or None.
+
+    Args:
+        record: The untrusted record.
+        coordinator: The full address of the task's coordinator in the record's term.
+    """
+    queue = record.queue
+    code = record.code
+    if queue is None:
+        has_commits = code.base or code.saved or code.landed or code.parent
+        if code.queue or has_commits or code.needs_baseline:
+            return "it lacks its merge queue"
+        return None
+    expected = name_queue(record.submitter, coordinator, queue.repository, queue.target)
+    return None if code.queue == queue.id == expected else "it names another peer's merge queue"
+
+
+def has_same_definition(task: Task, record: TaskRecord) -> bool:
+    """Return whether a record has the text, method and check of a stored task, and its kind."""
+    stored = (task.text, task.method, task.options.check, bool(task.options.repo))
+    return stored == (record.text, record.method, record.options.check, bool(record.code.queue))
+
+
+def get_state_columns(record: TaskRecord) -> dict[str, object]:
+    """Return the columns of the table `task` that hold a record's results and counters."""
+    return {
+        "term": record.term,
+        "why": record.reason,
+        "attempt": record.attempt,
+        "tries": record.failures,
+        "cuts": record.interruptions,
+        "commands": record.commands,
+        "question": record.question and record.question[:MAX_QUESTION_CHARS],
+        "result": record.result,
+        "made": encode_metadata(wire.dump(record.made)),
+        "slot": None,
+        "not_before": 0,
+        "day": None,
+    }
+
+
+def import_history(peer: Context, task: Task, record: TaskRecord) -> None:
+    """Add a record's attempts and notes to a stored task, inside a transaction.
+
+    The submitter and the coordinator also record what other peers have spent on it.
+    """
+    store = peer.home.tasks
+    for attempt in record.attempts:
+        worker = "" if attempt.worker == peer.address else attempt.worker
+        store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome))
+        if attempt.choice:
+            store.set_choice(task, attempt.attempt, attempt.choice)
+    if not (task.submitter and task.coordinator):
+        usage.import_usage(peer, task, record.usage)
+    known = {
+        (note.timestamp_ms, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)
+    }
+    for note in record.notes:
+        if (note.at, note.text[:_NOTE_IDENTITY_CHARS]) not in known:
+            store.add_note(task, note.sender, note.text, note.at)

@@ -1,0 +1,234 @@
+"""Send new and moved tasks, and the user's commands on them, to their coordinator.
+
+A task is stored as `submitted` first, so that a killed command loses nothing. All unsent tasks for
+one coordinator then go out as one batch. A command stays in the task's list of pending commands
+until a record confirms it, and is sent again to the next coordinator if the task moves.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Container, Sequence
+from typing import Any
+
+from peer.core.local_peer import Context
+from peer.core.text import one_line
+from peer.governance.authorization import get_authorization
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import limits
+from peer.tasks.lifecycle import leases, updates
+from peer.tasks.transfer import allowances, artifacts, records
+from soma_protocol import canonical
+from soma_protocol.errors import SomaError
+from soma_protocol.messages import Attachment
+from soma_protocol.records import replace
+from soma_protocol.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
+from soma_protocol.task_records import MergeQueueState
+from soma_protocol.tasks import State
+
+EPOCH_KEY_PREFIX = "coordinator-epoch:"  # Followed by a coordinator: the epoch that has our tasks.
+
+
+def mark_submitted(peer: Context, task: Task, coordinator: str, state: State = "waiting") -> None:
+    """Turn a task into a replica that is about to be sent to its coordinator.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        task: The task.
+        coordinator: The coordinator's full address.
+        state: The state in which the coordinator should continue.
+    """
+    peer.home.task_sync.update(
+        task.row_id,
+        coordinator=coordinator,
+        state="submitted",
+        resume_state=state,
+        since=peer.clock.wall_ms(),
+        worker="",
+        slot=None,
+        rev=-1,
+        day=None,
+    )
+    peer.home.task_sync.subscribe(task.row_id, coordinator)
+
+
+def store_own_queue(peer: Context, coordinator: str, state: MergeQueueState, path: str) -> None:
+    """Store the user's commit for a merge queue on another peer, inside a transaction.
+
+    The replica follows the coordinator's records. Submissions and takeovers start from this commit.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        coordinator: The full address of the peer that runs the queue.
+        state: The queue as `prepare_submission` describes it.
+        path: The user's repository.
+    """
+    known = peer.home.merge_queues.find(state.id)
+    replica = state if known is None else replace(known.state, config=state.config)
+    peer.home.merge_queues.put(MergeQueue("", coordinator, path, replica))
+    peer.home.merge_queues.set_origin(state)
+
+
+def list_unsent_batches(peer: Context) -> dict[str, list[Task]]:
+    """Return the tasks that wait to be sent, by coordinator, each after its predecessors."""
+    unsent = peer.home.task_sync.list_unsent_submissions()
+    batches: dict[str, list[Task]] = {}
+    for row_id, coordinator in unsent if unsent and get_authorization(peer).may_act else ():
+        batches.setdefault(coordinator, []).append(peer.home.tasks.get_by_row_id(row_id))
+    return batches
+
+
+def send_submissions(peer: Context, *, may_pack: bool = True) -> list[str]:
+    """Queue all unsent tasks, and return their coordinators. A batch that cannot be sent fails.
+
+    Args:
+        peer: The local peer.
+        may_pack: False in a tick, which leaves the batches with attachments to a worker.
+    """
+    recipients = []
+    for coordinator, unsent in list_unsent_batches(peer).items():
+        tasks = unsent[:MAX_BATCH_TASKS]
+        if not may_pack and any(
+            artifacts.needs_packing(peer, task, "submission") for task in tasks
+        ):
+            continue
+        try:
+            if _send_batch(peer, coordinator, tasks):
+                recipients.append(coordinator)
+        except (OSError, SomaError) as error:
+            with peer.home.transaction():
+                for task in tasks:
+                    fail_submission(peer, task, str(error))
+    return recipients
+
+
+def _send_batch(peer: Context, coordinator: str, tasks: Sequence[Task]) -> bool:
+    """Queue one message per task, and return False if another process has changed the batch."""
+    batch_id = canonical.encode_base32(peer.entropy.random_bytes(16))
+    epoch = leases.find_epoch(peer, coordinator)
+    messages: list[tuple[TaskSubmission, tuple[Attachment, ...]]] = []
+    for task in tasks:
+        files: tuple[Attachment, ...] = ()
+        if artifacts.needs_packing(peer, task, "submission"):
+            task = artifacts.unpack_received(peer, task)  # noqa: PLW2901
+            files = artifacts.pack_artifacts(peer, task, coordinator, "submission")
+        state = peer.home.task_sync.get_resume_state(task.row_id)
+        origin = peer.home.merge_queues.find_origin(task.code.queue)
+        predecessors = peer.home.tasks.list_dependencies(task)
+        submission = TaskSubmission(
+            task=replace(records.build_record(peer, task), state=state, rev=0, queue=origin),
+            batch=batch_id,
+            size=len(tasks),
+            epoch=epoch,
+            requires=tuple(other.id for other in predecessors if other.state != "done"),
+        )
+        messages.append((records.fit_message(peer, submission, coordinator), files))
+    with peer.home.db.atomic(durable=True):
+        unsent = {task.id: task for task in list_unsent_batches(peer).get(coordinator, ())}
+        if any(task.id not in unsent or unsent[task.id].term != task.term for task in tasks):
+            return False
+        was_open = allowances.is_open(peer, coordinator)
+        terms = allowances.grant_allowance(peer, coordinator, was_open=was_open)
+        for submission, files in messages:
+            funded = replace(submission, allowance=terms)
+            updates.send_update(peer, coordinator, funded, files=files)
+        for task in tasks:
+            peer.home.task_sync.subscribe(task.row_id, coordinator, 0)
+            send_pending_commands(peer, unsent[task.id])
+        _record_epoch(peer, coordinator, epoch, unsent.keys())
+    return True
+
+
+def _record_epoch(
+    peer: Context, coordinator: str, epoch: str | None, new_ids: Container[str]
+) -> None:
+    """Store a coordinator's epoch, unless earlier tasks were sent to it in another one."""
+    key = EPOCH_KEY_PREFIX + coordinator
+    has_earlier_tasks = any(
+        task.coordinator == coordinator and task.id not in new_ids
+        for task in peer.home.tasks.list_own_replicas()
+    )
+    if epoch is not None and not (has_earlier_tasks and peer.home.state.get_text(key)):
+        peer.home.state.put(key, epoch)
+
+
+def fail_submission(peer: Context, task: Task, reason: str) -> None:
+    """Fail a task that never reached its coordinator; a retry submits it again.
+
+    A task that was done before it moved stays done. Must be called inside a transaction.
+    """
+    current = peer.home.tasks.get_by_row_id(task.row_id)
+    if (current.state, current.term) == ("submitted", task.term):
+        artifacts.forget_sent_commits(peer, current)
+        was_done = peer.home.task_sync.get_resume_state(task.row_id) == "done"
+        peer.home.task_sync.update(task.row_id, why=one_line(reason, 300), pending="[]")
+        state: State = "done" if was_done and not current.code.queue else "failed"
+        peer.home.tasks.set_replica_state(current, state, peer.clock.wall_ms())
+
+
+def is_unaccepted(task: Task) -> bool:
+    """Return whether a task of the local peer has ended without its coordinator accepting it."""
+    return bool(task.coordinator) and not task.submitter and task.rev < 0 and task.is_finished
+
+
+def resubmit_task(peer: Context, task: Task) -> None:
+    """Submit a task again that its coordinator never accepted, with its unaccepted dependents.
+
+    Must be called inside a transaction.
+    """
+    retried_ids = {task.id}
+    for other in peer.home.tasks.list_own_replicas():
+        predecessor_ids = {earlier.id for earlier in peer.home.tasks.list_dependencies(other)}
+        is_related = other.id in retried_ids or predecessor_ids & retried_ids
+        if is_related and is_unaccepted(other) and other.state != "done":
+            retried_ids.add(other.id)
+            state = peer.home.task_sync.get_resume_state(other.row_id)
+            mark_submitted(peer, other, other.coordinator, state)
+            peer.home.task_sync.update(other.row_id, why="")
+
+
+def queue_command(
+    peer: Context,
+    task: Task,
+    action: str,
+    text: str,
+    data: dict[str, Any],
+    files: tuple[Attachment, ...],
+) -> None:
+    """Store a user's command on a replica and queue it for the coordinator, in a transaction."""
+    pending = task.pending_commands
+    command = {
+        "seq": max([task.commands, *(earlier["seq"] for earlier in pending)]) + 1,
+        "attempt": task.attempt,
+        "action": action,
+        "text": updates.truncate_for_message(text),
+        "data": data,
+    }
+    was_open = allowances.is_open(peer, task.coordinator)
+    peer.home.task_sync.update(task.row_id, pending=json.dumps([*pending, command]))
+    if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
+        if limits.can_restart(task, action):
+            allowances.grant_allowance(peer, task.coordinator, was_open=was_open)
+        _send_command(peer, task, command, files)
+
+
+def send_pending_commands(peer: Context, task: Task) -> None:
+    """Queue all unconfirmed commands on a task again. The coordinator ignores duplicates."""
+    for command in task.pending_commands:
+        _send_command(peer, task, command, ())
+
+
+def _send_command(
+    peer: Context, task: Task, command: dict[str, Any], files: tuple[Attachment, ...]
+) -> None:
+    terms = allowances.get_terms(peer, task.coordinator)
+    event = replace(build_command_event(task, command), allowance=terms)
+    updates.send_update(peer, task.coordinator, event, files=files)
+
+
+def build_command_event(task: Task, command: dict[str, Any]) -> TaskEvent:
+    """Return the message for one of a task's pending commands."""
+    return TaskEvent(task=task.id, term=task.term, **command)

@@ -1,0 +1,204 @@
+"""Pass the usage of a task's workers on to its coordinator and its submitter.
+
+Every report holds a worker's total over all its attempts at a task, including its subtasks. Only
+the increase is charged, so a report may be repeated, late or relayed by two peers. A review is a
+task with its own record. Every function that writes must be called inside a transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.agents.selection.ranking import Candidate, format_shared_engine
+from peer.core.local_peer import Context
+from peer.storage.tasks.allowances import Amounts
+from peer.storage.tasks.rows import MAX_USAGE, Session, Task
+from peer.tasks.budgets import limits
+from peer.tasks.lifecycle import updates
+from soma_protocol.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
+
+
+def list_usage_records(peer: Context, task: Task) -> tuple[UsageRecord, ...]:
+    """Return each worker's total after each of its attempts, with any unreported portion."""
+    store = peer.home.tasks
+    totals: dict[str, Amounts] = {}
+    by_attempt: dict[tuple[str, int], Amounts] = {}
+    engines: dict[tuple[str, int], tuple[str | None, str | None]] = {}
+    for session in store.list_sessions(task):
+        worker = session.engine if "@" in session.engine else peer.address
+        tokens, micro_usd = totals.get(worker, (0, 0))
+        totals[worker] = (tokens + session.tokens, micro_usd + session.micro_usd)
+        by_attempt[worker, session.attempt] = totals[worker]
+        engines[worker, session.attempt] = format_shared_engine(session)
+    if any(local_usage := store.sum_local_usage(task)):
+        attempts = (attempt for worker, attempt in by_attempt if worker == peer.address)
+        by_attempt[peer.address, max(attempts, default=0)] = local_usage
+    portions = {
+        (reservation.worker, reservation.attempt): reservation.amounts
+        for reservation in limits.list_reservations(peer, task)
+        if reservation.term == task.term
+    }
+    return tuple(
+        UsageRecord(
+            worker=worker,
+            attempt=attempt,
+            tokens=tokens,
+            micros=micro_usd,
+            reserved_tokens=portions.get((worker, attempt), (0, 0))[0],
+            reserved_micros=portions.get((worker, attempt), (0, 0))[1],
+            engine=engines.get((worker, attempt), (None, None))[0],
+            model=engines.get((worker, attempt), (None, None))[1],
+        )
+        for (worker, attempt), (tokens, micro_usd) in by_attempt.items()
+    )[-MAX_RECORD_USAGE:]
+
+
+def charge_worker(peer: Context, task: Task, worker: str, attempt: int, total: Amounts) -> Amounts:
+    """Record and return the tokens and money that a worker has used since its last report.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        worker: The full address of another peer, which has a session at the task.
+        attempt: The attempt to charge. If that peer has no session in it, its latest is charged.
+        total: That peer's reported total.
+    """
+    store = peer.home.tasks
+    all_sessions = store.list_sessions(task)
+    sessions = [session for session in all_sessions if session.engine == worker]
+    # The cap on the whole task keeps every sum encodable, however many workers are claimed.
+    tokens, micro_usd = (
+        max(min(reported - known, MAX_USAGE - task_total), 0)
+        for reported, known, task_total in zip(
+            total, _sum_sessions(sessions), _sum_sessions(all_sessions), strict=True
+        )
+    )
+    charged = next((each for each in reversed(sessions) if each.attempt == attempt), sessions[-1])
+    if tokens or micro_usd:
+        store.update_session(
+            charged.row_id, None, charged.tokens + tokens, charged.micro_usd + micro_usd
+        )
+        store.republish_usage(task.row_id)
+    return tokens, micro_usd
+
+
+def record_engine(peer: Context, task: Task, worker: str, report: TaskEvent | UsageRecord) -> None:
+    """Store the engine and model with which another peer has run an attempt.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        worker: That peer's full address.
+        report: Its event, or its entry in a record.
+    """
+    if report.engine is None:
+        return
+    reported = str(Candidate(report.engine, report.model or ""))
+    for session in reversed(peer.home.tasks.list_sessions(task)):
+        if (session.engine, session.attempt) == (worker, report.attempt):
+            if session.model != reported:
+                peer.home.tasks.set_session_model(session.row_id, reported)
+            return
+
+
+def _sum_sessions(sessions: Sequence[Session]) -> Amounts:
+    return sum(each.tokens for each in sessions), sum(each.micro_usd for each in sessions)
+
+
+def release_portions(peer: Context, task: Task, worker: str, term: int, attempt: int) -> Amounts:
+    """Free the portions of a worker's attempts up to the one that it has reported.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        worker: The worker's full address.
+        term: The term of the reported attempt.
+        attempt: The reported attempt.
+
+    Returns:
+        The portion of that attempt, or (0, 0) if none was reserved.
+    """
+    portion = (0, 0)
+    for reservation in limits.list_reservations(peer, task):
+        position = (reservation.term, reservation.attempt)
+        if reservation.worker == worker and position <= (term, attempt):
+            peer.home.allowances.release(reservation)
+            peer.home.tasks.republish_usage(task.row_id)
+            if position == (term, attempt):
+                portion = reservation.amounts
+    return portion
+
+
+def import_usage(peer: Context, task: Task, entries: Sequence[UsageRecord]) -> None:
+    """Charge the usage in a record on the task's submitter or its new coordinator.
+
+    The submitter also reserves the portions that the coordinator has not had reports for.
+    """
+    store = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    known = {(session.engine, session.attempt) for session in store.list_sessions(task)}
+    others = [entry for entry in entries if entry.worker != peer.address]
+    for entry in others:
+        if (entry.worker, entry.attempt) not in known:
+            known.add((entry.worker, entry.attempt))
+            numbered = task._replace(attempt=entry.attempt)
+            session_id = store.start_session(numbered, entry.worker, "", None, now_ms)
+            if not task.coordinator:  # An earlier allowance has paid for it.
+                peer.home.allowances.exclude_session(session_id)
+        charge_worker(peer, task, entry.worker, entry.attempt, (entry.tokens, entry.micros))
+        record_engine(peer, task, entry.worker, entry)
+    decided = {attempt.attempt for attempt in store.list_attempts(task) if attempt.outcome}
+    for session in store.list_sessions(task):
+        if "@" in session.engine and session.ended_ms is None and session.attempt in decided:
+            store.end_session(session.row_id, "", now_ms)
+    if not task.coordinator:
+        return
+    reserved = {entry.attempt for entry in others if any(entry.reserved)}
+    for reservation in limits.list_reservations(peer, task):
+        if reservation.term == task.term and reservation.attempt not in reserved:
+            peer.home.allowances.release(reservation)
+    for entry in others:
+        limits.reserve_portion(peer, task, entry.worker, entry.attempt, entry.reserved)
+
+
+def send_late_usage(peer: Context, task: Task, term: int) -> None:
+    """Tell a task's submitter about usage in an ended term, which no record will carry."""
+    entries = list_usage_records(peer, task)
+    has_portion = task.options.tokens or task.options.allowance
+    if has_portion or any(entry.tokens or entry.micros for entry in entries):
+        event = TaskEvent(
+            task=task.id, term=term, attempt=task.attempt, action="usage", usage=entries
+        )
+        updates.send_update(peer, task.submitter, event)
+
+
+def receive_late_usage(peer: Context, task: Task, author: str, event: TaskEvent) -> str | None:
+    """Charge what a former coordinator or worker of one of the user's tasks reports.
+
+    Returns:
+        The reason if the report was refused, otherwise None.
+    """
+    store = peer.home.tasks
+    is_subscriber = author in peer.home.task_sync.list_subscribers(task.row_id)
+    is_member = bool(task.options.squad) and author in limits.list_squad_peers(peer)
+    is_worker = is_member or any(each.worker == author for each in store.list_attempts(task))
+    if task.submitter or event.term >= task.term or not (is_subscriber or is_worker):
+        return f"task {task.id[:8]}: {author} has no usage to report"
+    now_ms = peer.clock.wall_ms()
+    for entry in event.usage:
+        if entry.worker == peer.address or not (is_subscriber or entry.worker == author):
+            continue
+        total = (entry.tokens, entry.micros)
+        if all(session.engine != entry.worker for session in store.list_sessions(task)):
+            if not any(total):
+                continue
+            # The checkpoint lacks this attempt, and its number may have been used again.
+            numbered = task._replace(attempt=0)
+            session_id = store.start_session(numbered, entry.worker, "", None, now_ms)
+            store.end_session(session_id, "", now_ms)
+            peer.home.allowances.exclude_session(session_id)
+        charge_worker(peer, task, entry.worker, entry.attempt, total)
+        if not any(entry.reserved):
+            release_portions(peer, task, entry.worker, event.term, entry.attempt)
+    release_portions(peer, task, author, event.term, event.attempt)
+    return None

@@ -1,0 +1,1 @@
+"""A task's checkout: the repository's configuration, its setup and its checks."""

@@ -1,0 +1,351 @@
+"""Run a repository's setup and checks on a commit.
+
+Every run gets a fresh checkout, so no file that an agent or an earlier run left behind can affect
+it. The order is: copy the ignored files, run setup, run the repository's check, run the task's own.
+A failed run is repeated once, in case it is flaky. A pass is remembered for its tree, commands and
+copied files.
+
+The commands come from the submitter's commit, but they run code that an agent wrote. They are
+therefore confined as strictly as the least trusted task whose code they may run (`confinement`).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+from peer.core.local_peer import Context
+from peer.core.task_paths import get_task_dir
+from peer.core.text import one_line
+from peer.sandbox.policy import SandboxAdditions
+from peer.storage.paths import make_private_folder
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.policy import confinement
+from peer.tasks.workspace.check_slots import open_check_slot
+from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
+from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies
+from peer.tasks.workspace.network_access import find_access_blocker, get_approved_access
+from peer.tasks.workspace.package_cache import PackageCache, prepare_home
+from peer.tasks.workspace.repositories import open_mirror, require_mirror
+from peer.tasks.workspace.repository_data import PASSES, locate_repository_data
+from peer.tasks.workspace.runner import (
+    TIMEOUT_STATUS,
+    CheckBlockedError,
+    CheckStoppedError,
+    CommandRunner,
+    Step,
+)
+from soma_protocol.errors import UsageError
+from soma_protocol.records import record, replace
+from soma_protocol.task_records import RepositoryConfig
+
+__all__ = [
+    "CheckBlockedError",
+    "CheckResult",
+    "CheckStoppedError",
+    "fill_package_cache",
+    "prepare_additions",
+    "require_access",
+    "run_checks",
+    "run_directory_check",
+]
+
+HISTORY_DEPTH = 50  # Commits. As in most CI systems, a check does not get the whole history.
+MAX_REMEMBERED_PASSES = 500  # Per repository.
+
+
+@record
+class CheckResult:
+    """The result of setup and the checks.
+
+    Attributes:
+        status: The exit status of `command`; 0 means that everything passed.
+        output: The end of its output, with line breaks. It is untrusted.
+        command: The command that failed, or else the last one; "" if there was none.
+        is_setup: Whether that is the setup command.
+        sandbox: The sandbox mode in which it ran, or "" if nothing ran.
+        is_task_check: Whether it is the task's own check.
+    """
+
+    status: int = 0
+    output: str = ""
+    command: str = ""
+    is_setup: bool = False
+    sandbox: str = ""
+    is_task_check: bool = False
+
+    def describe(self) -> str:
+        """Return the reason for a failure as one line."""
+        subject = f"{'setup' if self.is_setup else 'the check'} `{one_line(self.command, 120)}`"
+        if self.status == TIMEOUT_STATUS:
+            return f"{subject} timed out"
+        return f"{subject} failed with exit code {self.status}"
+
+
+def _discard_line(line: str) -> None:
+    pass
+
+
+def _never_stop() -> bool:
+    return False
+
+
+def run_checks(
+    peer: Context,
+    queue: MergeQueue,
+    commit: str,
+    task: Task | None = None,
+    *,
+    included: Sequence[Task] = (),
+    log: Callable[[str], None] = _discard_line,
+    should_stop: Callable[[], bool] = _never_stop,
+) -> CheckResult:
+    """Run setup and the checks on a commit. Must not be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        queue: The merge queue, which has the commands.
+        commit: A commit in the queue's mirror.
+        task: The task whose own check runs last, if any. If it is `waiting`, this is its baseline.
+        included: Further tasks whose code the commit has, such as those of other merge queues.
+        log: Receives each line of output.
+        should_stop: Polled several times a second.
+
+    Raises:
+        CheckBlockedError: This machine's owner must provide a sandbox or approve access first.
+        CheckStoppedError: `should_stop` returned True.
+        OSError: The checkout or a process cannot be created.
+        SomaError: Git failed.
+    """
+    config = queue.state.config
+    task_check = task.options.check if task else ""
+    is_baseline = task.state == "waiting" if task else commit == queue.state.root
+    commands = (config.setup, config.check, task_check)
+    # Without a check, setup must still pass: the next task could not start otherwise.
+    if not any(commands):
+        return CheckResult()
+    try:
+        copies = load_copies(peer, queue, task, *included)
+    except UsageError as error:
+        raise CheckBlockedError(str(error)) from error
+    tree = require_mirror(peer, queue).git.resolve_tree(commit)
+    locate_pass = partial(_locate_pass, peer, queue, tree, copies)
+    if (passed := _load_pass(locate_pass(task_check), commands)) is not None:
+        log("--- these files have passed already")
+        return passed
+    if is_baseline and task_check and locate_pass("").exists():
+        commands = (config.setup, "", task_check)
+    tasks = [*_list_contributing_tasks(peer, queue, task), *included]
+
+    def run_once() -> CheckResult:
+        with _open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
+            require_access(runner, queue)
+            return _run_in_checkout(runner, directory, queue, commit, commands, copies)
+
+    result = run_once()
+    # A task's own check usually fails before the task is done.
+    if not (is_baseline and result.is_task_check):
+        result = _repeat_failure(result, run_once, log)
+    if result.status == 0:
+        _store_pass(locate_pass(task_check), result)
+    if result.is_task_check and (result.status == 0 or is_baseline):
+        _store_pass(locate_pass(""), CheckResult(sandbox=result.sandbox))
+    return result
+
+
+def run_directory_check(
+    peer: Context,
+    task: Task,
+    directory: str,
+    *,
+    log: Callable[[str], None] = _discard_line,
+    should_stop: Callable[[], bool] = _never_stop,
+) -> CheckResult:
+    """Run the check of a task without a repository, and repeat it once if it fails.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        directory: The directory with the task's files.
+        log: Receives each line of output.
+        should_stop: Polled several times a second.
+
+    Raises:
+        CheckBlockedError: The check needs a sandbox, and there is none.
+        CheckStoppedError: `should_stop` returned True.
+        OSError: The check cannot be started.
+    """
+    command = task.options.check
+    inputs = [os.path.join(get_task_dir(peer, task.id), "inputs")]
+
+    def run_once() -> CheckResult:
+        with _open_runner(peer, task, [task], RepositoryConfig(), log, should_stop) as (runner, _):
+            end = runner.run_steps([Step(command)], directory, inputs=inputs)
+        return CheckResult(end.status, end.output, command, False, runner.sandbox_mode, True)
+
+    return _repeat_failure(run_once(), run_once, log)
+
+
+def fill_package_cache(runner: CommandRunner, queue: MergeQueue, task: Task) -> None:
+    """Run setup on the submitter's commit, only to save the packages that it downloads.
+
+    A worker needs this once per commit of the submitter's, unless it has run the baseline.
+
+    Raises:
+        CheckStoppedError: The runner was stopped.
+        OSError: The checkout or a process cannot be created.
+        SomaError: Git failed.
+    """
+    commands = (queue.state.config.setup, "", "")
+    copies = load_copies(runner.peer, queue, task)
+    with open_check_slot(runner.peer, task) as slot:
+        runner = replace(runner, name=slot.name)
+        _run_in_checkout(runner, slot.directory, queue, queue.state.root, commands, copies)
+
+
+def require_access(runner: CommandRunner, queue: MergeQueue) -> None:
+    """Raise CheckBlockedError if a sandbox would lack the hosts or ports that a queue requests."""
+    if runner.sandbox_mode == "on" and (reason := find_access_blocker(runner.peer, queue)):
+        raise CheckBlockedError(reason)
+
+
+def prepare_additions(peer: Context, queue: MergeQueue, checkout: Checkout) -> SandboxAdditions:
+    """Create a checkout's HOME, and return it with the hosts and ports that are approved."""
+    prepare_home(checkout.home)
+    hosts, ports = get_approved_access(peer, queue)
+    return SandboxAdditions(home=checkout.home, hosts=tuple(hosts), ports=tuple(ports))
+
+
+def _repeat_failure(
+    result: CheckResult, run_again: Callable[[], CheckResult], log: Callable[[str], None]
+) -> CheckResult:
+    # Repeating a timeout would hold up the whole queue for as long again.
+    if result.status in (0, TIMEOUT_STATUS):
+        return result
+    log(f"--- {result.describe()}; repeating it once")
+    return run_again()
+
+
+def _list_contributing_tasks(peer: Context, queue: MergeQueue, task: Task | None) -> list[Task]:
+    """Return the tasks whose code or commands a check of a task, or of a whole queue, may run."""
+    unmerged = [other for other in peer.home.tasks.list_by_queue(queue.id) if not other.code.merged]
+    if task is None:
+        return [other for other in unmerged if other.code.landed or not other.is_finished]
+    return [task, *(other for other in unmerged if other.code.landed)]
+
+
+@contextmanager
+def _open_runner(
+    peer: Context,
+    task: Task | None,
+    tasks: Sequence[Task],
+    config: RepositoryConfig,
+    log: Callable[[str], None],
+    should_stop: Callable[[], bool],
+) -> Iterator[tuple[CommandRunner, str]]:
+    """Yield a runner that is confined as strictly as any of the tasks, and an empty directory."""
+    is_trusted = bool(tasks) and all(
+        not (other.submitter or other.coordinator) and confinement.is_trusted(peer, other)
+        for other in tasks
+    )
+    options = TaskOptions(
+        by_agent=any(other.options.by_agent for other in tasks),
+        no_sandbox=all(other.options.no_sandbox for other in ([task] if task else tasks)),
+    )
+    with open_check_slot(peer, task) as slot:
+        runner = CommandRunner(
+            peer=peer,
+            name=slot.name,
+            lock_fd=slot.lock_fd,
+            sandbox_mode=confinement.select_sandbox_mode(peer, options, trusted=is_trusted),
+            is_trusted=is_trusted,
+            timeout_minutes=config.timeout,
+            log=log,
+            should_stop=should_stop,
+        )
+        runner.require_shell("a check")
+        yield runner, slot.directory
+
+
+def _run_in_checkout(
+    runner: CommandRunner,
+    parent: str,
+    queue: MergeQueue,
+    commit: str,
+    commands: tuple[str, str, str],
+    copies: Sequence[CopiedFile],
+) -> CheckResult:
+    """Run setup, the repository's check and the task's check; each may be empty."""
+    peer = runner.peer
+    checkout = locate_checkout(parent, "work")
+    create_checkout(peer, queue, open_mirror(peer, queue), commit, checkout, depth=HISTORY_DEPTH)
+    try:
+        install_copies(copies, checkout.directory)
+    except UsageError as error:
+        return CheckResult(1, str(error), "copy", True, runner.sandbox_mode)
+    positions = [position for position, command in enumerate(commands) if command]
+    steps = [Step(commands[position]) for position in positions]
+    additions = prepare_additions(peer, queue, checkout)
+    inputs = []
+    with ExitStack() as stack:
+        # Unconfined commands have the user's own HOME and caches.
+        if runner.sandbox_mode == "on" and commands[0]:
+            cache = PackageCache(peer, queue)
+            inputs.append(cache.directory)
+            steps[0] = replace(steps[0], before=cache.build_restore_script())
+            if commit == queue.state.root and not cache.is_current():
+                staging = os.path.join(parent, "packages")
+                save_script = stack.enter_context(cache.save_generation(staging))
+                steps[0] = replace(steps[0], after=save_script)
+                additions = replace(additions, writable=(staging,))
+        end = runner.run_steps(
+            steps,
+            checkout.directory,
+            git_directory=checkout.git_directory,
+            inputs=inputs,
+            additions=additions,
+        )
+    return _build_result(
+        commands, positions[end.index], end.status, end.output, runner.sandbox_mode
+    )
+
+
+def _build_result(
+    commands: Sequence[str], position: int, status: int, output: str, sandbox: str
+) -> CheckResult:
+    return CheckResult(status, output, commands[position], position == 0, sandbox, position == 2)
+
+
+def _locate_pass(
+    peer: Context, queue: MergeQueue, tree: str, copies: Sequence[CopiedFile], task_check: str
+) -> Path:
+    """Return the file whose existence records that a tree has passed with these inputs."""
+    hashes = [(copy.name, hashlib.sha256(copy.content).hexdigest()) for copy in copies]
+    config = queue.state.config
+    inputs = (tree, config.setup, config.check, task_check, hashes)
+    name = hashlib.sha256(ascii(inputs).encode()).hexdigest()
+    return Path(locate_repository_data(peer, queue, PASSES), name)
+
+
+def _load_pass(path: Path, commands: Sequence[str]) -> CheckResult | None:
+    try:
+        sandbox, _, output = path.read_bytes().decode(errors="replace").partition("\n")
+    except OSError:
+        return None
+    last = max(position for position, command in enumerate(commands) if command)
+    return _build_result(commands, last, 0, output, sandbox)
+
+
+def _store_pass(path: Path, result: CheckResult) -> None:
+    with suppress(OSError):  # The check only has to run again.
+        make_private_folder(str(path.parent))
+        path.write_bytes(f"{result.sandbox}\n{result.output}".encode())
+        passes = sorted(path.parent.iterdir(), key=os.path.getmtime)
+        for old_pass in passes[:-MAX_REMEMBERED_PASSES]:
+            old_pass.unlink()

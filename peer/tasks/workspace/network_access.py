@@ -1,0 +1,208 @@
+"""Let the owner of a machine approve the hosts and ports that a repository requests.
+
+An approval belongs to one repository, submitter and coordinator, and covers every request that is
+no larger. The user's own repositories need it too, because `.peer.toml` may come from a clone. A
+request's ID is a hash of its content, so the owner approves exactly what the notice has shown.
+
+Nothing here runs git or the sandbox, so ticks may call it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+
+from peer.core.local_peer import Context
+from peer.core.task_environment import is_called_by_agent
+from peer.core.text import one_line
+from peer.sandbox.ports import CAN_FORWARD_PORTS
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.workspace.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
+from peer.tasks.workspace.repository_data import name_repository
+from soma_protocol import canonical
+from soma_protocol.errors import HumanNeededError, NotFoundError
+from soma_protocol.records import record, replace
+
+_APPROVAL_PREFIX = "access:"  # Followed by the repository's key, for state entries and notices.
+_ID_CHARS = 16
+_COMMAND = "peer task allow"
+
+
+@record(kw_only=True)
+class AccessRequest:
+    """The hosts and ports that one repository requests.
+
+    Attributes:
+        id: The argument of `peer task allow`.
+        key: The repository's key on this machine.
+        origin: A description of the repository and its submitter.
+        hosts: The requested hosts.
+        ports: The requested TCP ports of this machine.
+        is_approved: Whether the owner has approved all of them.
+    """
+
+    id: str
+    key: str
+    origin: str
+    hosts: tuple[str, ...]
+    ports: tuple[int, ...]
+    is_approved: bool = False
+
+    def describe_targets(self) -> str:
+        """Return the hosts and ports as a list for a sentence."""
+        return ", ".join([*self.hosts, *(f"localhost:{port}" for port in self.ports)])
+
+
+def find_access_blocker(peer: Context, queue: MergeQueue) -> str:
+    """Return why a queue's commands may not run in the sandbox here yet, or "" if they may.
+
+    If an approval is missing, this also asks the owner for it with a notice.
+    """
+    config = queue.state.config
+    if not (config.hosts or config.ports):
+        return ""
+    # The queue may come from another peer, which need not have validated it.
+    if any([*map(find_host_problem, config.hosts), *map(find_port_problem, config.ports)]):
+        return f"{CONFIG_FILE} requests an invalid host or port; correct it and submit again"
+    if config.ports and not CAN_FORWARD_PORTS:
+        return f"`ports` in {CONFIG_FILE} needs Linux; use another machine than {peer.name}"
+    request = _build_request(peer, queue)
+    if request.is_approved:
+        return ""
+    command = f"{_COMMAND} {request.id}"
+    with peer.home.db.atomic():
+        peer.home.notices.open_or_update(
+            f"{_APPROVAL_PREFIX}{request.key}",
+            "human",
+            f"tasks in {request.origin} wait for access to {request.describe_targets()}",
+            f"to approve it, run `{command}`",
+            peer.clock.wall_ms(),
+        )
+    return f"waiting for approval of hosts or ports; run `{command}` on {peer.name}"
+
+
+def find_attempt_blocker(peer: Context, task: Task) -> str:
+    """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None or (peer.settings.work.sandbox == "off" and not task.options.by_agent):
+        return ""
+    return find_access_blocker(peer, queue)
+
+
+def is_awaiting_access(task: Task) -> bool:
+    """Return whether a task's reason, which is also replicated, has the command for an approval."""
+    return not task.is_finished and f"`{_COMMAND} " in task.reason
+
+
+def list_access_requests(peer: Context) -> list[AccessRequest]:
+    """Return the approved requests, then the pending ones."""
+    keys = peer.home.state.list_suffixes(_APPROVAL_PREFIX)
+    approvals = [approval for key in keys if (approval := _load_approval(peer, key))]
+    requests = [_build_request(peer, queue) for queue in peer.home.merge_queues.list_all()]
+    pending = {request.id: request for request in requests if not request.is_approved}
+    return [*approvals, *pending.values()]
+
+
+def decide_access(peer: Context, request_id: str, *, is_approved: bool) -> AccessRequest:
+    """Approve a request, or revoke its repository's approval, and return the request.
+
+    An approval replaces the earlier one. Commands that are already running keep their access.
+
+    Raises:
+        HumanNeededError: An agent made the call.
+        NotFoundError: There is no request with exactly this ID.
+    """
+    if is_called_by_agent():
+        raise HumanNeededError("only the user can approve hosts and ports; ask the user to do it")
+    with peer.home.transaction():
+        requests = {request.id: request for request in list_access_requests(peer)}
+        if (request := requests.get(request_id)) is None:
+            raise NotFoundError(
+                f"no repository has the request {one_line(request_id, 40)}; list the current"
+                " requests with `peer task allow`"
+            )
+        key = f"{_APPROVAL_PREFIX}{request.key}"
+        if is_approved:
+            approval = [request.id, request.origin, list(request.hosts), list(request.ports)]
+            peer.home.state.put(key, canonical.encode({"request": approval}))
+        else:
+            peer.home.state.delete(key)
+        peer.home.notices.resolve(key, peer.clock.wall_ms())
+        if is_approved:
+            _resume_tasks(peer, request.key)
+    return replace(request, is_approved=is_approved)
+
+
+def withdraw_obsolete_requests(peer: Context) -> None:
+    """Stop asking for approvals that no task needs any more, as after a rebase."""
+    home = peer.home
+    for notice in home.notices.list_open():
+        key = notice.key.removeprefix(_APPROVAL_PREFIX)
+        if key != notice.key and not any(
+            not task.is_finished and find_attempt_blocker(peer, task)
+            for task in _list_tasks(peer, key)
+        ):
+            with home.transaction():
+                home.notices.resolve(notice.key, peer.clock.wall_ms())
+                _resume_tasks(peer, key)
+
+
+def get_approved_access(peer: Context, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
+    """Return a queue's hosts and ports if the owner has approved them, and otherwise none."""
+    request = _build_request(peer, queue)
+    return (request.hosts, request.ports) if request.is_approved else ((), ())
+
+
+def _list_tasks(peer: Context, key: str) -> list[Task]:
+    """Return the tasks of the repository with this key."""
+    queues = [queue for queue in peer.home.merge_queues.list_all() if name_repository(queue) == key]
+    return [task for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
+
+
+def _resume_tasks(peer: Context, key: str) -> None:
+    """Resume a repository's tasks if their hosts and ports are now approved here."""
+    store = peer.home.tasks
+    for task in _list_tasks(peer, key):
+        if not is_awaiting_access(task) or find_attempt_blocker(peer, task):
+            continue
+        if task.coordinator and task.assignee is None:  # This is an attempt that is held here.
+            store.approve(task.id, peer.clock.wall_ms())
+        elif not task.coordinator and task.state != "running":
+            store.postpone(task, "", 0, task.interruptions)
+
+
+def _build_request(peer: Context, queue: MergeQueue) -> AccessRequest:
+    config = queue.state.config
+    hosts = tuple(sorted(host for host in config.hosts if not find_host_problem(host)))
+    ports = tuple(sorted(port for port in config.ports if not find_port_problem(port)))
+    key = name_repository(queue)
+    origin = one_line(queue.path, 200) or f"a repository of {queue.submitter}"
+    if queue.coordinator not in ("", queue.submitter):
+        origin += f" (coordinated by {queue.coordinator})"
+    approval = _load_approval(peer, key)
+    approved = {*approval.hosts, *approval.ports} if approval else set()
+    digest = hashlib.sha256(repr((key, hosts, ports)).encode()).digest()
+    return AccessRequest(
+        id=canonical.encode_base32(digest)[:_ID_CHARS],
+        key=key,
+        origin=origin,
+        hosts=hosts,
+        ports=ports,
+        is_approved={*hosts, *ports} <= approved,
+    )
+
+
+def _load_approval(peer: Context, key: str) -> AccessRequest | None:
+    stored = peer.home.state.get_bytes(f"{_APPROVAL_PREFIX}{key}")
+    if stored is None:
+        return None
+    request_id, origin, hosts, ports = canonical.decode(stored)["request"]
+    return AccessRequest(
+        id=request_id,
+        key=key,
+        origin=origin,
+        hosts=tuple(hosts),
+        ports=tuple(ports),
+        is_approved=True,
+    )

@@ -1,0 +1,106 @@
+"""Read and validate `.peer.toml`, which tells how to set up and check a repository.
+
+The file is read once, on the submitter, from the user's commit. The merge queue carries the values
+from there, so a result that edits the file changes nothing until the user has merged it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from difflib import get_close_matches
+from typing import Any
+
+from peer.core.config.toml_source import decode_source, find_line, parse_toml
+from peer.git.command import Git
+from peer.platform.encoding import encode_losslessly
+from peer.sandbox.ports import MIN_PORT, PROXY_PORTS
+from soma_protocol.errors import UsageError
+from soma_protocol.records import field_names
+from soma_protocol.task_records import MAX_CHECK_MINUTES, MAX_CONFIG_ENTRIES, RepositoryConfig
+
+CONFIG_FILE = ".peer.toml"
+MAX_CONFIG_BYTES = 16 * 1024
+_MAX_ENTRY_CHARS = 200
+_MAX_PORT = 65_535
+# The last label starts with a letter, which rules out every spelling of an IP address.
+_HOST_NAME = re.compile(r"(\*\.)?([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
+
+
+def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
+    """Return the `.peer.toml` of a commit, or the defaults if it has none.
+
+    Raises:
+        UsageError: The file is invalid. The message has the line and the reason.
+        GitError: The commit cannot be read.
+    """
+    entry = git.run("ls-tree", "--full-tree", "--long", commit, "--", CONFIG_FILE).split()
+    if not entry:
+        return RepositoryConfig()
+    mode, _, blob, size = entry[:4]
+    if not mode.startswith("100"):
+        raise UsageError(f"{CONFIG_FILE} is a link or a directory; commit a regular file")
+    if int(size) > MAX_CONFIG_BYTES:
+        raise UsageError(f"{CONFIG_FILE} is larger than 16 KiB; move long commands into scripts")
+    # `Git.run` drops the final line feed, which may be half of a Windows line ending.
+    data = encode_losslessly(git.run("cat-file", "blob", blob)) + b"\n"
+    return _parse_config(decode_source(CONFIG_FILE, data))
+
+
+def find_host_problem(host: object) -> str:
+    """Return why a repository cannot request a host, or "" if it can."""
+    if not isinstance(host, str) or len(host) > _MAX_ENTRY_CHARS or not _HOST_NAME.fullmatch(host):
+        return "use a name such as github.com or *.example.org, and `ports` for this machine"
+    return "use `ports` for this machine" if host.endswith(".localhost") else ""
+
+
+def find_port_problem(port: object) -> str:
+    """Return why a repository cannot request a port, or "" if it can."""
+    if not isinstance(port, int) or not MIN_PORT <= port <= _MAX_PORT:
+        return f"use a number from {MIN_PORT} to {_MAX_PORT}"
+    return "the sandbox's proxy has this port; use another" if port in PROXY_PORTS else ""
+
+
+def find_path_problem(path: object) -> str:
+    """Return why a path cannot be copied into a checkout, or "" if it can."""
+    if not isinstance(path, str) or not path.isprintable() or len(path) > _MAX_ENTRY_CHARS:
+        return f"use a quoted path of at most {_MAX_ENTRY_CHARS} printable characters"
+    components = path.removesuffix("/").lower().split("/")
+    if re.search(r"^~|[\\:]", path) or {"", ".", "..", ".git"} & {*components}:
+        return "use a path below the top of the repository, such as config/local.env"
+    return "patterns are not supported; name each file or directory" if "*" in path else ""
+
+
+_LIST_KEYS: dict[str, Callable[[object], str]] = {
+    "copy": find_path_problem,
+    "hosts": find_host_problem,
+    "ports": find_port_problem,
+}
+
+
+def _parse_config(source: str) -> RepositoryConfig:
+    values = parse_toml(CONFIG_FILE, source)
+    for key, value in values.items():
+        if problem := _find_value_problem(key, value):
+            raise UsageError(f"{CONFIG_FILE}, line {find_line(source, (key,))}: {problem}")
+    lists = {key: tuple(dict.fromkeys(values[key])) for key in _LIST_KEYS if key in values}
+    return RepositoryConfig(**values | lists)
+
+
+def _find_value_problem(key: str, value: Any) -> str:
+    known_keys = field_names(RepositoryConfig)
+    if key not in known_keys:
+        choices = get_close_matches(key, known_keys, 1) or known_keys
+        return f"unknown key {key[:40]!r}; use {', '.join(choices)}"
+    if key == "timeout":
+        is_valid = type(value) is int and 1 <= value <= MAX_CHECK_MINUTES
+        return "" if is_valid else f"timeout: use 1 to {MAX_CHECK_MINUTES} minutes, without quotes"
+    if key not in _LIST_KEYS:
+        is_valid = isinstance(value, str) and "\0" not in value
+        return "" if is_valid else f"{key}: expected one shell command in quotes"
+    if not isinstance(value, list) or len(value) > MAX_CONFIG_ENTRIES:
+        return f"{key}: expected a list in square brackets, of at most {MAX_CONFIG_ENTRIES} entries"
+    for entry in value:
+        if problem := _LIST_KEYS[key](entry):
+            return f"{key}: invalid entry {repr(entry)[:60]}; {problem}"
+    return ""

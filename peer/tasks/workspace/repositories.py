@@ -1,0 +1,129 @@
+"""Copy the user's commit for a submission, and locate the mirror of a merge queue.
+
+A submitter has one mirror per repository, whichever peers coordinate its tasks. Every other peer
+has one per coordinator, submitter and repository, so no peer can name another's objects.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+
+from peer.core.local_peer import Context
+from peer.git.command import infer_object_format
+from peer.git.mirror import Mirror
+from peer.git.rules import read_rules
+from peer.git.user_repository import UserRepository
+from peer.sessions.repository import identify_repository
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.workspace.copies import list_copied_files
+from peer.tasks.workspace.repo_config import read_repository_config
+from soma_protocol import canonical
+from soma_protocol.errors import UsageError
+from soma_protocol.task_records import MergeQueueState
+
+
+def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueueState:
+    """Copy the user's current commit into the mirror, and return a merge queue that starts there.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        path: A directory in the user's repository.
+        coordinator: The coordinator's full address, or "" for the local peer.
+
+    Raises:
+        UsageError: Tasks cannot run in that repository.
+    """
+    repository = UserRepository(path)
+    branch = repository.git.query("symbolic-ref", "HEAD")
+    target = branch.removeprefix("refs/heads/") or "HEAD"
+    repository_id = _hash_names(
+        peer.address,
+        os.path.realpath(repository.git_directory),
+        infer_object_format(repository.head),
+    )
+    scope = identify_repository(path)
+    state = MergeQueueState(
+        id=name_queue(peer.address, coordinator or peer.address, repository_id, target),
+        repository=repository_id,
+        target=target,
+        root=repository.head,
+        tip=repository.head,
+        config=read_repository_config(repository.git, repository.head),
+        scope=scope,
+        project=_name_project(repository, scope),
+    )
+    list_copied_files(path, state.config)  # Report a mistake in `copy` before any task waits.
+    mirror = open_mirror(peer, MergeQueue("", coordinator, path, state))
+    _fill_mirror(mirror, repository, state)
+    if coordinator and not mirror.has_full_history(state.root):
+        raise UsageError(
+            f"{path} is a shallow or partial clone, and other peers need its whole history; run"
+            " `git fetch --unshallow` there, or use a full clone"
+        )
+    return state
+
+
+def open_mirror(peer: Context, queue: MergeQueue) -> Mirror:
+    """Return the private repository that holds a merge queue's commits. It may not exist yet."""
+    assert peer.folder is not None
+    origin = (queue.coordinator, queue.submitter) if queue.submitter else ()
+    return Mirror(peer.folder, f"{_hash_names(*origin, queue.state.repository)}.git")
+
+
+def require_mirror(peer: Context, queue: MergeQueue) -> Mirror:
+    """Return a merge queue's mirror, and fill it again from the user's repository if it is gone.
+
+    Raises:
+        UsageError: The mirror is gone, and the user's repository is not available.
+    """
+    mirror = open_mirror(peer, queue)
+    if not mirror.exists:
+        if not queue.path:
+            raise UsageError(f"{peer.name} no longer has the task's commits; submit it again")
+        _fill_mirror(mirror, UserRepository(queue.path), queue.state)
+    return mirror
+
+
+def find_user_repository(queue: MergeQueue) -> UserRepository | None:
+    """Return the user's repository for a merge queue, or None if it is not on this machine."""
+    return UserRepository(queue.path) if os.path.isdir(queue.path) else None
+
+
+def identify_task_repository(peer: Context, task: Task) -> str | None:
+    """Return a task's repository as `Insight.repository` names it, or None if it has none.
+
+    The submitter determines the identifier, and the merge queue carries it to other peers. A task
+    without a repository has that of the task that created it.
+    """
+    for relative in peer.home.tasks.list_ancestry(task):
+        if state := peer.home.merge_queues.find_origin(relative.code.queue):
+            path = peer.home.merge_queues.get(state.id).path
+            return state.scope or (identify_repository(path) if path else None)
+    return None
+
+
+def name_queue(submitter: str, coordinator: str, repository_id: str, target: str) -> str:
+    """Return the id of a merge queue. Both peers are given by their full addresses."""
+    return _hash_names(submitter, coordinator, repository_id, target)
+
+
+def _name_project(repository: UserRepository, scope: str | None) -> str | None:
+    """Return the last part of a repository's origin, which all clones share, or of its path."""
+    if scope and "/" in scope:
+        return scope.rpartition("/")[2]
+    directory = os.path.basename(repository.find_working_tree() or repository.git_directory)
+    return "".join(filter(str.isprintable, directory)) or None
+
+
+def _fill_mirror(mirror: Mirror, repository: UserRepository, state: MergeQueueState) -> None:
+    mirror.create(infer_object_format(state.root))
+    mirror.fetch_from_user(repository, state.root)
+    mirror.keep_commits(state.id, state.root)
+    working_tree = repository.find_working_tree() or os.path.dirname(repository.git_directory)
+    mirror.write_rules(read_rules(repository.git, repository.git_directory, working_tree))
+
+
+def _hash_names(*names: str) -> str:
+    return canonical.encode_base32(hashlib.sha256(os.fsencode("\0".join(names))).digest()[:16])

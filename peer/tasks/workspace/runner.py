@@ -1,0 +1,276 @@
+"""Start the processes of attempts and checks, and run a sequence of commands in one sandbox.
+
+Setup and the checks share one sandbox, because starting one costs more than a short check, and
+because a server that setup starts is then still running for the checks.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+
+from peer.core.config.settings import strip_privileged_variables
+from peer.core.local_peer import Context
+from peer.core.task_environment import TASK_VARIABLE
+from peer.core.text import one_line
+from peer.platform.programs import (
+    resolve_command,
+    restrict_search_path,
+)
+from peer.platform.shell import build_shell_command, find_posix_shell, join_posix, split_command
+from peer.sandbox.environment import allowed_environment
+from peer.sandbox.launch import Launch, launch_in_sandbox
+from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, open_sandbox
+from peer.sandbox.probe import update_sandbox_notice
+from peer.sandbox.process import TaskProcess
+from peer.sandbox.wrap_command import check_wrap_command
+from peer.tasks.policy.confinement import SandboxMode, describe_missing_sandbox
+from soma_protocol.errors import HumanNeededError, SomaError
+from soma_protocol.records import record
+
+TIMEOUT_STATUS = 124  # As reported by timeout(1).
+MAX_OUTPUT_LINES = 80
+MAX_OUTPUT_CHARS = 8_000
+_MINUTE_MS = 60_000
+_POLL_INTERVAL_S = 0.5
+_STOP_CHECK_INTERVAL_MS = 250
+# If a git hook runs `peer do`, the git variables name the hook's repository.
+_DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
+
+
+class CheckStoppedError(SomaError):
+    """Setup or a check was stopped at the caller's request, so it has no result."""
+
+
+class CheckBlockedError(HumanNeededError):
+    """Setup or a check cannot run until the owner provides `sh`, a sandbox or an approval."""
+
+
+@record
+class Step:
+    """A shell command of the user's, with this program's own statements around it.
+
+    Attributes:
+        command: The command. It runs in a new shell, in the working directory.
+        before: Statements that run first.
+        after: Statements that run afterwards, with the command's exit status in `$status`.
+    """
+
+    command: str
+    before: str = ""
+    after: str = ""
+
+
+@record
+class StepResult:
+    """The end of a sequence of steps.
+
+    Attributes:
+        index: The position of the last step that started.
+        status: Its exit status.
+        output: The end of its output.
+    """
+
+    index: int
+    status: int
+    output: str
+
+
+def build_unconfined_environment(peer: Context, *, is_trusted: bool) -> dict[str, str]:
+    """Return the environment for a program that runs outside the sandbox.
+
+    A trusted task inherits nearly all variables. Any other task gets only the allowlist.
+    """
+    if not is_trusted:
+        return allowed_environment(os.environ, peer.settings.work.env.split())
+    return {
+        name: value
+        for name, value in strip_privileged_variables(os.environ).items()
+        if name not in (*_DROPPED_VARIABLES, peer.settings.telegram.token)
+        and "PASSPHRASE" not in name.upper()
+    }
+
+
+def start_process(
+    peer: Context,
+    launch: Launch,
+    name: str,
+    lock_fd: int | None,
+    on_stderr: Callable[[str], None] | None = None,
+) -> TaskProcess:
+    """Start a process, through the user's `work.wrap` command if it is set.
+
+    Args:
+        peer: The local peer.
+        launch: The command, its directory and its environment.
+        name: The ID of the attempt or check, by which its leftover processes are found.
+        lock_fd: The descriptor of a lock for the process to inherit, if any.
+        on_stderr: Receives the lines of stderr, which are otherwise merged into the output.
+
+    Raises:
+        OSError: The program or the `work.wrap` command cannot be started.
+    """
+    launch, wrap = resolve_launch(peer, launch, name, lock_fd)
+    return TaskProcess(
+        launch.command,
+        launch.directory,
+        launch.environment,
+        lock_fd,
+        wrap,
+        on_stderr,
+        peer.folder,
+    )
+
+
+def resolve_launch(
+    peer: Context, launch: Launch, name: str, lock_fd: int | None
+) -> tuple[Launch, list[str]]:
+    """Return the complete command for `start_process`, and the `work.wrap` prefix that it has."""
+    environment = restrict_search_path({**launch.environment, TASK_VARIABLE: name})
+    search_path = environment.get("PATH")
+    if wrap := split_command(peer.settings.work.wrap):
+        wrap = resolve_command(wrap, search_path)
+    if wrap and lock_fd is not None:
+        check_wrap_command(wrap, launch.directory, environment, lock_fd)
+    # No argument can contain a NUL character.
+    command = [word.replace("\0", "") for word in resolve_command(launch.command, search_path)]
+    return Launch([*wrap, *command], launch.directory, environment), wrap
+
+
+@record(kw_only=True)
+class CommandRunner:
+    """The identity, confinement and callbacks of one run of setup or checks.
+
+    Attributes:
+        peer: The local peer.
+        name: The ID by which leftover processes are found.
+        lock_fd: The descriptor of a lock for the processes to inherit, if any.
+        sandbox_mode: How the commands are confined.
+        is_trusted: Whether no other peer or agent has influenced the commands or the code.
+        timeout_minutes: The time limit of all steps together. Exceeding it is `TIMEOUT_STATUS`.
+        log: Receives each line of output, and a heading for each step.
+        should_stop: Polled several times a second.
+    """
+
+    peer: Context
+    name: str
+    lock_fd: int | None
+    sandbox_mode: SandboxMode
+    is_trusted: bool
+    timeout_minutes: int
+    log: Callable[[str], None]
+    should_stop: Callable[[], bool]
+
+    def require_shell(self, need: str) -> None:
+        """Raise CheckBlockedError, which names the `need`, if no command may run here."""
+        if self.sandbox_mode == "no-shell":
+            update_sandbox_notice(self.peer, is_restricting=True)
+            raise CheckBlockedError(describe_missing_sandbox(self.peer, need))
+        if find_posix_shell() is None:  # In cmd.exe, a check such as `echo x; false` would pass.
+            raise CheckBlockedError(f"{need} needs `sh`", "install Git for Windows")
+
+    def run_steps(
+        self,
+        steps: Sequence[Step],
+        directory: str,
+        *,
+        git_directory: str | None = None,
+        inputs: Sequence[str] = (),
+        additions: SandboxAdditions = NO_ADDITIONS,
+    ) -> StepResult:
+        """Run steps until one fails, then end all of their processes.
+
+        Args:
+            steps: The steps, in order.
+            directory: The working directory.
+            git_directory: Its git directory, if it is a checkout.
+            inputs: Further paths that the sandbox can read.
+            additions: The sandbox's HOME, hosts and ports.
+
+        Raises:
+            CheckBlockedError: The commands need `sh` or a sandbox, and there is none.
+            CheckStoppedError: `should_stop` returned True.
+            OSError: The shell or the sandbox cannot be started.
+        """
+        self.require_shell("the command")
+        sandbox: Sandbox | None = None
+
+        def start(command: Sequence[str]) -> TaskProcess:
+            if sandbox is not None:
+                launch = launch_in_sandbox(sandbox, command, {})
+            else:
+                environment = build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
+                launch = Launch(command, directory, environment)
+            return start_process(self.peer, launch, self.name, self.lock_fd)
+
+        with ExitStack() as stack:
+            if self.sandbox_mode == "on":
+                sandbox = stack.enter_context(
+                    open_sandbox(
+                        self.peer,
+                        hashlib.sha256(os.fsencode(directory)).hexdigest()[:8],
+                        directory,
+                        git_directory=git_directory,
+                        inputs=inputs,
+                        additions=additions,
+                    )
+                )
+            result = _follow_steps(self, steps, start)
+        if result.index < 0:
+            raise OSError(f"the command did not start: {one_line(result.output, 200)}")
+        return result
+
+
+def _follow_steps(
+    runner: CommandRunner, steps: Sequence[Step], start: Callable[[Sequence[str]], TaskProcess]
+) -> StepResult:
+    timeout_minutes = runner.timeout_minutes
+    marker = f"peer-step-{runner.peer.entropy.random_bytes(8).hex()}"
+    last_lines = deque[str](maxlen=MAX_OUTPUT_LINES)
+    index = -1
+    checked_ms = runner.peer.clock.monotonic_ms()
+    deadline_ms = checked_ms + timeout_minutes * _MINUTE_MS
+    has_timed_out = False
+    process = start(build_shell_command("".join(_build_script(step, marker) for step in steps)))
+    try:
+        process.write("", last=True)
+        for line in process.read_lines(_POLL_INTERVAL_S):
+            if line is not None:
+                # The previous step's output may not end with a line break.
+                text, has_marker, _ = line.replace("\0", "").rstrip("\r").partition(marker)
+                if text or not has_marker:
+                    last_lines.append(text[-MAX_OUTPUT_CHARS:])
+                    runner.log(text)
+                if has_marker and index + 1 < len(steps):
+                    index += 1
+                    last_lines.clear()
+                    runner.log(f"--- {steps[index].command}")
+            now_ms = runner.peer.clock.monotonic_ms()
+            if now_ms - checked_ms >= _STOP_CHECK_INTERVAL_MS:
+                checked_ms = now_ms
+                if runner.should_stop():
+                    raise CheckStoppedError("the check was stopped")
+            if has_timed_out := now_ms > deadline_ms:
+                break
+    finally:
+        status = process.stop()
+    if has_timed_out:
+        status = TIMEOUT_STATUS
+        last_lines.append(f"stopped after {timeout_minutes} min; `timeout` in .peer.toml sets this")
+        runner.log(last_lines[-1])
+    elif status == 0 and index + 1 < len(steps):
+        status = 1  # A sandbox that was killed may report success.
+    return StepResult(index, status, "\n".join(last_lines)[-MAX_OUTPUT_CHARS:])
+
+
+def _build_script(step: Step, marker: str) -> str:
+    # In a script of several lines, a failure must not be hidden by the success of the last line.
+    command = f"set -e\n{step.command}" if "\n" in step.command.strip() else step.command
+    return (
+        f"echo {marker}\n{step.before}\n"
+        f"{join_posix(['sh', '-c', command])}\n"
+        f'status=$?\n{step.after}\n[ "$status" = 0 ] || exit "$status"\n'
+    )

@@ -1,0 +1,346 @@
+"""Give a task's agent a private checkout, and save the files that it leaves there.
+
+1. `prepare_workspace` brings the checkout to the attempt's base, with the task's saved work applied
+   as uncommitted changes. An existing checkout is moved in place, so it keeps its ignored files.
+2. `mark_unsaved` follows once setup has run, just before the agent starts.
+3. `save_workspace` snapshots the working directory as one commit on that base. The agent's own
+   commits are ignored.
+
+Both need only the task's record and the mirror. Once an agent has run, all directories of its
+checkout are hostile: git never runs with that git directory again, and only confined processes
+touch the working directory.
+
+The state is one file in the task's folder, which no agent can write. It is replaced atomically
+after the mirror has all commits that it names, so an interrupted step can be repeated. The caller
+holds the lock of the task's attempt.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from peer.core.local_peer import Context
+from peer.core.task_paths import get_task_dir
+from peer.git.command import Git, infer_object_format
+from peer.git.external_content import list_external_content
+from peer.git.merge_trees import MergeResult, list_leftover_markers
+from peer.git.mirror import open_staging_repository
+from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
+from peer.git.saved_work import merge_saved_work
+from peer.git.snapshot import Confine, move_working_directory, take_snapshot
+from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
+from peer.platform.encoding import encode_losslessly
+from peer.storage.paths import make_private_folder, write_private
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.workspace.checkout import create_checkout, delete_checkout, replace_git_directory
+from peer.tasks.workspace.repositories import find_user_repository, require_mirror
+from peer.tasks.workspace.setup import list_excluded_paths, locate_workspace, refuse_copied_content
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import field_names, record, replace
+
+_STATE_FILE = "workspace.json"
+_SAVED_MESSAGE = "Save the work of an attempt"
+
+
+@record(kw_only=True)
+class WorkspaceState:
+    """The persistent state of a task's checkout.
+
+    Attributes:
+        mirror: The name of the mirror that has the commits.
+        source: The task's saved or last landed commit when the checkout was prepared, or "". While
+            that stays the same, no other attempt has superseded the work that was done here.
+        base: The commit that is checked out.
+        commit: A child of `base` with the files as they were last prepared or saved, or "".
+        has_directory: Whether the working directory is complete.
+        has_unsaved_work: Whether an agent may have changed files since `commit`.
+        omitted_paths: A short list of the files that the last snapshot left out, for messages.
+        reserved_paths: The same for only those that git does not ignore.
+        conflicts: All paths that have had a conflict.
+        unmarked_conflicts: Those in which git could not mark it, such as deleted or binary files.
+    """
+
+    mirror: str
+    source: str = ""
+    base: str = ""
+    commit: str = ""
+    has_directory: bool = False
+    has_unsaved_work: bool = False
+    omitted_paths: str = ""
+    reserved_paths: str = ""
+    conflicts: Sequence[str] = ()
+    unmarked_conflicts: Sequence[str] = ()
+
+
+@record
+class PreparedWorkspace:
+    """A working directory that is ready for an attempt.
+
+    Attributes:
+        directory: Its path.
+        has_moved: Whether it has other tasks' or the user's changes that the last attempt lacked.
+        marked_conflicts: The paths that now contain conflict markers.
+        unmarked_conflicts: The other paths that conflict.
+    """
+
+    directory: str
+    has_moved: bool = False
+    marked_conflicts: tuple[str, ...] = ()
+    unmarked_conflicts: tuple[str, ...] = ()
+
+
+def prepare_workspace(peer: Context, task: Task, confine: Confine) -> PreparedWorkspace:
+    """Bring a task's checkout to the base of its current attempt, with its latest work applied.
+
+    Args:
+        peer: The local peer.
+        task: A task with a repository, whose attempt has started.
+        confine: Provides the sandbox for the processes that touch an existing working directory.
+
+    Raises:
+        UsageError: The task cannot continue without the user's help.
+        SomaError: Git failed.
+    """
+    return _Workspace(peer, task, confine).prepare()
+
+
+def mark_unsaved(task_folder: str) -> None:
+    """Record that an agent is about to change the files of a task's checkout, if it has one."""
+    if (state := load_state(task_folder)) is not None:
+        store_state(task_folder, replace(state, has_unsaved_work=True))
+
+
+def save_workspace(peer: Context, task: Task, confine: Confine) -> tuple[str, WorkspaceState]:
+    """Store the files of a task's working directory in the mirror. The agent must have ended.
+
+    Args:
+        peer: The local peer.
+        task: The task that was given to `prepare_workspace`.
+        confine: Provides the sandbox for the process that reads the working directory.
+
+    Returns:
+        A commit whose only parent is the attempt's base, even if nothing has changed, and the state
+        of the checkout.
+
+    Raises:
+        ChangeRefusedError: The agent must correct its work. Nothing was stored.
+        SomaError: Git failed.
+    """
+    workspace = _Workspace(peer, task, confine)
+    return workspace.save(), workspace.state
+
+
+def load_state(task_folder: str) -> WorkspaceState | None:
+    """Return the state of a task's checkout, or None if it has none.
+
+    Raises:
+        UsageError: The state is damaged.
+    """
+    path = os.path.join(task_folder, _STATE_FILE)
+    try:
+        with suppress(FileNotFoundError), open(path, encoding="utf-8") as file:
+            return WorkspaceState(**json.load(file))
+    except (TypeError, ValueError) as error:
+        directory = locate_workspace(task_folder).directory
+        raise UsageError(
+            f"{path} is damaged; copy what you need from {directory}, then delete both"
+        ) from error
+    return None
+
+
+def store_state(task_folder: str, state: WorkspaceState) -> None:
+    """Replace the state of a task's checkout."""
+    fields = {name: getattr(state, name) for name in field_names(WorkspaceState)}
+    write_private(os.path.join(task_folder, _STATE_FILE), json.dumps(fields).encode())
+
+
+def delete_workspace(task_folder: str) -> None:
+    """Delete a task's checkout and its state.
+
+    Raises:
+        OSError: Something could not be deleted.
+    """
+    delete_tree(os.path.join(task_folder, _STATE_FILE))
+    delete_checkout(locate_workspace(task_folder))
+
+
+class _Workspace:
+    """The checkout of one task during one attempt."""
+
+    def __init__(self, peer: Context, task: Task, confine: Confine) -> None:
+        self._peer = peer
+        self._task = task
+        self._confine = confine
+        self._queue: MergeQueue = peer.home.merge_queues.get(task.code.queue)
+        self._base = task.code.base or self._queue.state.tip
+        self._mirror = require_mirror(peer, self._queue)
+        self._folder = get_task_dir(peer, task.id)
+        self._checkout = locate_workspace(self._folder)
+        make_private_folder(self._folder)
+        state = load_state(self._folder)
+        is_usable = state is not None and state.mirror == self._mirror.name
+        self.state = state if state and is_usable else WorkspaceState(mirror=self._mirror.name)
+
+    def prepare(self) -> PreparedWorkspace:
+        code = self._task.code
+        directory = self._checkout.directory
+        source = code.saved or (code.landed[-1] if code.landed else "")
+        is_latest = bool(self.state.commit) and self.state.source == source
+        has_directory = self.state.has_directory and is_real_directory(directory)
+        if has_directory:
+            make_accessible(directory)
+        if has_directory and self.state.has_unsaved_work and is_latest:
+            try:
+                self._commit_files()
+            except ChangeRefusedError:
+                self._repair_checkout()
+                return PreparedWorkspace(directory)  # The agent corrects it on the old base.
+        work = self.state.commit if is_latest else code.saved
+        commit, result = self._apply_work(work)
+        previous = self.state
+        if has_directory and not previous.has_unsaved_work and self._move_checkout(commit):
+            self._repair_checkout()
+        else:
+            self._create_checkout(commit)
+        unmarked = self._record_conflicts(result)
+        self._update(source=source, base=self._base, commit=commit, has_directory=True)
+        return PreparedWorkspace(
+            directory,
+            has_moved=previous.base not in ("", self._base),
+            marked_conflicts=tuple(path for path in result.conflicts if path not in unmarked),
+            unmarked_conflicts=unmarked,
+        )
+
+    def save(self) -> str:
+        if self.state.has_unsaved_work:
+            self._commit_files()
+        if self.state.base == self._base:
+            return self.state.commit
+        commit, result = self._apply_work(self.state.commit)
+        self._record_conflicts(result)
+        self._update()
+        return commit
+
+    def _update(self, **changes: Any) -> None:
+        self.state = replace(self.state, **changes)
+        store_state(self._folder, self.state)
+
+    def _apply_work(self, work: str | None) -> tuple[str, MergeResult]:
+        """Return a child of the attempt's base that has some work, and the merge that led to it."""
+        mirror = self._mirror
+        result = MergeResult(f"{self._base}^{{tree}}")
+        if work:
+            result = merge_saved_work(mirror, self._task, work, self._base, self._queue.state.root)
+        author = self._peer.address
+        commit = mirror.git.create_commit(result.tree, [self._base], author, _SAVED_MESSAGE)
+        mirror.keep_commits(self._task.id, commit)
+        return commit, result
+
+    def _record_conflicts(self, result: MergeResult) -> tuple[str, ...]:
+        """Add a merge's conflicts to the unsaved state, and return those without markers."""
+        if not result.conflicts:
+            return ()
+        marked = list_leftover_markers(self._mirror, self._base, result.tree, result.conflicts)
+        unmarked = tuple(
+            path for path in result.conflicts if path not in marked or "~" in os.path.basename(path)
+        )
+        self.state = replace(
+            self.state,
+            conflicts=sorted({*self.state.conflicts, *result.conflicts}),
+            unmarked_conflicts=sorted({*self.state.unmarked_conflicts, *unmarked}),
+        )
+        return unmarked
+
+    def _commit_files(self) -> None:
+        """Snapshot the working directory, check the result and make it the state's commit."""
+        state = self.state
+        mirror = self._mirror
+        directory = self._checkout.directory
+        excluded = list_excluded_paths(self._folder)
+        object_format = infer_object_format(state.base)
+        rules = mirror.read_rules()
+        with open_staging_repository(self._folder, object_format, rules, mirror) as staging:
+            snapshot = take_snapshot(
+                directory, state.commit, mirror, staging, self._confine, excluded
+            )
+            commit = state.commit
+            if snapshot.tree != staging.git.resolve_tree(commit):
+                refuse_copied_content(self._folder, staging.git, state.base, snapshot.tree)
+                repository = find_user_repository(self._queue)
+                references = {self._queue.state.root, commit}
+                references = {name for name in references if mirror.git.resolve_commit(name)}
+                check_read_only_paths(staging, state.base, snapshot.tree, references, repository)
+                author = self._peer.address
+                commit = staging.git.create_commit(
+                    snapshot.tree, [state.base], author, _SAVED_MESSAGE
+                )
+                mirror.fetch_from_staging(staging, commit)
+                mirror.keep_commits(self._task.id, commit)
+        self._update(
+            commit=commit,
+            has_unsaved_work=False,
+            omitted_paths=format_paths(snapshot.ignored_paths + snapshot.reserved_paths),
+            reserved_paths=format_paths(snapshot.reserved_paths),
+        )
+
+    def _create_checkout(self, commit: str) -> None:
+        """Replace the checkout with one that has a commit's files on top of the attempt's base."""
+        if self.state.has_directory:
+            self._update(has_directory=False, has_unsaved_work=False)
+        checkout = self._checkout
+        create_checkout(self._peer, self._queue, self._mirror, commit, checkout)
+        # Nothing has run in the new checkout yet.
+        git = Git.isolated(
+            checkout.directory, GIT_DIR=checkout.git_directory, GIT_WORK_TREE=checkout.directory
+        )
+        git.run("reset", "--quiet", self._base)
+
+    def _move_checkout(self, commit: str) -> bool:
+        """Change the files of the existing checkout to a commit's; return False if that fails."""
+        state = self.state
+        mirror = self._mirror
+        trees = mirror.git.query("rev-parse", f"{state.commit}^{{tree}}", f"{commit}^{{tree}}")
+        if not trees:
+            return False
+        has_same_files = len(set(trees.split())) == 1
+        if has_same_files and state.base == self._base:
+            return True
+        content = list_external_content(mirror.git, commit)
+        if content != list_external_content(mirror.git, state.commit):
+            return False  # Submodules and LFS files can be expanded only in a new checkout.
+        self._update(has_directory=False)
+        if not has_same_files:
+            object_format = infer_object_format(commit)
+            rules = mirror.read_rules()
+            directory = self._checkout.directory
+            with open_staging_repository(self._folder, object_format, rules, mirror) as staging:
+                try:
+                    move_working_directory(
+                        directory, state.commit, commit, mirror, staging, self._confine
+                    )
+                except SomaError:
+                    return False
+        lfs_paths = [file.entry.path for file in content.lfs_files]
+        replace_git_directory(self._peer, mirror, self._base, self._checkout, lfs_paths)
+        return True
+
+    def _repair_checkout(self) -> None:
+        """Restore the paths that a sandbox mounts, and delete the locks of a killed git."""
+        checkout = self._checkout
+        if not is_real_directory(checkout.git_directory):
+            delete_tree(checkout.git_directory)
+            os.mkdir(checkout.git_directory)
+        make_accessible(checkout.git_directory)
+        for name in ("index.lock", "HEAD.lock"):
+            delete_tree(os.path.join(checkout.git_directory, name))
+        replacement = f"{checkout.directory}.gitfile"
+        with open(replacement, "wb") as file:
+            file.write(encode_losslessly(f"gitdir: {checkout.git_directory}\n"))
+        git_file = os.path.join(checkout.directory, ".git")
+        delete_tree(git_file)
+        os.rename(replacement, git_file)

@@ -1,0 +1,120 @@
+"""Report which engines can run tasks, and reset their rate-limit cooldowns."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.agents.selection import billing
+from peer.agents.selection.login_exposure import find_login_refusal
+from peer.agents.selection.ranking import list_candidates
+from peer.agents.selection.status import (
+    COOLDOWN_KEY_PREFIX,
+    clear_cooldown,
+    get_cooldown,
+    read_cooldown,
+)
+from peer.agents.selection.usage_windows import list_windows, release_reserves
+from peer.core.local_peer import Context
+from peer.core.text import format_timestamp
+from peer.governance.authorization import get_authorization
+from peer.governance.coordinators import find_squad_coordinator
+from peer.sandbox.probe import find_sandbox_problem
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.dispatch import select_engine
+from peer.tasks.dispatch.launcher import start_worker
+from peer.tasks.dispatch.select_engine import is_engine_available
+from soma_protocol.tasks import LEVELS
+
+
+def clear_cooldowns(peer: Context) -> None:
+    """Retry all agent programs now, even those paused after a rate limit or a logout.
+
+    This also releases the reserve of windows that have reached it, cancels the delays of waiting
+    tasks, and starts a worker.
+    """
+    for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
+        clear_cooldown(peer, name)
+    release_reserves(peer)
+    with peer.home.transaction():
+        peer.home.tasks.cancel_delays(peer.clock.wall_ms())
+    start_worker(peer)
+
+
+def describe_engines(peer: Context) -> list[dict[str, Any]]:
+    """Return a JSON row for each agent program: whether it is installed, and any pause."""
+    rows = list[dict[str, Any]]()
+    for name in select_engine.list_engine_names(peer):
+        engine = select_engine.get_engine(peer, name)
+        cooldown = get_cooldown(peer, name)
+        rows.append(
+            {
+                "name": name,
+                "program": engine.program,
+                "installed": select_engine.is_engine_installed(peer, name),
+                "install": engine.install_hint,
+                "login": engine.login_command,
+                "api_key_notice": billing.describe_api_keys(peer, name, engine),
+                "own_tasks_only": bool(find_login_refusal(peer, name, "", is_own_task=False)),
+                "rests_until": format_timestamp(cooldown[0]) if cooldown else None,
+                "why": cooldown[1] if cooldown else "",
+                "usage_windows": _describe_windows(peer, name),
+                "paused_models": _describe_paused_models(peer, name),
+            }
+        )
+    return rows
+
+
+def _describe_windows(peer: Context, engine: str) -> list[dict[str, Any]]:
+    return [
+        {
+            "name": window.name,
+            "used_percent": window.used_percent,
+            "resets_at": format_timestamp(window.reset_at_ms),
+            "reserve_percent": 0 if window.is_released else peer.settings.work.reserve,
+        }
+        for window in list_windows(peer, engine)
+    ]
+
+
+def _describe_paused_models(peer: Context, engine: str) -> list[dict[str, Any]]:
+    return [
+        {"model": model, "rests_until": format_timestamp(cooldown[0]), "why": cooldown[1]}
+        for model in [*peer.home.state.list_suffixes(f"{COOLDOWN_KEY_PREFIX}{engine}:")]
+        if (cooldown := read_cooldown(peer, f"{engine}:{model}"))
+    ]
+
+
+def select_engines_by_level(peer: Context) -> dict[str, Any]:
+    """Map each task difficulty level to the agent program and model to use now, or to None."""
+    return {
+        level: next(
+            (
+                f"{name} {model}".rstrip()
+                for name, model in list_candidates(peer, TaskOptions(level=level))
+                if is_engine_available(peer, name, model)
+            ),
+            None,
+        )
+        for level in LEVELS
+    }
+
+
+def describe_squad_readiness(peer: Context) -> dict[str, Any] | None:
+    """Describe whether this machine can run its squads' tasks, or return None without a squad.
+
+    Returns:
+        A JSON object with the peer's `squads`, those that it `coordinates`, the installed `engines`
+        and the `sandbox_problem`, which is None if the sandbox works or is turned off.
+    """
+    member = get_authorization(peer).member
+    if member is None or not member.squads:
+        return None
+    problem = find_sandbox_problem(peer) if peer.settings.work.sandbox == "on" else None
+    return {
+        "squads": list(member.squads),
+        "coordinates": [
+            squad for squad in member.squads if find_squad_coordinator(peer, squad) == peer.address
+        ],
+        "engines": [engine["name"] for engine in describe_engines(peer) if engine["installed"]],
+        "sandbox_problem": None if problem is None else problem.description,
+    }

@@ -1,0 +1,424 @@
+"""Decide when an attempt's agent runs in a terminal, and supervise it there.
+
+The viewer is the user's `peer task attach`, or the pane of a tmux session if the task has the
+option `terminal`. While a user is watching, only a stop, a halt or a budget ends the interface.
+Otherwise it ends once the agent has submitted a result or a question. An idle agent is reminded
+once; if it goes idle again, the task waits for the user with a question.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from peer.agents.acp.terminal import AcpInterface
+from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.event_fields import clean_event, clean_text
+from peer.agents.base.interface import Interface
+from peer.agents.base.transcript import TranscriptEntry, append_transcript
+from peer.agents.claude.terminal import ClaudeInterface
+from peer.agents.codex.terminal import CodexInterface
+from peer.agents.selection.acp_profiles import ACP_PROFILES
+from peer.core.clock import sleep_ms
+from peer.core.text import one_line
+from peer.sandbox.launch import Launch
+from peer.storage.paths import write_private
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.workspace.runner import resolve_launch
+from peer.terminal import state as terminal_state
+from peer.terminal.keyboard import REMINDER, Keyboard
+from peer.terminal.relay import Screen, connect_viewer
+from peer.terminal.tmux import TmuxSession
+from peer.views.task_notes import format_note
+from peer.worker.attempt import Attempt
+from peer.worker.prompt import build_prompt, join_sections
+from soma_protocol.errors import UsageError
+from soma_protocol.records import record, replace
+
+IDLE_MS = 60_000  # An unwatched agent is reminded after this long, and then given as long again.
+_SILENCE_MS = 10_000  # An interface animates its screen for as long as its agent works.
+_STUCK_MS = 30 * 60_000
+_POLL_INTERVAL_MS = 250
+_VIEWER_TIMEOUT_MS = 120_000
+_MAX_TITLE_CHARS = 200
+_MAX_QUOTED_CHARS = 1_000
+_OPENING = "Call the tool read_notes now. It shows my full instructions; follow them."
+_CONTINUE = (
+    "The user stepped into this session and has left again, and may have changed files. Check what"
+    " your last step did. Call the tool read_notes, because you may have missed a note. Then"
+    " continue the task with the user's latest instructions."
+)
+_FILES_CHANGED = "This task may have started in a terminal. Check its files before you begin."
+_USER_RESULT = "The user finished this task in a terminal."
+_CLOSED = "its tmux session was closed"
+# Returned by a background turn that was stopped because the user is waiting to step in.
+PAUSED = AttemptOutcome(error="paused")
+
+
+@record(kw_only=True)
+class TerminalExit:
+    """The end of a terminal run. Without an outcome or an error, the background takes over.
+
+    Attributes:
+        outcome: The outcome of the attempt, unless the agent has submitted one.
+        event: The last event, which may have the error that ended the run.
+        prompt: The prompt with which the background continues.
+        is_resumable: Whether the agent's session exists.
+    """
+
+    outcome: AttemptOutcome | None = None
+    event: EngineEvent = EngineEvent()
+    prompt: str = ""
+    is_resumable: bool = False
+
+
+class Terminal:
+    """The interactive side of one agent session."""
+
+    def __init__(self, attempt: Attempt, engine: str) -> None:
+        self._attempt = attempt
+        self._interface = _create_interface(attempt, engine)
+        self._is_detached = attempt.task.options.terminal
+
+    def is_wanted(self) -> bool:
+        """Return whether the next turn belongs in a terminal."""
+        return self._interface is not None and (self._is_detached or self._is_attached())
+
+    def should_pause(self, turn: Turn, reported_session: str) -> bool:
+        """Return whether the user is waiting, and a background turn can be resumed if stopped.
+
+        Args:
+            turn: The running turn.
+            reported_session: The session that the engine has reported since, or "".
+        """
+        listening = os.path.join(self._attempt.folder, terminal_state.ATTACH_SOCKET)
+        if self._interface is None or not os.path.exists(listening):
+            return False
+        if reported_session:
+            turn = replace(turn, session=reported_session, resumed=True)
+        return self._is_attached() and self._interface.has_session(turn)
+
+    def _is_attached(self) -> bool:
+        return terminal_state.is_attached(self._attempt.peer, self._attempt.task)
+
+    def run(
+        self,
+        turn: Turn,
+        record_event: Callable[[EngineEvent], None],
+        check_interrupt: Callable[[], AttemptOutcome | None],
+    ) -> TerminalExit:
+        """Run the interface until it ends.
+
+        Args:
+            turn: The turn that the background would run. Its prompt is empty after a pause.
+            record_event: Receives the session's events.
+            check_interrupt: Polled regularly. It returns an outcome to end the run.
+        """
+        attempt = self._attempt
+        interface = self._interface
+        assert interface is not None
+        if turn.resumed and not interface.has_session(turn):
+            turn = replace(turn, resumed=False, prompt=build_prompt(attempt, None))
+        tmux = TmuxSession(attempt.folder) if self._is_detached else None
+        run = _InterfaceRun(attempt, interface, tmux, record_event, check_interrupt)
+        prompt_path = os.path.join(attempt.folder, terminal_state.PENDING_PROMPT)
+        write_private(prompt_path, turn.prompt.encode(errors="replace"))
+        try:
+            outcome = run.supervise(replace(turn, prompt=self._build_opening(turn)))
+        except (OSError, UsageError) as error:
+            reason = one_line(f"cannot open the agent's interface: {error}", 400)
+            attempt.write_log(f"--- {reason}")
+            write_private(os.path.join(attempt.folder, terminal_state.OPEN_ERROR), reason.encode())
+            outcome = AttemptOutcome(error=reason, is_permanent=True) if tmux else None
+        finally:
+            run.close()
+            unread_prompt = terminal_state.take_pending_prompt(attempt.folder)
+        self._is_detached = self._is_detached and not run.was_quit
+        is_resumable = turn.resumed or (
+            run.has_prompt if interface.reports_events else run.has_session
+        )
+        if not is_resumable:
+            prompt = join_sections([build_prompt(attempt, None), _FILES_CHANGED])
+        else:
+            prompt = join_sections([*filter(None, [unread_prompt]), _CONTINUE])
+        return TerminalExit(
+            outcome=outcome, event=run.last_event, prompt=prompt, is_resumable=is_resumable
+        )
+
+    def _build_opening(self, turn: Turn) -> str:
+        """Return the first message. It is on a command line, so it has no private text."""
+        task = self._attempt.task
+        if turn.resumed:
+            return "" if self._is_attached() else REMINDER
+        if task.options.private or not self._attempt.is_trusted:
+            return _OPENING
+        # This line is announced to the cluster as well.
+        title = one_line(task.text.strip().partition("\n")[0], _MAX_TITLE_CHARS)
+        return f"Your task: {title}\n\n{_OPENING}"
+
+
+def _create_interface(attempt: Attempt, engine: str) -> Interface | None:
+    if not terminal_state.has_interface(attempt.peer, engine):
+        return None
+    if engine in ACP_PROFILES:
+        return AcpInterface(ACP_PROFILES[engine], accepts_session_id=engine == "gemini")
+    return (ClaudeInterface if engine == "claude" else CodexInterface)(attempt.folder)
+
+
+class _InterfaceRun:
+    """One process of an interface, from its viewer's connection to its exit.
+
+    Attributes:
+        has_prompt: Whether the session has received a prompt during this run.
+        has_session: Whether the session's ID has been reported.
+        was_quit: Whether the program has exited by itself.
+        last_event: The event that ended the run with an error, or an empty one.
+    """
+
+    def __init__(
+        self,
+        attempt: Attempt,
+        interface: Interface,
+        tmux: TmuxSession | None,
+        record_event: Callable[[EngineEvent], None],
+        check_interrupt: Callable[[], AttemptOutcome | None],
+    ) -> None:
+        self._attempt = attempt
+        self._peer = attempt.peer
+        self._interface = interface
+        self._tmux = tmux
+        self._record_event = record_event
+        self._check_interrupt = check_interrupt
+        self._viewer: socket.socket | None = None
+        self._activity_ms = self._watched_ms = self._now_ms()
+        self._open_calls = self._last_note_id = 0
+        self._is_busy = self._is_reminded = False
+        self._answer = self._title = ""
+        self._turn_end = EngineEvent()
+        self._idle_question = self._reload_task().question
+        self.has_prompt = self.has_session = self.was_quit = False
+        self.last_event = EngineEvent()
+
+    def supervise(self, turn: Turn) -> AttemptOutcome | None:
+        """Start the viewer and the program, and return an outcome if the attempt ends with them."""
+        attempt = self._attempt
+        if self._tmux is not None:
+            self._tmux.start(f"task {attempt.task.id[:8]}")
+        greeting = self._wait_for_viewer()
+        if self._viewer is None:
+            return self._check_interrupt()
+        attempt.write_log("--- running in tmux" if self._tmux else "--- the user has attached")
+        with ExitStack() as stack:
+            launch = stack.enter_context(self._interface.launch(turn))
+            environment = {**launch.environment, **greeting["variables"]}
+            for name in ("TMUX", "TMUX_PANE", "COLUMNS", "LINES"):  # These describe another window.
+                environment.pop(name, None)
+            launch = Launch(launch.command, launch.directory, environment)
+            launch, _ = resolve_launch(self._peer, launch, attempt.name, attempt.lock_fd)
+            screen = Screen(
+                launch,
+                attempt.lock_fd,
+                self._viewer,
+                greeting["size"],
+                self._peer.clock,
+                peer_folder=self._peer.folder,
+            )
+            stack.callback(self._read_events)  # The program saves its usage as it exits.
+            stack.callback(screen.stop)
+            stack.callback(self._log_screen)
+            return self._follow(screen, has_opening=bool(turn.prompt))
+
+    def close(self) -> None:
+        """Disconnect the viewer and end the tmux session."""
+        if self._viewer is not None:
+            self._viewer.close()
+            self._attempt.write_log("--- the terminal is closed")
+        if self._tmux is not None:
+            self._tmux.stop()
+
+    def _wait_for_viewer(self) -> dict[str, Any]:
+        """Connect to the viewer and return its greeting, unless the user has left again."""
+        name = terminal_state.PANE_SOCKET if self._tmux else terminal_state.ATTACH_SOCKET
+        deadline_ms = self._now_ms() + _VIEWER_TIMEOUT_MS
+        while self._now_ms() < deadline_ms:
+            if connected := connect_viewer(os.path.join(self._attempt.folder, name)):
+                self._viewer, greeting = connected
+                return greeting
+            if not (self._tmux.is_running() if self._tmux else self._is_watched()):
+                break
+            sleep_ms(_POLL_INTERVAL_MS)
+        if self._tmux is not None:
+            raise OSError("the tmux session ended as it started")
+        return {}
+
+    def _follow(self, screen: Screen, *, has_opening: bool) -> AttemptOutcome | None:
+        keyboard = Keyboard(self._peer, screen, self._interface.safe_dialog)
+        self._is_busy = has_opening
+        self._activity_ms = self._now_ms()
+        while True:
+            keys = screen.relay(_POLL_INTERVAL_MS)
+            keyboard.record_user_keys(keys)
+            if not self._interface.reports_events and b"\r" in keys:
+                self._idle_question = self._reload_task().question
+                self._record_prompt()
+            self._read_events()
+            if self.has_prompt:
+                keyboard.stop_expecting_dialog()
+            if (outcome := self._check_interrupt()) is not None:
+                return outcome
+            if not screen.has_viewer:
+                return self._handle_lost_viewer()
+            if screen.exit_code is not None:
+                return self._handle_exit(screen)
+            if self._log_new_notes():
+                keyboard.is_reminder_due = True
+            keyboard.type_pending_keys()
+            if self._tmux is not None and self._should_close(screen, keyboard):
+                return self._build_idle_outcome()
+
+    def _read_events(self) -> None:
+        for event in map(clean_event, self._interface.read_events()):
+            self._record_event(event)
+            if any(entry.kind == "note" for entry in event.transcript):
+                self._record_prompt()
+            self._open_calls = 0 if event.ended else max(self._open_calls + event.calls, 0)
+            self._answer = event.answer or self._answer
+            if event.ended or event.text or event.calls:
+                self._activity_ms = self._now_ms()
+                self._is_busy = not event.ended
+            if event.ended:
+                self._idle_question = self._reload_task().question
+            if event.error:
+                self._turn_end = event
+            self.has_session = self.has_session or bool(event.session)
+
+    def _record_prompt(self) -> None:
+        """Withdraw the agent's question, which a prompt answers, and forget its last error."""
+        self.has_prompt = True
+        self._turn_end = EngineEvent()
+        # Events arrive late, so the current question may be the agent's reply to this prompt.
+        if self._idle_question is not None:
+            with self._peer.home.transaction():
+                self._peer.home.tasks.withdraw_question(self._attempt.task, self._idle_question)
+
+    def _log_new_notes(self) -> bool:
+        """Log the notes that have arrived since the last call, and return whether there are any."""
+        attempt = self._attempt
+        notes = self._peer.home.tasks.list_notes(attempt.task, undelivered=True)
+        notes = [note for note in notes if note.row_id > self._last_note_id]
+        for note in notes:
+            self._last_note_id = max(self._last_note_id, note.row_id)
+            text = format_note(self._peer, attempt.task, note)
+            attempt.write_log(f"< {text}")
+            append_transcript(attempt.folder, [TranscriptEntry("note", text)])
+        return bool(notes)
+
+    def _should_close(self, screen: Screen, keyboard: Keyboard) -> bool:
+        """Return whether a tmux session has no more purpose, and remind an idle agent once."""
+        idle_ms = self._measure_idle_ms(screen)
+        if idle_ms is None:
+            return False
+        has_submitted = self._has_submitted()
+        self._show_title(has_submitted)
+        if self._is_watched():
+            self._watched_ms = self._now_ms()
+            self._is_reminded = False
+            return False
+        if self._turn_end.error or (has_submitted and not keyboard.is_reminder_due):
+            return True
+        if min(idle_ms, self._now_ms() - self._watched_ms) < IDLE_MS:
+            return False
+        if self._is_reminded:
+            return True
+        self._is_reminded = keyboard.is_reminder_due = True
+        self._watched_ms = self._now_ms()
+        return False
+
+    def _measure_idle_ms(self, screen: Screen) -> int | None:
+        """Return for how long the agent has been waiting for input, or None if it is working."""
+        silent_ms = self._now_ms() - screen.output_ms
+        if not self._interface.reports_events:
+            return silent_ms if silent_ms >= _SILENCE_MS else None
+        inactive_ms = self._now_ms() - self._activity_ms
+        if not self._is_busy:
+            return inactive_ms
+        # A dialog, such as the one for logging in, blocks a turn without any event.
+        is_blocked = silent_ms >= IDLE_MS or inactive_ms >= (
+            _STUCK_MS if self.has_prompt else 2 * IDLE_MS
+        )
+        return inactive_ms if is_blocked and not self._open_calls else None
+
+    def _show_title(self, has_submitted: bool) -> None:
+        title = f"task {self._attempt.task.id[:8]}"
+        if has_submitted:
+            title += " goes on when you leave"
+        if self._tmux is not None and title != self._title:
+            self._title = title
+            self._tmux.set_title(title)
+
+    def _build_idle_outcome(self) -> AttemptOutcome | None:
+        if self._has_submitted():
+            return None
+        if self._turn_end.error:
+            self.last_event = self._turn_end
+            return None
+        short_id = self._attempt.task.id[:8]
+        assert self._tmux is not None
+        last_words = self._answer or " ".join(self._tmux.read_screen().split())
+        return AttemptOutcome(
+            question="The agent is waiting for input and has not finished; step in with "
+            f"`peer task attach {short_id}`. Its last output:\n\n{last_words[-_MAX_QUOTED_CHARS:]}"
+        )
+
+    def _handle_lost_viewer(self) -> AttemptOutcome | None:
+        """Stop a task whose tmux session was killed. After `attach`, the task continues."""
+        if self._tmux is None or self._has_submitted():
+            return None
+        with self._peer.home.transaction():
+            task = self._reload_task()
+            if (task.state, task.lease_id) == ("running", self._attempt.task.lease_id):
+                transitions.apply_cancellation(self._peer, task, _CLOSED)
+        return AttemptOutcome(error=_CLOSED, is_permanent=True)
+
+    def _handle_exit(self, screen: Screen) -> AttemptOutcome | None:
+        is_watched = self._is_watched()
+        self.was_quit = is_watched or screen.exit_code == 0
+        if not self.was_quit:
+            output = one_line(" ".join(screen.get_recent_text().split())[-200:], 200)
+            error = f"the agent exited with code {screen.exit_code}: {output}"
+            self.last_event = EngineEvent(error=error)
+        marker = Path(self._attempt.folder, terminal_state.FINISH_MARKER)
+        is_attached = terminal_state.is_attached(self._peer, self._attempt.task)
+        if is_attached and marker.exists() and screen.exit_code == 0:
+            with self._peer.home.transaction():
+                task = self._reload_task()
+                if task.result is None:
+                    attempt_number = self._attempt.task.attempt
+                    self._peer.home.tasks.submit_result(task.id, attempt_number, _USER_RESULT, "{}")
+        return None
+
+    def _log_screen(self) -> None:
+        """Save the last screen of a program that reports no events."""
+        if self._tmux is not None and not (self._interface.reports_events and self.has_prompt):
+            self._attempt.write_log(clean_text(self._tmux.read_screen()))
+
+    def _has_submitted(self) -> bool:
+        task = self._reload_task()
+        return task.result is not None or task.question is not None
+
+    def _reload_task(self) -> Task:
+        return self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+
+    def _is_watched(self) -> bool:
+        if terminal_state.is_attached(self._peer, self._attempt.task):
+            return True
+        return self._tmux is not None and self._tmux.has_clients()
+
+    def _now_ms(self) -> int:
+        return self._peer.clock.monotonic_ms()

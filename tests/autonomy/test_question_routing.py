@@ -1,0 +1,489 @@
+"""A question is answered from stored insights, or by one agent at a time, and only once."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.autonomy.switch import enable_autonomy
+from peer.core.config import settings
+from peer.core.local_peer import Context
+from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.digest import build_digest
+from peer.knowledge.questions.asking import ask_question, describe_own_questions
+from peer.knowledge.questions.history import QuestionLog, is_equivalent
+from peer.mail.replies import resolve_opinion_target
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.assignee import get_local_capacity
+from peer.tasks.learning.feedback import record_shown_insights
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tick import questions
+from peer.views.briefing import build_briefing
+from peer.worker.loop import run_slot
+from soma_protocol import canonical
+from soma_protocol.messages import (
+    Answer,
+    Body,
+    Dispute,
+    Endorsement,
+    Insight,
+    Note,
+    Question,
+    Research,
+    Retraction,
+)
+from tests.support import homes
+from tests.support.network import CLUSTER, Network, make_network
+
+QUESTION = "Why do the valves fail?"
+REWORDED = "why does a valve fail"
+INSIGHT = Insight(text="The valves fail when it is damp.", topics=("valves",), confidence=800)
+RUST = "They rust."
+
+
+class Team:
+    """The askers ann and abe, and peers whose agents each give a fixed result."""
+
+    def __init__(self, **results: str) -> None:
+        self.network: Network = make_network("abe", "ann", *results)
+        self.results = results
+        self.researchers: list[str] = []
+        self.shown_ids: list[str] = []
+        self.stalled: set[str] = set()
+        for name in results:
+            self.network.peers[name].settings = settings.build_settings({"answer.with": "claude"})
+        self.network.run_rounds(2, hours=0)
+
+    def _run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
+        self.researchers.append(peer.name)
+        record_shown_insights(peer, task, self.shown_ids)
+        return AttemptOutcome(result=self.results[peer.name])
+
+    def run(self, rounds: int = 4) -> None:
+        """Tick every peer and run its workers, every half hour."""
+        for _ in range(rounds):
+            for name, peer in self.network.peers.items():
+                self.network.tick(name)
+                if name not in self.stalled:
+                    run_slot(peer, 0, self._run_agent)
+            self.network.clock.advance(30 * 60_000)
+
+    def ask(self, name: str, text: str = QUESTION, *first: str, repository: str = "") -> str:
+        peer = self.network.peers[name]
+        return ask_question(peer, text, first=first or None, repository=repository or None).ids[0]
+
+    def list_answers(self, name: str, question_id: str) -> dict[str, str]:
+        """Return the texts of the answers in a peer's inbox, by id."""
+        items = {row.id: canonical.decode(row.data) for row in self.network.messages(name)}
+        return {
+            item_id: item["body"]["text"]
+            for item_id, item in items.items()
+            if item["kind"] == "answer" and item["re"] == question_id
+        }
+
+    def list_texts(self, name: str, question_id: str) -> list[str]:
+        return list(self.list_answers(name, question_id).values())
+
+    def judge(self, name: str, question_id: str, opinion: Body) -> None:
+        """Endorse or dispute the first answer to a question."""
+        answer_id = next(iter(self.list_answers(name, question_id)))
+        (recipient,), target = resolve_opinion_target(self.network.peers[name], answer_id)
+        self.network.send(name, recipient, opinion, re=target.id, thread=target.thread)
+
+    def is_open(self, name: str, question_id: str) -> bool:
+        sections = build_briefing(self.network.peers[name]).parts
+        return any(
+            entry.id == question_id
+            for section in sections
+            if section.name == "open"
+            for entry in section.entries
+        )
+
+
+def test_question_is_answered_at_once_from_own_home_and_only_once() -> None:
+    """ASKED-8, KNOW-10."""
+    team = Team()
+    team.network.send("abe", "all", INSIGHT)
+    team.run(1)
+    sent = ask_question(team.network.peers["ann"], QUESTION)
+    assert INSIGHT.text in (sent.answer or "")
+    team.run(2)
+    assert team.list_answers("ann", sent.ids[0]) == {sent.answer_id: sent.answer}
+
+
+@pytest.mark.parametrize("audience", ["all", "abe"])
+def test_insight_that_arrives_later_answers_an_open_question(audience: str) -> None:
+    """ASKED-8."""
+    team = Team()
+    question_id = team.network.send("ann", audience, Question(text=QUESTION)).ids[0]
+    team.network.send("abe", "all", Insight(text="Indent Makefiles with tabs.", confidence=800))
+    team.run(2)
+    assert team.list_texts("ann", question_id) == []
+    team.network.send("abe", "all", INSIGHT)
+    team.run(3)
+    (text,) = team.list_texts("ann", question_id)
+    assert INSIGHT.text in text
+    assert team.is_open("ann", question_id)
+
+
+def test_insight_on_the_topic_or_of_another_repository_is_no_answer() -> None:
+    """KNOW-10."""
+    team = Team()
+    team.network.send("abe", "all", Insight(text="Indent with tabs.", topics=("valves",)))
+    team.network.send("abe", "all", Insight(text=INSIGHT.text, repository="example.org/pumps"))
+    team.run(1)
+    ann = team.network.peers["ann"]
+    other = ask_question(ann, QUESTION, topics=["valves"], repository="example.org/shop").ids[0]
+    same = team.ask("ann", repository="example.org/pumps")
+    team.run(2)
+    assert [len(team.list_texts("ann", question_id)) for question_id in (other, same)] == [0, 1]
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+@pytest.mark.parametrize("is_endorsed", [False, True])
+def test_quoted_insight_stops_the_agent_only_once_the_asker_endorses_it(
+    is_known: bool, is_endorsed: bool
+) -> None:
+    """ASKED-6, ASKED-9: the insight is quoted by its author or by the asker's own home."""
+    team = Team(bob=RUST)
+    team.network.send("abe", "all", INSIGHT)
+    if is_known:
+        team.network.tick("ann")
+    question_id = team.ask("ann")
+    team.run(1)
+    if is_endorsed:
+        team.judge("ann", question_id, Endorsement())
+    team.run()
+    assert team.researchers == ([] if is_endorsed else ["bob"])
+    assert not team.is_open("ann", question_id)
+
+
+def test_retracted_question_is_not_researched() -> None:
+    """ASKED-9."""
+    team = Team(bob=RUST, cat=RUST)
+    question_id = team.ask("ann")
+    team.run(1)
+    team.network.send("ann", "all", Retraction(), re=question_id)
+    team.run(12)
+    assert team.researchers == []
+
+
+@pytest.mark.parametrize("unknown", ["UNKNOWN", "**UNKNOWN**\nI found nothing.", ""])
+def test_question_moves_on_when_an_agent_does_not_know(unknown: str) -> None:
+    """ASKED-7: naming several peers sets their order."""
+    team = Team(bob=unknown, cat=RUST, dan="Unknown valves are rejected.")
+    question_id = team.ask("ann", QUESTION, "bob", "dan")
+    team.run(8)
+    assert team.researchers == ["bob", "dan"]
+    assert team.list_texts("ann", question_id) == [team.results["dan"]]
+    assert team.results["dan"] in describe_own_questions(team.network.peers["ann"])
+
+
+def test_question_moves_on_after_silence_and_the_late_agent_does_not_start() -> None:
+    """ASKED-7."""
+    team = Team(bob="Too late.", cat=RUST)
+    team.stalled.add("bob")
+    question_id = team.ask("ann", QUESTION, "bob")
+    team.run(36)  # Three ticks of the default schedule.
+    assert team.researchers == []
+    team.run(1)
+    team.stalled.clear()
+    team.run()
+    assert (team.researchers, team.list_texts("ann", question_id)) == (["cat"], [RUST])
+
+
+def test_question_moves_on_at_once_from_a_peer_at_its_daily_limit() -> None:
+    """ASKED-7."""
+    team = Team(bob=RUST, cat=RUST)
+    values: dict[str, str | int] = {"answer.with": "claude", "answer.daily": 0}
+    team.network.peers["bob"].settings = settings.build_settings(values)
+    team.ask("ann", QUESTION, "bob")
+    team.run()
+    assert team.researchers == ["cat"]
+
+
+def test_unanswerable_question_is_put_to_each_agent_once() -> None:
+    """ASKED-10."""
+    team = Team(bob="UNKNOWN", cat="UNKNOWN")
+    team.ask("ann")
+    team.run(8)
+    team.ask("abe", REWORDED, "bob")
+    team.run(12)
+    assert sorted(team.researchers) == ["bob", "cat"]
+
+
+def test_direct_question_that_the_agent_does_not_know_gets_one_note() -> None:
+    """ASKED-6."""
+    team = Team(bob="UNKNOWN")
+    team.network.send("ann", "bob", Question(text=QUESTION))
+    team.run(6)
+    assert [row.kind for row in team.network.messages("ann")] == ["note"]
+
+
+@pytest.mark.parametrize("delay", [0, 1, 2, 5])
+@pytest.mark.parametrize("asker", ["abe", "ann", "bob"])
+def test_equivalent_questions_share_one_research(delay: int, asker: str) -> None:
+    """ASKED-10: even if they are asked at the same time and assigned to different peers."""
+    team = Team(bob=RUST, cat=RUST)
+    first_id = team.ask("ann", QUESTION, "bob")
+    team.run(delay)
+    second_id = team.ask(asker, REWORDED, "cat")
+    team.run(6)
+    assert len(team.researchers) == 1
+    for name, question_id in (("ann", first_id), (asker, second_id)):
+        assert {text.splitlines()[0] for text in team.list_texts(name, question_id)} == {RUST}
+
+
+def test_disputed_answer_is_not_repeated_and_its_question_moves_on() -> None:
+    """ASKED-9, ASKED-10."""
+    team = Team(bob="Gremlins.", cat=RUST)
+    first_id = team.ask("ann", QUESTION, "bob")
+    team.run()
+    team.judge("ann", first_id, Dispute(because="There are none."))
+    team.run()
+    second_id = team.ask("abe", REWORDED)
+    team.run()
+    assert team.researchers == ["bob", "cat"]
+    assert team.list_texts("ann", first_id) == ["Gremlins.", RUST]
+    assert team.list_texts("abe", second_id) == [RUST]
+
+
+def test_question_goes_to_the_peer_with_matching_knowledge_or_related_answers() -> None:
+    """ASKED-2."""
+    team = Team(bob="UNKNOWN", cat=RUST, dan=RUST)
+    ann = team.network.peers["ann"]
+    team.network.send("dan", "all", Insight(text="Order turbine blades in spring."))
+    team.ask("abe", "Which pump valves leak?", "bob", "cat")
+    team.run(6)
+    assert ask_question(ann, "Who inspects the turbine?").first == ("dan",)
+    assert ask_question(ann, "How are pump valves sealed?").first == ("cat",)
+
+
+def test_open_question_goes_to_a_peer_that_turns_autonomy_on() -> None:
+    """ASKED-2, ASKED-6."""
+    team = Team()
+    team.results["abe"] = RUST
+    question_id = team.ask("ann")
+    team.run(2)
+    enable_autonomy(team.network.peers["abe"], 1.0)
+    team.run()
+    assert team.list_texts("ann", question_id) == [RUST]
+
+
+def test_only_the_asker_can_assign_or_close_a_question() -> None:
+    """ASKED-7."""
+    team = Team(bob=RUST, cat=RUST)
+    question_id = team.ask("ann", QUESTION, "bob")
+    steps = (Research(step="assign", peer=f"cat@{CLUSTER}"), Research(step="answered"))
+    for step in (*steps, Research(step="closed")):
+        team.network.send("abe", "all", step, re=question_id, thread=question_id)
+    team.run()
+    assert team.researchers == ["bob"]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("Who deploys the shop?", "When do we deploy the shop?"),
+        ("Which tests run at night?", "Which tests do not run at night?"),
+        ("Where is shard 1?", "Where is shard 2?"),
+        ("Who are you?", "Who is it?"),
+    ],
+)
+def test_questions_that_ask_for_different_things_are_not_equivalent(
+    first: str, second: str
+) -> None:
+    """ASKED-10."""
+    assert not is_equivalent(Question(text=first), Question(text=second))
+
+
+def test_bystander_sees_a_researched_question_as_answered() -> None:
+    team = Team(bob=RUST)
+    question_id = team.ask("ann")
+    bystander = team.network.peers["abe"]
+    team.network.tick("abe")
+    assert homes.get_message(bystander, question_id).read_at is None
+    team.run()
+    assert homes.get_message(bystander, question_id).read_at is not None
+    assert not team.is_open("abe", question_id)
+    beliefs = Beliefs(bystander.home, bystander.address, bystander.clock.wall_ms())
+    (topic,) = build_digest(beliefs).topics
+    assert [entry.id for entry in topic.answered.entries] == [question_id]
+
+    repeated_id = team.ask("ann", REWORDED)
+    team.run(1)
+    assert homes.get_message(bystander, repeated_id).read_at is not None
+
+
+def test_digest_lists_a_repeated_lesson_once_and_has_no_topic_local() -> None:
+    team = Team()
+    for name in ("ann", "abe"):
+        team.network.send(name, "all", Insight(text=RUST, topics=("local", "valves")))
+    team.run(1)
+    peer = team.network.peers["abe"]
+    (topic,) = build_digest(Beliefs(peer.home, peer.address, peer.clock.wall_ms())).topics
+    assert (topic.topic, len(topic.new.entries)) == ("valves", 1)
+
+
+@pytest.mark.parametrize(("reply", "researchers"), [(None, ["bob"]), (Note(text="On it."), [])])
+def test_published_question_is_researched_after_it_is_read_unless_the_reader_replies(
+    reply: Note | None, researchers: list[str]
+) -> None:
+    """ASKED-6."""
+    team = Team(bob=RUST)
+    question_id = team.ask("ann", QUESTION, "bob")
+    team.network.tick("bob")
+    bob = team.network.peers["bob"]
+    homes.mark_read(bob, [homes.get_message(bob, question_id).row_id], bob.clock.wall_ms())
+    if reply:
+        team.network.send("bob", "ann", reply, re=question_id, thread=question_id)
+    team.run()
+    assert team.researchers == researchers
+
+
+def put_in_squad(team: Team, *names: str) -> None:
+    """Make the named peers trust only each other."""
+    team.network.roles = dict.fromkeys(names, ("squad/dev",))
+    team.network.sign_roster(team.network.members())
+    team.run(2)
+
+
+@pytest.mark.parametrize("decoy", ["abe", "nobody"])
+def test_renewed_assignments_of_an_equivalent_question_do_not_block_research(decoy: str) -> None:
+    """ASKED-10."""
+    team = Team(bob=RUST)
+    address = f"{decoy}@{CLUSTER}"
+    decoy_id = team.network.send("abe", "all", Question(text=REWORDED, first=(address,))).ids[0]
+    team.run(1)
+    question_id = team.ask("ann", QUESTION, "bob")
+    for _ in range(3):
+        step = Research(step="assign", peer=address)
+        team.network.send("abe", "all", step, re=decoy_id, thread=decoy_id)
+        team.run(2)
+    assert team.list_texts("ann", question_id) == [RUST]
+
+
+def test_asker_cannot_attract_questions_by_reporting_its_own_research() -> None:
+    """ASKED-7."""
+    team = Team(bob=RUST)
+    decoy = Question(text=REWORDED, first=(f"abe@{CLUSTER}",))
+    decoy_id = team.network.send("abe", "all", decoy).ids[0]
+    team.network.send("abe", "all", Research(step="answered"), re=decoy_id, thread=decoy_id)
+    team.network.tick("abe")
+    team.network.tick("ann")
+    assert ask_question(team.network.peers["ann"], QUESTION).first == ("bob",)
+
+
+@pytest.mark.parametrize("audience", ["all", "ann", "bob"])
+def test_unrequested_answer_of_an_untrusted_peer_does_not_stop_research(audience: str) -> None:
+    """ASKED-9."""
+    team = Team(bob=RUST)
+    put_in_squad(team, "ann", "bob")
+    question_id = team.ask("ann")
+    team.run(1)
+    team.network.send("abe", audience, Answer(text="Gremlins."), re=question_id, thread=question_id)
+    team.run()
+    prompt = describe_own_questions(team.network.peers["ann"])
+    assert (RUST in prompt, "Gremlins" in prompt) == (True, False)
+
+
+def test_brain_is_not_shown_the_answer_of_an_untrusted_researcher() -> None:
+    team = Team(bob=RUST)
+    put_in_squad(team, "abe", "ann")
+    question_id = team.ask("ann")
+    team.run()
+    assert team.list_texts("ann", question_id) == [RUST]
+    assert RUST not in describe_own_questions(team.network.peers["ann"])
+
+
+@pytest.mark.parametrize("result", ["UNKNOWN", "Gremlins."])
+def test_research_for_an_untrusted_asker_is_not_reused_for_others(result: str) -> None:
+    """ASKED-10."""
+    team = Team(bob=result)
+    put_in_squad(team, "ann", "bob")
+    team.ask("abe", REWORDED, "bob")
+    team.run()
+    team.results["bob"] = RUST
+    question_id = team.ask("ann")
+    team.run()
+    assert team.list_texts("ann", question_id) == [RUST]
+
+
+def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
+    """ASKED-7."""
+    team = Team(bob=RUST, cat=RUST)
+    values: dict[str, str | int] = {"answer.with": "claude", "answer.daily": 0}
+    team.network.peers["bob"].settings = settings.build_settings(values)
+    for number in range(MAX_AUTO_SENDS_PER_HOUR):
+        question = Question(text=f"Where is shard {number}?", first=(f"bob@{CLUSTER}",))
+        team.network.send("abe", "all", question)
+    team.network.tick("abe")
+    team.network.tick("bob")
+    question_id = team.ask("ann", QUESTION, "bob")
+    for name in ("ann", "bob", "ann"):
+        team.network.tick(name)
+    question_history = QuestionLog(team.network.peers["ann"]).find(question_id)
+    assert question_history is not None
+    assert question_history.assignments[0].outcome == "busy"
+
+
+def test_tick_with_nothing_new_reads_no_question(monkeypatch: pytest.MonkeyPatch) -> None:
+    team = Team(bob=RUST)
+    team.ask("ann")
+    team.run(6)
+    follow_ups: list[Context] = []
+    monkeypatch.setattr(questions, "QuestionLog", follow_ups.append)
+    team.run(2)
+    assert follow_ups == []
+
+
+@pytest.mark.parametrize(("disputed_count", "is_unread"), [(0, True), (3, False)])
+def test_quotation_from_a_discredited_peer_is_not_left_unread(
+    disputed_count: int, is_unread: bool
+) -> None:
+    team = Team()
+    network = team.network
+    lies = [
+        network.send("abe", "all", Insight(text=f"Claim {number}.")).ids[0] for number in range(3)
+    ]
+    team.run(1)
+    for lie in lies[:disputed_count]:
+        network.send("ann", "all", Dispute(because="false"), re=lie)
+    question_id = team.ask("ann")
+    team.run(1)
+    network.send("abe", "ann", Answer(text=RUST, claims=(lies[0],)), re=question_id, depth=1)
+    team.run(2)
+    [answer] = [row for row in network.messages("ann") if row.kind == Answer.kind]
+    assert (answer.read_at is None) == is_unread
+
+
+def test_pending_answer_does_not_reduce_the_advertised_capacity() -> None:
+    team = Team(bob=RUST)
+    bob = team.network.peers["bob"]
+    free_before = get_local_capacity(bob).free
+    team.stalled.add("bob")
+    team.ask("ann", QUESTION, "bob")
+    team.run(3)
+    assert len(homes.list_tasks(bob, "open")) == 1
+    assert get_local_capacity(bob).free == free_before
+
+
+@pytest.mark.parametrize(("squad", "expected"), [("dev", RUST), ("ops", "Ask the plumber.")])
+def test_answer_stays_in_its_squad_after_the_first_asker_leaves(squad: str, expected: str) -> None:
+    """SQUAD-7."""
+    team = Team(bob=RUST)
+    network = team.network
+    network.roles = dict.fromkeys(("ann", "bob"), ("squad/dev", "squad/ops"))
+    network.roles["abe"] = ("squad/dev",)
+    network.sign_roster(network.members())
+    team.run(1)
+    team.shown_ids += network.send("bob", "all", Insight(text=RUST, squad=squad)).ids
+    team.ask("ann")
+    team.run()
+    network.roles["ann"] = ("squad/dev",)
+    network.sign_roster(network.members())
+    team.shown_ids.clear()
+    team.results["bob"] = "Ask the plumber."
+    question_id = team.ask("abe")
+    team.run()
+    assert team.list_texts("abe", question_id) == [expected]

@@ -1,0 +1,180 @@
+"""Approval requests and steward mailboxes, with the steward and the agent in separate homes."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.support.governance.two_homes import TwoHomeNetwork
+
+
+@pytest.fixture
+def network(tmp_path: Path) -> TwoHomeNetwork:
+    return TwoHomeNetwork(tmp_path)
+
+
+def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
+    network: TwoHomeNetwork,
+) -> None:
+    """BOX-1: the mailbox has its own key, and a single agent needs no --as."""
+    kay = network.kay
+    core = network.core
+    summary = kay("network", "show", "--json").json
+    assert [row["name"] for row in summary["members"]] == ["core"]
+    assert [row["name"] for row in summary["mailboxes"]] == ["kay"]
+    assert summary["mailboxes"][0]["fingerprint"] != summary["stewards"][0]["fingerprint"]
+    assert network.created["mailbox"] == "kay"
+    core("send", "kay", "hello")
+    kay("tick")
+    assert [row["text"] for row in kay("inbox", "--as", "kay", "--json").json] == ["hello"]
+    kay("send", "core", "hello, too")
+    core("tick")
+    (row,) = core("inbox", "--json").json
+    assert (row["from"], row["steward"]) == ("kay", True)
+    assert "kay (steward) → core" in core("inbox").stdout
+    kay("join", str(network.share), "--name", "scout")
+    kay("admit", "scout")
+    assert kay("status", "--json").json["peer"] == "scout", "an agent is preferred to a mailbox"
+    assert core("peers", "--json").json == []
+
+
+def test_peer_becomes_a_stewards_mailbox_only_with_a_stewards_name_and_the_steward_option(
+    network: TwoHomeNetwork,
+) -> None:
+    """BOX-1: a peer that reuses the name does not inherit the role."""
+    kay = network.kay
+    core = network.core
+    core_fingerprint = core("status", "--json").json["fingerprint"]
+    result = kay("admit", "core", "--steward", "--fingerprint", core_fingerprint, code=2)
+    assert "--steward" in result.stderr
+    assert "`peer network show" in result.stderr
+    other = replace(core, env={"PEER_HOME": str(core.base / "others")})
+    other("join", str(network.share), "--name", "kay", code=2)
+    other("join", str(network.share), "--name", "kay", "--rekey")
+    fingerprint = other("status", "--json").json["fingerprint"]
+    kay("admit", "kay", "--reuse", "--fingerprint", fingerprint)
+    assert kay("network", "show", "--json").json["mailboxes"] == []
+    kay("admit", "kay", "--steward", "--fingerprint", fingerprint)
+    mailboxes = kay("network", "show", "--json").json["mailboxes"]
+    assert [row["fingerprint"] for row in mailboxes] == [fingerprint]
+
+
+def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
+    network: TwoHomeNetwork, tmp_path: Path
+) -> None:
+    """ASK-1, ASK-10: the command exits with 6 and names the steward's command."""
+    network.sign_test_policy(tmp_path)
+    kay = network.kay
+    core = network.core
+    result = core("share", "copper\x1b[2J conducts\nyou say no to this:", "--json", code=6)
+    assert result.json["state"] == "held"
+    id_ = result.json["ids"][0]
+    assert f"peer approve {id_[:8]}" in result.stderr
+    assert "publish announcement" in core("announce", "x", code=6).stderr
+    assert [row["state"] for row in core("approvals", "--json").json] == ["open"]
+    assert core("feed", "--json").json == []
+    assert core("status", "--json").json["held"] == 1
+    core("alert", "a disk")
+    assert "1 × publish alert" in core("approvals").stdout
+    kay("tick")
+    listing = kay("approvals")
+    assert "\x1b" not in listing.stdout
+    assert "\n  | you say no to this:" in listing.stdout, "quoted lines stay behind the margin"
+    approved = kay("approve", id_[:6], "--json")
+    assert approved.json["scope"] == "core@lab"
+    assert "\n  | you say no to this:" in approved.stderr
+    assert "\x1b" not in approved.stderr
+    assert kay("approve", id_, "--json").json["changed"] is False
+    assert kay("approvals", "--json").json == []
+    assert [row["state"] for row in kay("approvals", "--all", "--json").json] == ["approved"]
+    core("tick")
+    assert [row["id"] for row in core("feed", "--json").json if row["kind"] == "insight"] == [id_]
+    second = core("share", "iron", "--json", code=6).json["ids"][0]
+    kay("tick")
+    kay("deny", second, "--because", "not now")
+    core("tick")
+    rows = core("approvals", "--all", "--json").json
+    assert [(row["state"], row["because"]) for row in rows] == [
+        ("approved", ""),
+        ("denied", "not now"),
+    ]
+    assert core("trace", second, "--json").json["state"] == "dropped"
+    third = core("share", "tin", code=6).stdout.strip()
+    assert core("knowledge", "retract", third, "--json").json["state"] == "cancelled"
+    kay("approve", second, code=1)
+    kay("approve", "aaaaaaaa", code=3)
+    kay("deny", "a", code=2)
+    core("approve", id_, code=3)
+
+
+def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
+    network: TwoHomeNetwork, tmp_path: Path
+) -> None:
+    """A denial after an approval warns that the item may have been sent."""
+    network.sign_test_policy(tmp_path)
+    kay = network.kay
+    core = network.core
+    id_ = core("share", "copper conducts", "--json", code=6).json["ids"][0]
+    kay("tick")
+    rows = {row["key"]: row for row in kay("attention", "--json").json}
+    assert rows[f"request:{id_}"]["level"] == "human"
+    assert f"peer approve {id_[:8]}" in rows[f"request:{id_}"]["remedy"]
+    kay("approve", id_)
+    assert f"request:{id_}" not in [row["key"] for row in kay("attention", "--json").json]
+    assert "unless the item has already been sent" in kay("deny", id_).stdout
+
+
+def test_stewards_status_counts_open_approval_requests(
+    network: TwoHomeNetwork, tmp_path: Path
+) -> None:
+
+    network.sign_test_policy(tmp_path)
+    kay = network.kay
+    core = network.core
+    assert kay("status", "--as", "kay", "--json").json["questions"] == 0
+    ids = [core("share", text, "--json", code=6).json["ids"][0] for text in ("copper", "iron")]
+    kay("tick", "--as", "kay")
+    status = kay("status", "--as", "kay", "--json").json
+    assert (status["questions"], status["votes"], status["held"]) == (2, 0, 0)
+    screen = kay("status", "--as", "kay").stdout
+    assert re.search(r"\b2 .*`peer approvals --as kay`", screen)
+    assert f"peer approve {ids[0][:8]}" in screen
+    assert "Nothing needs you" not in screen
+    for id_ in ids:
+        kay("deny", id_)
+    screen = kay("status", "--as", "kay").stdout
+    assert "peer approve" not in screen
+    assert "Nothing needs you" in screen
+
+
+def test_approving_with_encrypted_key_requires_correct_passphrase(tmp_path: Path) -> None:
+    right = tmp_path / "right"
+    wrong = tmp_path / "wrong"
+    right.write_text("right\n")
+    wrong.write_text("wrong\n")
+    network = TwoHomeNetwork(tmp_path, right)
+    network.sign_test_policy(tmp_path)
+    id_ = network.core("share", "copper", "--json", code=6).json["ids"][0]
+    network.kay("tick")
+    result = network.kay("approve", id_, "--passphrase-file", str(wrong), code=6)
+    assert "wrong passphrase" in result.stderr
+    network.kay("approve", id_, code=6)
+    assert network.kay("approve", id_, *network.passphrase_args, "--json").json["changed"] is True
+
+
+def test_escalation_appears_in_steward_notices_and_inbox(network: TwoHomeNetwork) -> None:
+    """BOX-4."""
+    kay = network.kay
+    core = network.core
+    fingerprint = core("rekey", "--json").json["fingerprint"]
+    core("tick")
+    kay("tick")
+    (row,) = kay("attention", "--as", "kay", "--json").json
+    assert (row["key"], row["from"]) == ("core:rekey", "core")
+    assert row["text"].startswith("core: ")
+    assert fingerprint in row["text"]
+    assert "core suggests:" in kay("attention", "--as", "kay").stdout
+    assert kay("inbox", "--as", "kay", "--json").json[0]["kind"] == "escalation"

@@ -1,0 +1,212 @@
+"""Git repositories and a peer with a scripted agent, for testing tasks that have a repository."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import Context, open_peer
+from peer.core.task_paths import MIRRORS, get_task_dir
+from peer.git.snapshot import Confine, run_unconfined
+from peer.storage.paths import select_identity
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.merge_state import rebase_queue
+from peer.tasks.merging import retention
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
+from peer.tasks.workspace.repositories import open_mirror, prepare_submission
+from peer.tasks.workspace.worktree import mark_unsaved, prepare_workspace, save_workspace
+from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
+from peer.worker.methods import make_task_runner
+from soma_protocol.records import replace
+from tests.support import homes
+from tests.support.peer_cli import make_network
+
+GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
+
+
+def run_git(folder: Path, *arguments: str) -> str:
+    """Run git with a test identity, assert success and return its output."""
+    process = subprocess.run(
+        ["git", *GIT_IDENTITY, *arguments], cwd=folder, capture_output=True, text=True
+    )
+    assert process.returncode == 0, process.stderr
+    return process.stdout.strip()
+
+
+class RepositoryPeer:
+    """A peer whose agent is a shell script, with a small repository to work on."""
+
+    def __init__(self, base: Path) -> None:
+        self.cli = make_network(base)
+        self.repo = base / "my shop"
+        self.repo.mkdir()
+        run_git(self.repo, "init", "-q", "-b", "main")
+        (self.repo / "price.txt").write_text("wrong\n")
+        (self.repo / "test.sh").write_text("grep -q right price.txt\n")
+        (self.repo / ".gitignore").write_text("*.log\n")
+        run_git(self.repo, "add", ".")
+        run_git(self.repo, "commit", "-qm", "start")
+        self.script = base / "agent.sh"
+        self.prompts = base / "prompts"
+        # With a second slot, a worker would start another one that outlives it.
+        settings: dict[str, str | int] = {"engines.hand": f"sh {self.script}", "work.slots": 1}
+        update_settings(str(self.cli.get_peer_dir("core")), settings)
+        self.peer: Context = open_peer(*select_identity(str(self.cli.home), "peers", "core", None))
+
+    def add_task(self, text: str = "fix the price", *after: Task, **overrides: Any) -> Task:
+        """Add a task for the scripted agent in the repository."""
+        options = TaskOptions(engine="hand", **{"repo": str(self.repo), **overrides})
+        after_ids = [task.id for task in after]
+        return submit.add_task(self.peer, text, method="agent", options=options, after=after_ids)
+
+    def run_worker(self, script: str) -> None:
+        """Run the queued tasks in a worker process, with `script` as the agent."""
+        self._write_agent(script)
+        self.cli.run(["work", "--as", "core"])
+
+    def run_agents(self, script: str) -> None:
+        """Run the tasks that are ready in this process, and leave their results in `merging`."""
+        self._write_agent(script)
+        run_slot(self.peer, 0, make_task_runner(0))
+
+    def run_merge_queues(self) -> None:
+        """Run all baselines, checks and landings that are ready in this process."""
+        run_merge_queues(self.peer)
+
+    def run_until_idle(self, script: str) -> None:
+        """Alternate between the merge queues and the agents in this process until both rest."""
+        self.run_merge_queues()
+        while homes.has_open_task(self.peer):
+            self.run_agents(script)
+            self.run_merge_queues()
+
+    def _write_agent(self, script: str) -> None:
+        self.script.write_text(f'printf "%s\\0" "$1" >> {self.prompts}\n{script}\n')
+
+    def list_prompts(self) -> list[str]:
+        """Return the prompts that the agent has received so far."""
+        return self.prompts.read_text().split("\0")[:-1]
+
+    def reload(self, task: Task) -> Task:
+        return homes.get_task(self.peer, task.id)
+
+    def get_metadata(self, task: Task) -> Any:
+        return json.loads(self.reload(task).metadata_json)
+
+    def get_task_dir(self, task: Task) -> Path:
+        return Path(get_task_dir(self.peer, task.id))
+
+    def get_queue(self, task: Task) -> MergeQueue:
+        return homes.get_merge_queue(self.peer, self.reload(task))
+
+    def get_mirror(self, task: Task) -> Path:
+        return Path(open_mirror(self.peer, self.get_queue(task)).path)
+
+    def list_outcomes(self, task: Task) -> list[str | None]:
+        """Return the outcome of each attempt at a task."""
+        return [attempt.outcome for attempt in homes.list_attempts(self.peer, task)]
+
+    def read_branch_file(self, task: Task, name: str) -> str:
+        """Return the content of a file on a task's integration branch in the user's repository."""
+        return run_git(self.repo, "show", f"{self.get_metadata(task)['branch']}:{name}")
+
+    def commit_files(self, files: dict[str, str]) -> None:
+        """Write files to the user's repository and commit them on the current branch."""
+        for name, text in files.items():
+            (self.repo / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.repo / name).write_text(text)
+        run_git(self.repo, "add", "--force", "--", *files)
+        run_git(self.repo, "commit", "-qm", "add files")
+
+    def command(self, task: Task, action: str, text: str = "", **data: Any) -> None:
+        """Apply a user's command to a task without starting a worker."""
+        submit_command(self.peer, self.reload(task), action, text, data)
+
+    def advance_branch(self, files: dict[str, str]) -> None:
+        """Commit files as the user, and rebase the merge queue on that commit."""
+        self.commit_files(files)
+        state = prepare_submission(self.peer, str(self.repo), "")
+        with self.peer.home.transaction():
+            rebase_queue(self.peer, state)
+
+    def list_mirrors(self) -> list[Path]:
+        """Return the peer's mirrors."""
+        return sorted(Path(self.peer.folder or "", MIRRORS).glob("*.git"))
+
+    def delete_finished_tasks(self) -> None:
+        """Run the daily clean-up as if all finished tasks were old."""
+        keep_nothing = replace(self.peer.settings.work, keep_days=0)
+        self.peer.settings = replace(self.peer.settings, work=keep_nothing)
+        retention.delete_old_tasks(self.peer)
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[RepositoryPeer]:
+    repository_peer = RepositoryPeer(tmp_path)
+    yield repository_peer
+    repository_peer.peer.home.close()
+
+
+@pytest.fixture
+def repo(tmp_path: Path) -> Path:
+    path = tmp_path / "shop"
+    path.mkdir()
+    run_git(path, "init", "-q", "-b", "main")
+    (path / "price.txt").write_text("wrong\n")
+    run_git(path, "add", ".")
+    run_git(path, "commit", "-qm", "start")
+    return path
+
+
+@pytest.fixture
+def global_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return an empty directory for the user's global `config`, `ignore` and `attributes`."""
+    directory = tmp_path / "xdg" / "git"
+    directory.mkdir(parents=True)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(directory.parent))
+    return directory
+
+
+class SavedWork(NamedTuple):
+    """A commit in the mirror with an agent's files, and the paths that differ from its base."""
+
+    commit: str
+    changed_files: tuple[str, ...]
+
+
+def run_script(shop: RepositoryPeer, task: Task, script: str) -> Path:
+    """Prepare a task's workspace, run a script there as its agent, and return the directory."""
+    directory = prepare_workspace(shop.peer, shop.reload(task), run_unconfined).directory
+    mark_unsaved(str(shop.get_task_dir(task)))
+    subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
+    return Path(directory)
+
+
+def save_work(shop: RepositoryPeer, task: Task, confine: Confine = run_unconfined) -> SavedWork:
+    """Save a task's workspace as its work, without changing the task's state."""
+    commit, _ = save_workspace(shop.peer, shop.reload(task), confine)
+    homes.update_task_code(shop.peer, task, saved=commit)
+    mirror = open_mirror(shop.peer, shop.get_queue(task))
+    return SavedWork(commit, tuple(mirror.list_changed_files(f"{commit}^", commit)))
+
+
+def run_attempt(shop: RepositoryPeer, task: Task, script: str) -> SavedWork:
+    """Run a script as a task's agent and save its work."""
+    run_script(shop, task, script)
+    return save_work(shop, task)
+
+
+def read_objects(repository: Path) -> bytes:
+    """Return the content of all objects in a repository, reachable or not."""
+    command = ["git", "cat-file", "--batch-all-objects", "--batch"]
+    return subprocess.check_output(command, cwd=repository)
