@@ -13,7 +13,7 @@ from pathlib import Path
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.mail.attachments import make_file_source
 from peer.mail.save_attachments import save_attachments
 from peer.mail.send import send_items
@@ -117,13 +117,13 @@ def _write_random_file(path: str, size: int) -> None:
         os.fsync(file.fileno())
 
 
-def _send(author: Context, path: str) -> None:
+def _send(author: LocalPeer, path: str) -> None:
     note = [Note(text="the file")]
     if send_items(author, ["librarian"], note, files=[make_file_source(path)]).state != "delivered":
         raise RuntimeError("the message was not delivered")
 
 
-def _receive(recipient: Context, *, allow_empty: bool = False) -> None:
+def _receive(recipient: LocalPeer, *, allow_empty: bool = False) -> None:
     report = run_tick(recipient)
     if report.received != 1 and not allow_empty:
         raise RuntimeError(f"the message was not received: {report.problems}")

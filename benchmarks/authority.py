@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from benchmarks.measure import Target, Trial, compare, measure, measure_median
 from benchmarks.network import find_tmpfs, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.refresh import read_shared_documents
 from soma_protocol import canonical
 from soma_protocol.canonical import decode_base64, sha256_hex
@@ -99,7 +99,7 @@ def _compare_idle_scans(signed: SignedDocuments, rounds: int) -> None:
         compare("Scanning a shared folder without new documents", SMALL_NETWORK, trials, [], rounds)
 
 
-def _install_documents(peer: Context, signed: SignedDocuments) -> None:
+def _install_documents(peer: LocalPeer, signed: SignedDocuments) -> None:
     """Replace the steward documents in a peer's home and shared folder with the given ones."""
     network_id = verify_first_root(signed.roots[0]).digest
     peer.identity = replace(peer.identity, network=network_id, cluster="lab.eu")

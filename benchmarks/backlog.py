@@ -14,7 +14,7 @@ import orjson
 from benchmarks.measure import format_seconds, measure, print_verdict
 from benchmarks.network import find_tmpfs, make_notes, temporary_network
 from peer.core.clock import SystemEntropy
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick
 from soma_protocol import canonical
@@ -68,7 +68,7 @@ def run(rounds: int) -> None:
     print_verdict("MiB", f"at most {MAX_MEMORY_MIB}", f"{peak:.0f}", peak <= MAX_MEMORY_MIB)
 
 
-def write_pages(author: Context, recipient: str, inbox: str, count: int) -> None:
+def write_pages(author: LocalPeer, recipient: str, inbox: str, count: int) -> None:
     """Write valid single-message pages directly into an inbox, bypassing the send window."""
     entropy = SystemEntropy()
     prev = None

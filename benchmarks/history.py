@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, deliver, find_tmpfs, make_notes, receive, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.tick.phases import run_tick
 
 ROUNDS = 60
@@ -73,5 +73,5 @@ def network_with_history(count: int) -> Iterator[Network]:
         yield network
 
 
-def _make_idle_trial(peer: Context) -> Trial:
+def _make_idle_trial(peer: LocalPeer) -> Trial:
     return lambda: measure(lambda: run_tick(peer))

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, find_tmpfs, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.gossip.forward import forward_knowledge
 from peer.mail.send import send_items
@@ -80,7 +80,7 @@ def run(rounds: int) -> None:
 
 
 @contextmanager
-def _linked_networks(source: str, target: str) -> Iterator[tuple[Network, Context]]:
+def _linked_networks(source: str, target: str) -> Iterator[tuple[Network, LocalPeer]]:
     """Yield a source network and the bridge's identity in the linked target network."""
     with (
         temporary_network(("ada", "gate"), find_tmpfs(), source) as source_network,
@@ -110,30 +110,30 @@ def _grant_link_role(network: Network, cluster: str) -> None:
     )
 
 
-def _publish(author: Context, count: int) -> None:
+def _publish(author: LocalPeer, count: int) -> None:
     now = author.clock.monotonic_ms()
     send_items(author, [ALL], [Insight(text=f"fact {now} {number}") for number in range(count)])
 
 
-def _forward(bridge: Context) -> None:
+def _forward(bridge: LocalPeer) -> None:
     report = TickReport("gate")
     forward_knowledge(bridge, report)
     if not report.published:
         raise RuntimeError("nothing was forwarded")
 
 
-def _reset_budget(bridge: Context) -> None:
+def _reset_budget(bridge: LocalPeer) -> None:
     with bridge.home.transaction(durable=False):
         bridge.home.db.write("UPDATE carried SET day = day - 30")
 
 
-def _measure_one_claim(network: Network, bridge: Context) -> float:
+def _measure_one_claim(network: Network, bridge: LocalPeer) -> float:
     _publish(network.peers["ada"], 1)
     run_tick(network.peers["gate"], tick_linked=None)
     return measure(lambda: _forward(bridge))
 
 
-def _add_authors(peer: Context, authors: int) -> None:
+def _add_authors(peer: LocalPeer, authors: int) -> None:
     """Store one insight from each of `authors` fictitious peers."""
     with peer.home.transaction():
         for number in range(authors):

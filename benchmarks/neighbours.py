@@ -8,7 +8,7 @@ from hashlib import sha256
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.read_heartbeats import read_member_heartbeats
 from peer.governance import authorization as governance_authorization
@@ -58,7 +58,7 @@ def run(rounds: int) -> None:
         compare(title, LOOP, changed_trials, [Target(CHANGED, at_most=1.5)], rounds)
 
 
-def _measure_scan(peer: Context, expected_changes: int) -> float:
+def _measure_scan(peer: LocalPeer, expected_changes: int) -> float:
     """Time reading heartbeats and updating liveness, and check how many heartbeats changed."""
     authorization = governance_authorization.get_authorization(peer)
     report = TickReport(peer.name)

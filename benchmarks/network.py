@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.mail.send import send_items
 from peer.membership.join import join_network
@@ -56,7 +56,7 @@ class Network:
         for peer in [*self.peers.values()] * 2:
             run_tick(peer)
 
-    def _open(self, name: str) -> Context:
+    def _open(self, name: str) -> LocalPeer:
         return open_peer(*select_identity(self.home, "peers", name, None))
 
     def close(self) -> None:
@@ -88,14 +88,14 @@ def make_notes(count: int, size: int = KIBIBYTE) -> list[Note]:
     return [Note(text=f"{number:08} ".ljust(size, "x")) for number in range(count)]
 
 
-def deliver(author: Context, recipient: Context, bodies: Sequence[Note]) -> None:
+def deliver(author: LocalPeer, recipient: LocalPeer, bodies: Sequence[Note]) -> None:
     """Send messages and check that they were written to the shared folder."""
     sent = send_items(author, [recipient.name], bodies)
     if sent.state != "delivered":
         raise RuntimeError(f"{len(bodies)} messages were {sent.state}, not delivered")
 
 
-def receive(recipient: Context, count: int) -> None:
+def receive(recipient: LocalPeer, count: int) -> None:
     """Run one tick and check that it receives and processes exactly `count` messages."""
     report = run_tick(recipient)
     if (report.received, report.processed) != (count, count):

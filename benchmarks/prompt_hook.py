@@ -18,7 +18,7 @@ from itertools import count
 from benchmarks import corpus
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, find_tmpfs, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge import embedding
 from peer.mail.send import send_items
 from peer.platform.processes import describe_process
@@ -104,7 +104,7 @@ class _PromptHook:
                 run_tick(self._reader)
         assert knowledge.get_newest_row_id() >= expected_row_id
 
-    def _publish_batch(self, author: Context, endorser: Context) -> None:
+    def _publish_batch(self, author: LocalPeer, endorser: LocalPeer) -> None:
         bodies = [
             Insight(text=self.choose_sentences(2), repository=self._random.choice(REPOSITORIES))
             for _ in range(BATCH_SIZE)

@@ -19,7 +19,7 @@ from benchmarks import questions
 from benchmarks.measure import print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from benchmarks.questions import Pair, TeamNote
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge import embedding
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.knowledge.relevance import Scope, find_relevant_insights
@@ -131,29 +131,29 @@ def _score_answers(
     return mean(sent or [0]), mean(found), mean(false)
 
 
-def _measure_fired(reader: Context, semantic: bool) -> float:
+def _measure_fired(reader: LocalPeer, semantic: bool) -> float:
     prompts = questions.load_coding_prompts()
     return mean(bool(_inject(reader, prompt, semantic)) for prompt in prompts)
 
 
-def _recall(reader: Context, question: str, semantic: bool) -> list[str]:
+def _recall(reader: LocalPeer, question: str, semantic: bool) -> list[str]:
     search = KnowledgeSearch(reader.home, reader.address, reader.clock.wall_ms())
     query = Query(text=question, limit=10, semantic=semantic)
     return [hit.text for hit in search.run(query, ignore_progress, lambda result: 0).hits]
 
 
-def _answer(reader: Context, question: str, semantic: bool) -> str | None:
+def _answer(reader: LocalPeer, question: str, semantic: bool) -> str | None:
     insights = find_relevant_insights(reader, question, Scope(), as_answer=True, semantic=semantic)
     return insights[0].text if insights else None
 
 
-def _inject(reader: Context, prompt: str, semantic: bool) -> list[str]:
+def _inject(reader: LocalPeer, prompt: str, semantic: bool) -> list[str]:
     insights = find_relevant_insights(reader, prompt, Scope(), limit=3, semantic=semantic)
     return [insight.text for insight in insights]
 
 
 @contextmanager
-def _open_reader(texts: Sequence[str]) -> Iterator[Context]:
+def _open_reader(texts: Sequence[str]) -> Iterator[LocalPeer]:
     """Yield a peer that has received the texts as insights of its three teammates."""
     with temporary_network((*AUTHORS, "reader"), parent=find_tmpfs()) as network:
         for number, text in enumerate(texts):

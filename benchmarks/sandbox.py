@@ -20,7 +20,7 @@ from unittest.mock import patch
 from benchmarks.measure import compare, print_verdict
 from benchmarks.network import Network
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.programs import require_program
 from peer.sandbox.probe import find_sandbox_problem, run_probe
 from peer.storage.tasks.options import TaskOptions
@@ -105,7 +105,7 @@ def _create_repository(path: Path) -> str:
     return str(path)
 
 
-def _measure_task(peer: Context, repository: str, engine: str, *, no_sandbox: bool) -> float:
+def _measure_task(peer: LocalPeer, repository: str, engine: str, *, no_sandbox: bool) -> float:
     options = TaskOptions(
         engine=engine, repo=repository, check="grep 2 price", no_sandbox=no_sandbox
     )

@@ -19,7 +19,7 @@ from benchmarks.measure import (
     print_verdict,
 )
 from benchmarks.network import find_tmpfs, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.stewards.signing import load_current_roster
 from peer.storage import open_home, statistics
 from peer.storage.tasks.options import TaskOptions
@@ -77,7 +77,7 @@ def _compare_throughput(rounds: int) -> None:
         compare(f"{TASKS:,} tasks added and completed, durable", "ours", trials, targets, rounds)
 
 
-def _measure_tasks(peer: Context) -> float:
+def _measure_tasks(peer: LocalPeer) -> float:
     def work() -> None:
         for _ in range(TASKS):
             submit.add_task(peer, "noop")
@@ -133,7 +133,7 @@ def _measure_squad() -> None:
             )
 
 
-def _run_until_done(coordinator: Context, peers: list[Context], ticks: list[int]) -> None:
+def _run_until_done(coordinator: LocalPeer, peers: list[LocalPeer], ticks: list[int]) -> None:
     while coordinator.home.tasks.count_by_state().get("done", 0) < SQUAD_TASKS:
         for peer in peers:
             run_tick(peer)
@@ -160,7 +160,7 @@ def _compare_claims(rounds: int) -> None:
         compare("Claiming a task", f"with {FEW}", trials, [target], rounds)
 
 
-def _make_claim_trial(peer: Context) -> Trial:
+def _make_claim_trial(peer: LocalPeer) -> Trial:
     """Return a trial that claims tasks and then requeues them to keep the queue's length."""
 
     def claim() -> None:

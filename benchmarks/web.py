@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from benchmarks.history import network_with_history
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from peer.api.peer import Peer
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.web import events, pages
 from peer.web.models import PageBuilder, PageRequest
 
@@ -62,7 +62,7 @@ def run(rounds: int) -> None:
     )
 
 
-def _make_render_trial(peer: Context, build_page: PageBuilder) -> Trial:
+def _make_render_trial(peer: LocalPeer, build_page: PageBuilder) -> Trial:
     """Return a trial that renders a page with a newly opened peer, as the server does."""
 
     def render() -> None:
@@ -73,7 +73,7 @@ def _make_render_trial(peer: Context, build_page: PageBuilder) -> Trial:
     return lambda: measure(render)
 
 
-async def _measure_idle_cpu(peer: Context) -> float:
+async def _measure_idle_cpu(peer: LocalPeer) -> float:
     """Return the fraction of a core used while waiting for changes to an idle home."""
     assert peer.folder is not None
     changes = events.stream_changes(peer.folder, "/", lambda: False)

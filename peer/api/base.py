@@ -13,7 +13,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context, HealthCheck
+    from peer.core.local_peer import HealthCheck, LocalPeer
     from peer.storage import Home
     from peer.storage.paths import Identity
 
@@ -29,7 +29,7 @@ class PeerBase:
         identity: Identity,
         *,
         exit_on_hang: bool = False,
-        context: Context | None = None,
+        context: LocalPeer | None = None,
     ) -> None:
         """Wrap an identity. Most callers use `Peer.open` instead.
 
@@ -98,7 +98,7 @@ class PeerBase:
         return self.context.fingerprint
 
     @property
-    def context(self) -> Context:
+    def context(self) -> LocalPeer:
         """The internal runtime context that ticks use. It is not public API and may change."""
         home = self.home
         if self._context is None:

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.core.autonomy import is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import policy
 from peer.governance.muting import is_muted
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
@@ -41,7 +41,7 @@ _LABEL = "question"
 _RECHECK_MS = 10 * 60_000  # While an equivalent question is being researched.
 
 
-def schedule_auto_answer(peer: Context, item: Item, log: QuestionLog | None = None) -> str | None:
+def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = None) -> str | None:
     """Add a delayed task in which an agent answers a question. Call inside a transaction.
 
     Args:
@@ -104,7 +104,7 @@ def schedule_auto_answer(peer: Context, item: Item, log: QuestionLog | None = No
     return None
 
 
-def _find_reached_limit(peer: Context, asker: str) -> str | None:
+def _find_reached_limit(peer: LocalPeer, asker: str) -> str | None:
     """Describe the daily limit that keeps the agent from answering a peer, or return None."""
     store = peer.home.tasks
     limit = peer.settings.answer.daily
@@ -125,7 +125,7 @@ def _find_reached_limit(peer: Context, asker: str) -> str | None:
     return None
 
 
-def accept_assignment(peer: Context, question: QuestionHistory, log: QuestionLog) -> bool:
+def accept_assignment(peer: LocalPeer, question: QuestionHistory, log: QuestionLog) -> bool:
     """Make sure that an assigned question has a task, and return whether an answer may follow."""
     if _find_task(peer, question.id) is None and _has_autonomy_budget(peer):
         with peer.home.transaction():
@@ -138,18 +138,18 @@ def accept_assignment(peer: Context, question: QuestionHistory, log: QuestionLog
     return task.state == "running" or limits.find_exhausted_budget(peer, task) is None
 
 
-def _has_autonomy_budget(peer: Context) -> bool:
+def _has_autonomy_budget(peer: LocalPeer) -> bool:
     if not is_autonomous(peer):
         return True
     spending = daily.compute_spending(peer)
     return daily.compute_available(peer, spending, is_for_goal=False) > 0
 
 
-def _find_task(peer: Context, question_id: str) -> Task | None:
+def _find_task(peer: LocalPeer, question_id: str) -> Task | None:
     return peer.home.tasks.get_by_key(QUESTION_KEY_PREFIX + question_id)
 
 
-def list_agent_answers(peer: Context, question: QuestionHistory) -> list[Item]:
+def list_agent_answers(peer: LocalPeer, question: QuestionHistory) -> list[Item]:
     """Return the local peer's automatic answers to a question that do not quote an insight."""
     return [
         answer
@@ -160,7 +160,9 @@ def list_agent_answers(peer: Context, question: QuestionHistory) -> list[Item]:
     ]
 
 
-def is_answer_disputed(peer: Context, answer: Item, equivalent: Sequence[QuestionHistory]) -> bool:
+def is_answer_disputed(
+    peer: LocalPeer, answer: Item, equivalent: Sequence[QuestionHistory]
+) -> bool:
     """Return whether any asker has disputed the text of one of the local agent's answers."""
     copies = [
         copy.id
@@ -172,7 +174,7 @@ def is_answer_disputed(peer: Context, answer: Item, equivalent: Sequence[Questio
 
 
 def find_reusable_answer(
-    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+    peer: LocalPeer, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
 ) -> Answer | None:
     """Return the local agent's newest undisputed answer that a question's asker may see, or None.
 
@@ -194,7 +196,7 @@ def find_reusable_answer(
     return None
 
 
-def _may_see_as_much(peer: Context, reader: str, earlier_reader: str) -> bool:
+def _may_see_as_much(peer: LocalPeer, reader: str, earlier_reader: str) -> bool:
     """Return whether a peer may see all the knowledge that an agent was shown for another peer."""
     if is_external(peer, reader):
         return is_external(peer, earlier_reader)
@@ -202,14 +204,14 @@ def _may_see_as_much(peer: Context, reader: str, earlier_reader: str) -> bool:
     return squads.issubset(list_squads_of(peer, reader))
 
 
-def _has_seen_other_squads(peer: Context, task: Task, reader: str) -> bool:
+def _has_seen_other_squads(peer: LocalPeer, task: Task, reader: str) -> bool:
     """Return whether a task's agent was shown a squad's item that a reader may not see."""
     prefixes = peer.home.tasks.list_shown_insights(task)
     nodes = [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
     return filter_by_squads(peer.home, list_common_squads(peer, [reader]), nodes) != nodes
 
 
-def is_unknown_to_agent(peer: Context, equivalent: Sequence[QuestionHistory]) -> bool:
+def is_unknown_to_agent(peer: LocalPeer, equivalent: Sequence[QuestionHistory]) -> bool:
     """Return whether the local agent has recently found no answer to any of these questions."""
     tasks = (_find_task(peer, question.id) for question in equivalent if question.is_recent)
     return any(
@@ -218,14 +220,14 @@ def is_unknown_to_agent(peer: Context, equivalent: Sequence[QuestionHistory]) ->
 
 
 def _is_already_researched(
-    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+    peer: LocalPeer, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
 ) -> bool:
     is_answered = find_reusable_answer(peer, question, equivalent) is not None
     return is_answered or is_unknown_to_agent(peer, equivalent)
 
 
 def is_researched_elsewhere(
-    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+    peer: LocalPeer, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
 ) -> bool:
     """Return whether the research on an equivalent question is going to answer this one too.
 
@@ -249,7 +251,7 @@ def is_researched_elsewhere(
 
 
 def _explain_obsolete_task(
-    peer: Context, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
+    peer: LocalPeer, question: QuestionHistory, equivalent: Sequence[QuestionHistory]
 ) -> str | None:
     """Return the reason why the local agent should no longer research a question, or None."""
     if question.is_declared_closed or question.find_closing_answer():
@@ -263,7 +265,7 @@ def _explain_obsolete_task(
     return None
 
 
-def admit_answer_task(peer: Context, task: Task) -> bool:
+def admit_answer_task(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task that answers a question automatically should run now.
 
     The task is cancelled if its question has been read or needs no research any more. It is

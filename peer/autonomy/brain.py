@@ -21,7 +21,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, TypeVar
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.platform.encoding import open_text
@@ -38,7 +38,7 @@ OVERLAP = "it overlaps"  # The start of the reason for refusing or stopping a du
 _GOAL = re.compile(r"(?m)^(?:[-*] |\d+\. )?(?:([a-z0-9][a-z0-9-]{0,39}): )?([^\s#].*\w.*)$")
 
 
-def get_brain_dir(peer: Context) -> str:
+def get_brain_dir(peer: LocalPeer) -> str:
     """Return the directory with the goals, identity and skills of the peer's agents.
 
     It configures the brain (the planner that proposes tasks), and may not exist yet.
@@ -51,7 +51,7 @@ def get_brain_dir(peer: Context) -> str:
     return os.path.join(peer.folder, FOLDER)
 
 
-def initialize_brain(peer: Context) -> str:
+def initialize_brain(peer: LocalPeer) -> str:
     """Create the directory of the brain (the task planner) from templates, and return its path.
 
     The templates are copied only on first use.
@@ -68,7 +68,7 @@ def initialize_brain(peer: Context) -> str:
     return str(folder)
 
 
-def read_brain_file(peer: Context, name: str) -> str:
+def read_brain_file(peer: LocalPeer, name: str) -> str:
     """Return one of the user's files that guide the peer's agents, such as `GOALS.md`.
 
     HTML comments are removed. The result is "" if the file is unreadable.
@@ -81,7 +81,7 @@ def read_brain_file(peer: Context, name: str) -> str:
         return ""
 
 
-def load_goals(peer: Context) -> dict[str, str]:
+def load_goals(peer: LocalPeer) -> dict[str, str]:
     """Return the text of each goal by ID: first the stewards' goals, then those in `GOALS.md`."""
     goals = {goal.id: goal.text for goal in get_authorization(peer).policy.goals}
     for goal_id, text in _GOAL.findall(re.sub(r"\n[ \t]+", " ", read_brain_file(peer, "GOALS.md"))):
@@ -89,7 +89,7 @@ def load_goals(peer: Context) -> dict[str, str]:
     return goals
 
 
-def may_brain_recall(peer: Context, task_id: str) -> bool:
+def may_brain_recall(peer: LocalPeer, task_id: str) -> bool:
     """Return whether the brain may read the private record of a task.
 
     It could repeat a private task in public, and could be steered by a text that another peer
@@ -106,7 +106,7 @@ def hash_value(value: object) -> str:
     return sha256(canonical.encode(value)).hexdigest()[:16]
 
 
-def read_identity_files(peer: Context) -> list[str]:
+def read_identity_files(peer: LocalPeer) -> list[str]:
     """Return the texts of `IDENTITY.md` and `SOUL.md`, each of which may be empty."""
     return [read_brain_file(peer, name) for name in FILES[:2]]
 
@@ -116,7 +116,7 @@ def format_section(title: str, lines: Iterable[str]) -> str:
     return f"# {title}\n" + ("\n".join(f"- {line}" for line in lines) or "- none")
 
 
-def format_goals(peer: Context) -> str:
+def format_goals(peer: LocalPeer) -> str:
     """Format the goals. Those of stewards are quoted; the others are from the owner's file."""
     steward_goal_ids = {goal.id for goal in get_authorization(peer).policy.goals}
     entries = [

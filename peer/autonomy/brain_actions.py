@@ -12,7 +12,7 @@ import re
 from peer.autonomy.brain import LABEL, OVERLAP, WAITING, find_by_prefix, hash_value, load_goals
 from peer.autonomy.brain_schema import Proposal, parse_proposal
 from peer.core.autonomy import get_autonomy_repository, is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.core.validation import convert_to_topic, validate_text
@@ -48,7 +48,7 @@ _MANAGES_TASKS = re.compile(
 _ALL_STATES = (*transitions.OPEN_STATES, *FINISHED_STATES)
 
 
-def apply_proposal(peer: Context, task: Task, answer: str) -> str:
+def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> str:
     """Validate what a model proposed in a planning cycle, and carry it out.
 
     Args:
@@ -89,7 +89,7 @@ def apply_proposal(peer: Context, task: Task, answer: str) -> str:
     return f"{summary} ({progress})"
 
 
-def _add_task(peer: Context, cycle: Task, proposal: Proposal) -> Task:
+def _add_task(peer: LocalPeer, cycle: Task, proposal: Proposal) -> Task:
     """Add the proposed task as a subtask of the planning task, or raise SomaError."""
     path = get_autonomy_repository(peer) if cycle.is_autonomous else ""
     _validate_task(peer, proposal)
@@ -120,14 +120,14 @@ def _list_topics(proposal: Proposal) -> list[str]:
     return [*topics][: limits.topics_max]
 
 
-def _ask_team(peer: Context, proposal: Proposal) -> str:
+def _ask_team(peer: LocalPeer, proposal: Proposal) -> str:
     """Publish the proposed question and return a summary, or raise SomaError."""
     text = mask_secrets(validate_text(proposal["details"]))
     ask_question(peer, text, topics=_list_topics(proposal))
     return f"Asked: {one_line(text, 150)}"
 
 
-def _propose_value(peer: Context, proposal: Proposal) -> str:
+def _propose_value(peer: LocalPeer, proposal: Proposal) -> str:
     """Start a vote on the proposed value and return a summary, or raise SomaError."""
     key, value, reason = validate_proposal(proposal["key"], proposal["value"], proposal["details"])
     others = [
@@ -162,7 +162,7 @@ def _build_key_prefix(proposal: Proposal) -> str:
     return f"{LABEL}:{proposal['method']}:{_fingerprint_text(proposal['on'])}:"
 
 
-def _validate_task(peer: Context, proposal: Proposal) -> None:
+def _validate_task(peer: LocalPeer, proposal: Proposal) -> None:
     """Raise UsageError if a proposed task is incomplete, manages tasks or repeats one."""
     tasks = peer.home.tasks
     subject = proposal["on"]
@@ -190,7 +190,7 @@ def _validate_task(peer: Context, proposal: Proposal) -> None:
             )
 
 
-def _validate_causes(peer: Context, task: Task, causes: list[str]) -> None:
+def _validate_causes(peer: LocalPeer, task: Task, causes: list[str]) -> None:
     """Raise UsageError unless a cause is a goal or trigger, and none is invented or out of date."""
     triggers = {line[:8]: line for line in task.text.splitlines()}
     goals = load_goals(peer)
@@ -221,7 +221,7 @@ def _validate_causes(peer: Context, task: Task, causes: list[str]) -> None:
         raise UsageError("the proposal cites no goal or trigger as its cause")
 
 
-def _validate_target(peer: Context, name: str, squad: str) -> None:
+def _validate_target(peer: LocalPeer, name: str, squad: str) -> None:
     """Raise UsageError if a task would go to a peer with which the local one shares no squad."""
     if squad and squad not in list_own_squads(peer):
         raise UsageError(f"{peer.name} is not in squad {squad[:40]}")
@@ -230,7 +230,7 @@ def _validate_target(peer: Context, name: str, squad: str) -> None:
         raise UsageError(f"{name[:40]} shares no squad with {peer.name}")
 
 
-def _refuse_overlap(peer: Context, text: str, repository: str | None) -> None:
+def _refuse_overlap(peer: LocalPeer, text: str, repository: str | None) -> None:
     """Raise UsageError if a task would duplicate an unfinished one here, or another peer's work."""
     for task in peer.home.tasks.list_by_state(transitions.OPEN_STATES):
         is_work = task.method != THINK and not task.options.is_reply
@@ -244,7 +244,7 @@ def _describe_overlap(work: AnnouncedWork) -> str:
     return f"{OVERLAP} {work.id[:8]} of {work.peer} ({work.state}: {one_line(work.text, 80)})"
 
 
-def withdraw_overlapping_tasks(peer: Context) -> None:
+def withdraw_overlapping_tasks(peer: LocalPeer) -> None:
     """Stop the brain's unstarted tasks that another peer's work has come to overlap.
 
     Two brains can choose the same task before either sees the other's. If neither task has started,

@@ -20,7 +20,7 @@ from peer.autonomy.brain import (
 )
 from peer.autonomy.brain_schema import SCHEMA
 from peer.core.autonomy import get_autonomy_repository, get_daily_budget, is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads, list_squad_members
@@ -59,7 +59,7 @@ the past week, overlaps another peer's work or is about managing tasks. List the
 that helped you in `helped`, and of those that you know to be false in `wrong`."""
 
 
-def build_planning_prompt(peer: Context, triggers: str) -> str:
+def build_planning_prompt(peer: LocalPeer, triggers: str) -> str:
     """Return the prompt that asks a model to choose the peer's next step.
 
     Args:
@@ -69,7 +69,7 @@ def build_planning_prompt(peer: Context, triggers: str) -> str:
     return "\n\n".join(section for section in _build_sections(peer, triggers) if section)
 
 
-def _build_sections(peer: Context, triggers: str) -> Iterator[str]:
+def _build_sections(peer: LocalPeer, triggers: str) -> Iterator[str]:
     yield (
         f"You plan the next task for {peer.name}. Do not do the work yourself; another agent "
         "carries out your proposal."
@@ -101,11 +101,11 @@ def _format_quoted_section(title: str, lines: Iterable[str]) -> str:
     return f"# {title}\n" + ("\n".join(map(quote_untrusted, lines)) or "- none")
 
 
-def _list_triggers(peer: Context, triggers: str) -> list[str]:
+def _list_triggers(peer: LocalPeer, triggers: str) -> list[str]:
     return [trigger + _describe_trigger(peer, trigger[:8]) for trigger in triggers.splitlines()]
 
 
-def _describe_trigger(peer: Context, id_prefix: str) -> str:
+def _describe_trigger(peer: LocalPeer, id_prefix: str) -> str:
     """Return the text of a steward's message or the outcome of a local task, otherwise ""."""
     if task := find_by_prefix(peer.home.tasks.get, id_prefix):
         return "" if task.options.is_remote else _format_outcome(task)
@@ -121,7 +121,7 @@ def _format_outcome(task: Task) -> str:
     return outcome and f" → {outcome}"
 
 
-def _list_recent_proposals(peer: Context) -> Iterator[str]:
+def _list_recent_proposals(peer: LocalPeer) -> Iterator[str]:
     for task in peer.home.tasks.list_by_state(
         (*transitions.OPEN_STATES, *FINISHED_STATES), LABEL, 10
     ):
@@ -132,7 +132,7 @@ def _list_recent_proposals(peer: Context) -> Iterator[str]:
             yield one_line(task.result or "", 300)
 
 
-def _select_insights(peer: Context, triggers: str) -> list[RelevantInsight]:
+def _select_insights(peer: LocalPeer, triggers: str) -> list[RelevantInsight]:
     """Return the insights that bear on a goal or on one of a cycle's triggers."""
     if peer.settings.memory.inject != "yes":
         return []
@@ -150,7 +150,7 @@ def _select_insights(peer: Context, triggers: str) -> list[RelevantInsight]:
     return [*insights.values()][:MAX_INSIGHTS]
 
 
-def _list_other_work(peer: Context) -> list[str]:
+def _list_other_work(peer: LocalPeer) -> list[str]:
     """Describe the announced work of other peers, and the user's unfinished tasks."""
     lines = [
         f"{work.peer}, {work.state}: {one_line(work.text, 120)}"
@@ -165,12 +165,12 @@ def _list_other_work(peer: Context) -> list[str]:
     return [*lines[:_MAX_WORK_LINES], *own_lines]
 
 
-def _describe_squads(peer: Context) -> Iterator[str]:
+def _describe_squads(peer: LocalPeer) -> Iterator[str]:
     for squad in list_own_squads(peer):
         yield f"{squad}: {one_line(', '.join(list_squad_members(peer, squad)), 300)}"
 
 
-def _list_vote_proposals(peer: Context) -> list[str]:
+def _list_vote_proposals(peer: LocalPeer) -> list[str]:
     """Describe the open, rejected and agreed proposals, without the text of untrusted peers."""
     lines = []
     for proposal in list_proposals(peer, include_regional=False):
@@ -180,7 +180,7 @@ def _list_vote_proposals(peer: Context) -> list[str]:
     return lines[-_MAX_PROPOSAL_LINES:]
 
 
-def _describe_status(peer: Context) -> Iterator[str]:
+def _describe_status(peer: LocalPeer) -> Iterator[str]:
     tokens, micro_usd = peer.home.tasks.sum_usage(peer.clock.wall_ms() - DAY_MS)
     alive = [
         name for name, neighbour in peer.home.neighbours.all().items() if neighbour.state == "alive"
@@ -204,7 +204,7 @@ def _describe_status(peer: Context) -> Iterator[str]:
         yield "tasks get no repository, so they cannot change code"
 
 
-def _describe_skills(peer: Context) -> Iterator[str]:
+def _describe_skills(peer: LocalPeer) -> Iterator[str]:
     for skill in list_automatic_skills(peer):
         description = skill.document.description
         yield f"{skill.name}: {quote_untrusted(description) if skill.squad else description}"

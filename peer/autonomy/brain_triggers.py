@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from peer.autonomy import brain
 from peer.core.autonomy import get_enabled_at_ms, is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.trusted_peers import is_trusted_name
 from peer.mail.mailbox import Mailbox
@@ -58,7 +58,7 @@ class _Trigger(NamedTuple):
     is_progress: bool = False
 
 
-def schedule_cycle(peer: Context) -> str:
+def schedule_cycle(peer: LocalPeer) -> str:
     """Add a task in which the brain (the planning agent) chooses the next step, if one is due.
 
     Returns:
@@ -98,25 +98,25 @@ def schedule_cycle(peer: Context) -> str:
     return problem
 
 
-def _can_add_task(peer: Context) -> bool:
+def _can_add_task(peer: LocalPeer) -> bool:
     """Return whether the daily budget and the limit on open tasks leave room for another task."""
     has_room = permissions.count_open_brain_tasks(peer) < permissions.MAX_OPEN_BRAIN_TASKS
     return has_room and daily.can_pursue_goals(peer)
 
 
-def build_cycle_options(peer: Context) -> TaskOptions:
+def build_cycle_options(peer: LocalPeer) -> TaskOptions:
     """Return the options of a new planning task, for which autonomy pays if it is on."""
     return TaskOptions(labels=(THINK,), autonomous=is_autonomous(peer))
 
 
-def _list_cycles(peer: Context) -> list[Task]:
+def _list_cycles(peer: LocalPeer) -> list[Task]:
     """Return the latest finished planning tasks, newest first."""
     tasks = peer.home.tasks.list_by_state(FINISHED_STATES, THINK, MAX_CYCLES_WITHOUT_TASK)
     return [task for task in tasks if task.method == THINK]
 
 
 def _list_triggers(
-    peer: Context, last: _Cursor, current: _Cursor, inbox: Sequence[StoredMessage]
+    peer: LocalPeer, last: _Cursor, current: _Cursor, inbox: Sequence[StoredMessage]
 ) -> Iterator[_Trigger]:
     """Yield the events between two cursors that justify a cycle."""
     new_rows = [row for row in inbox if row.row_id > last.row_id]
@@ -145,7 +145,7 @@ def _list_triggers(
         yield _Trigger("your last cycle started no work", is_progress=True)
 
 
-def _is_trigger(peer: Context, message: Message) -> bool:
+def _is_trigger(peer: LocalPeer, message: Message) -> bool:
     """Return whether a message justifies a cycle.
 
     A reply may answer a message that one of the brain's tasks sent, so without autonomy only a
@@ -159,7 +159,7 @@ def _is_trigger(peer: Context, message: Message) -> bool:
     return message.kind in _TRIGGER_KINDS and not message.auto and is_new_topic
 
 
-def _is_result_of_interest(peer: Context, task: Task) -> bool:
+def _is_result_of_interest(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user's task has ended, or the autonomous brain's has ended or stalled."""
     if task.submitter or task.options.is_reply or task.method in ("report", THINK):
         return False
@@ -172,7 +172,7 @@ def _is_result_of_interest(peer: Context, task: Task) -> bool:
     return task.is_finished
 
 
-def _needs_follow_up(peer: Context, cycles: Sequence[Task], last: _Cursor) -> bool:
+def _needs_follow_up(peer: LocalPeer, cycles: Sequence[Task], last: _Cursor) -> bool:
     """Return whether the latest cycle started no work without choosing to wait, and few did."""
     lacks_task = [
         cycle.state == "done"

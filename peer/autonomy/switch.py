@@ -12,7 +12,7 @@ import os
 from peer.agents.base.accounts import record_user_environment
 from peer.autonomy import votes
 from peer.core.autonomy import BUDGET_KEY, ENABLED_AT_KEY, REPOSITORY_KEY
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.git.user_repository import UserRepository
 from peer.storage.tasks.rows import Task
@@ -28,7 +28,7 @@ _BUDGET_REASONS = (limits.DAILY_BUDGET_EXHAUSTED, limits.UNTRUSTED_SHARE_EXHAUST
 
 
 def enable_autonomy(
-    peer: Context, budget: float | None = None, repository: str | None = None
+    peer: LocalPeer, budget: float | None = None, repository: str | None = None
 ) -> None:
     """Let the peer answer questions, pursue goals and vote on its own.
 
@@ -66,7 +66,7 @@ def enable_autonomy(
         peer.home.tasks.promote_due(now_ms)
 
 
-def disable_autonomy(peer: Context) -> list[Task]:
+def disable_autonomy(peer: LocalPeer) -> list[Task]:
     """Turn autonomy off, and stop its queued and running tasks, also on other peers.
 
     Finished results stay, and so do the budget and the repository for the next time.
@@ -86,7 +86,7 @@ def disable_autonomy(peer: Context) -> list[Task]:
     return [store.get_by_row_id(task.row_id) for task in stopped]
 
 
-def admit_autonomous_task(peer: Context, task: Task) -> Task | None:
+def admit_autonomous_task(peer: LocalPeer, task: Task) -> Task | None:
     """Reserve a portion of the daily budget for a task that a worker has just claimed.
 
     Returns:

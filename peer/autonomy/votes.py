@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.autonomy import brain
 from peer.core.autonomy import get_enabled_at_ms, is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.authorization import get_authorization
@@ -42,7 +42,7 @@ _VOTE_LINE = re.compile(
 )
 
 
-def advance_votes(peer: Context) -> list[str]:
+def advance_votes(peer: LocalPeer) -> list[str]:
     """Add the vote tasks that are due, and cast the ballots of those that have finished.
 
     Returns:
@@ -66,11 +66,11 @@ def advance_votes(peer: Context) -> list[str]:
     return problems
 
 
-def _awaits_ballot(peer: Context, proposal: ProposalStatus) -> bool:
+def _awaits_ballot(peer: LocalPeer, proposal: ProposalStatus) -> bool:
     return proposal.state == "open" and peer.name in proposal.missing
 
 
-def _advance_vote(peer: Context, proposal: ProposalStatus) -> bool:
+def _advance_vote(peer: LocalPeer, proposal: ProposalStatus) -> bool:
     """Take the next step towards a ballot, and return whether a task for it is unfinished."""
     if any(peer.name in rival.yes for rival in _list_rivals(peer, proposal)):
         cast_vote(peer, proposal.id, yes=False, auto=True)  # A second yes would void both.
@@ -92,7 +92,7 @@ def _advance_vote(peer: Context, proposal: ProposalStatus) -> bool:
     return False
 
 
-def _list_rivals(peer: Context, proposal: ProposalStatus) -> list[ProposalStatus]:
+def _list_rivals(peer: LocalPeer, proposal: ProposalStatus) -> list[ProposalStatus]:
     """Return the other proposals of a proposal's voting round."""
     voting_round = (proposal.key, proposal.roster, proposal.version)
     return [
@@ -102,7 +102,7 @@ def _list_rivals(peer: Context, proposal: ProposalStatus) -> list[ProposalStatus
     ]
 
 
-def _add_vote_task(peer: Context, proposal: ProposalStatus) -> bool:
+def _add_vote_task(peer: LocalPeer, proposal: ProposalStatus) -> bool:
     """Add the task that decides the peer's ballot, and return whether it was added."""
     address = peer.full_address(proposal.sender)
     if not get_authorization(peer).admits(address) or is_muted(peer.home, address):
@@ -123,7 +123,7 @@ def _add_vote_task(peer: Context, proposal: ProposalStatus) -> bool:
     return True
 
 
-def _find_open_proposal(peer: Context, task: Task) -> ProposalStatus | None:
+def _find_open_proposal(peer: LocalPeer, task: Task) -> ProposalStatus | None:
     """Return the proposal of a vote task, unless it needs no ballot from this peer any more."""
     for proposal in list_proposals(peer, include_regional=False):
         if proposal.id == task.options.proposal and _awaits_ballot(peer, proposal):
@@ -131,7 +131,7 @@ def _find_open_proposal(peer: Context, task: Task) -> ProposalStatus | None:
     return None
 
 
-def admit_vote_task(peer: Context, task: Task) -> bool:
+def admit_vote_task(peer: LocalPeer, task: Task) -> bool:
     """Cancel a vote task whose ballot is no longer needed, or return True. Needs a transaction."""
     if _find_open_proposal(peer, task) is not None:
         return True
@@ -151,7 +151,7 @@ def parse_vote(result: str) -> str:
     return choices.pop() if len(choices) == 1 and matches[0] else "abstain"
 
 
-def describe_vote(peer: Context, task: Task) -> Iterator[str]:
+def describe_vote(peer: LocalPeer, task: Task) -> Iterator[str]:
     """Yield the sections of a vote task's prompt."""
     proposal = _find_open_proposal(peer, task)
     if proposal is None:

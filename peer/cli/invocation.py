@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from peer.api.inbox import InboxApi
     from peer.api.outbox import OutboxApi
     from peer.api.peer import Peer
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
     from peer.storage import Home
     from peer.storage.paths import Identity
 
@@ -88,7 +88,7 @@ class Invocation(Locator):
         peer.caller = Caller(session_id, directory, self._allows_secrets)
         return peer
 
-    def open_context(self) -> Context:
+    def open_context(self) -> LocalPeer:
         """Return the selected peer's internal context, for commands that `Peer` does not cover."""
         return self.open_peer().context
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 import click
 
 from peer.cli.invocation import Invocation
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
 from peer.tasks.submission.plan_file import PlannedTask
@@ -17,7 +17,7 @@ from soma_protocol.errors import SomaError
 
 
 def confirm_overlaps(
-    invocation: Invocation, peer: Context, requests: Mapping[str, PlannedTask]
+    invocation: Invocation, peer: LocalPeer, requests: Mapping[str, PlannedTask]
 ) -> None:
     """Print the work that new tasks overlap. At a terminal, also ask whether to submit them.
 

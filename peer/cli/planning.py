@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from peer.autonomy import brain, brain_prompt
 from peer.autonomy.brain_triggers import build_cycle_options
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.refresh import read_local_documents
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch.select_engine import predict_engine
@@ -23,7 +23,7 @@ _TRIGGER_TEXT = "the user asked what to do next"
 _TIMEOUT_S = 3_600
 
 
-def preview_planning_prompt(peer: Context) -> str:
+def preview_planning_prompt(peer: LocalPeer) -> str:
     """Return the prompt that would ask an agent to choose the peer's next task from its goals."""
     _prepare_brain(peer)
     return brain_prompt.build_planning_prompt(peer, _TRIGGER_TEXT)
@@ -67,7 +67,7 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
     return task
 
 
-def _prepare_brain(peer: Context) -> str:
+def _prepare_brain(peer: LocalPeer) -> str:
     """Create missing brain files, load newly signed goals and return the brain's folder."""
     folder = brain.initialize_brain(peer)
     read_local_documents(peer)

@@ -7,7 +7,7 @@ at once, and neither an environment variable nor `peer config set` can turn it o
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 
 ENABLED_AT_KEY = "autonomy_enabled_at"
 BUDGET_KEY = "autonomy_budget"
@@ -15,21 +15,21 @@ REPOSITORY_KEY = "autonomy_repository"
 DEFAULT_BUDGET_MICRO_USD = 5_000_000
 
 
-def is_autonomous(peer: Context) -> bool:
+def is_autonomous(peer: LocalPeer) -> bool:
     """Return whether the user has turned autonomy on."""
     return bool(get_enabled_at_ms(peer))
 
 
-def get_enabled_at_ms(peer: Context) -> int:
+def get_enabled_at_ms(peer: LocalPeer) -> int:
     """Return the Unix time of the latest `peer autonomy on` in milliseconds, or 0 if it is off."""
     return peer.home.state.get_int(ENABLED_AT_KEY)
 
 
-def get_daily_budget(peer: Context) -> int:
+def get_daily_budget(peer: LocalPeer) -> int:
     """Return how much autonomous work may cost in any 24 hours, in millionths of a dollar."""
     return peer.home.state.get_int(BUDGET_KEY) or DEFAULT_BUDGET_MICRO_USD
 
 
-def get_autonomy_repository(peer: Context) -> str:
+def get_autonomy_repository(peer: LocalPeer) -> str:
     """Return the path of the repository in which autonomous tasks may change code, or ""."""
     return peer.home.state.get_text(REPOSITORY_KEY) or ""

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
     from peer.storage import Home
     from soma_protocol.governance.documents import Roster
 
@@ -20,7 +20,7 @@ UPGRADE_NOTICE_KEY = "upgrade"
 _MAX_LISTED_NAMES = 10
 
 
-def is_outdated(peer: Context, name: str) -> bool:
+def is_outdated(peer: LocalPeer, name: str) -> bool:
     """Return whether the last heartbeat of a peer, given by name or address, showed version 0.2."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(name))
     return neighbour is not None and bool(neighbour.outdated)

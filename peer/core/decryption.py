@@ -7,7 +7,7 @@ stores the plaintext of its own items. Earlier keys are retained, so that older 
 from __future__ import annotations
 
 from peer.core import keys
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage import Home
 from peer.storage.remote_peers import load_remote_peer
 from soma_protocol.encryption import (
@@ -20,14 +20,14 @@ from soma_protocol.encryption import (
 from soma_protocol.messages import Item
 
 
-def load_decryption_keys(peer: Context) -> list[DecryptionKey]:
+def load_decryption_keys(peer: LocalPeer) -> list[DecryptionKey]:
     """Return a peer's decryption keys, newest first."""
     if peer.folder is None:
         return [derive_decryption_key(peer.signer)]
     return keys.load_decryption_keys(peer.folder)
 
 
-def decrypt_for_peer(peer: Context, item: Item, audience: str) -> DecryptedItem | None:
+def decrypt_for_peer(peer: LocalPeer, item: Item, audience: str) -> DecryptedItem | None:
     """Decrypt an item that a peer received or wrote.
 
     Args:

@@ -1,4 +1,4 @@
-"""The `Context` of a running peer, which is passed to every phase of a tick.
+"""The `LocalPeer` of a running peer, which is passed to every phase of a tick.
 
 `open_peer` assembles it from a peer's directory. `peer.core.shared_folder` selects the backend.
 """
@@ -59,7 +59,7 @@ def _ignore_stall_hint(text: str) -> None:
 
 
 @record(frozen=False)
-class Context:
+class LocalPeer:
     """The identity, storage, shared folder and settings of the local peer.
 
     Attributes:
@@ -104,7 +104,7 @@ class Context:
     caller: Caller = field(default_factory=Caller)
     cached_blobs: BlobStore | None = None
     handlers: Mapping[str, Handler] | None = None
-    linked: dict[str, Context] = field(default_factory=dict)
+    linked: dict[str, LocalPeer] = field(default_factory=dict)
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
     last_polled_ms: dict[str, int] = field(default_factory=dict)
@@ -126,7 +126,7 @@ class Context:
         self.last_polled_ms[resource] = now_ms
         return False
 
-    def with_deadline(self, deadline_ms: int) -> Context:
+    def with_deadline(self, deadline_ms: int) -> LocalPeer:
         """Return a copy whose shared-folder operations fail after a monotonic deadline."""
         deadline_ms += get_extra_time_ms(self.share)
         share = DeadlineShare(self.share, self.clock, deadline_ms)
@@ -236,7 +236,7 @@ def open_peer(
     watchdog: bool = False,
     home: Home | None = None,
     defer_key: bool = False,
-) -> Context:
+) -> LocalPeer:
     """Open the peer that is stored in a directory.
 
     Args:
@@ -261,7 +261,7 @@ def open_peer(
         return keys.load_key(folder) if key is None else keys.find_key(folder, key)
 
     watchdog_share = start_watchdog(share, clock) if watchdog else None
-    peer = Context(
+    peer = LocalPeer(
         identity=identity if key is None else replace(identity, key=key),
         home=home,
         share=watchdog_share or share,

@@ -10,7 +10,7 @@ from __future__ import annotations
 import zlib
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage import statistics
 
 SCAN_INTERVAL_MS = 15 * 60_000
@@ -31,12 +31,12 @@ class ScanMark(NamedTuple):
     last_item: int
 
 
-def has_targets(peer: Context) -> bool:
+def has_targets(peer: LocalPeer) -> bool:
     """Return whether the settings name any recipient of notifications."""
     return any(_list_target_settings(peer))
 
 
-def is_scan_due(peer: Context) -> bool:
+def is_scan_due(peer: LocalPeer) -> bool:
     """Return whether there may be a notification to send or to retry."""
     state = peer.home.state
     due_ms = state.get_int(_DUE_KEY)
@@ -52,12 +52,12 @@ def is_scan_due(peer: Context) -> bool:
     )
 
 
-def mark_scan_start(peer: Context) -> ScanMark:
+def mark_scan_start(peer: LocalPeer) -> ScanMark:
     """Capture the home's state, so that a change during the scan causes another scan."""
     return ScanMark(_summarize_home(peer), statistics.get_last_item_row_id(peer.home.db))
 
 
-def record_scan(peer: Context, mark: ScanMark, due_ms: int) -> None:
+def record_scan(peer: LocalPeer, mark: ScanMark, due_ms: int) -> None:
     """Store a finished scan and the Unix time of the next one. Requires a transaction."""
     peer.home.state.put_all(
         {
@@ -68,10 +68,10 @@ def record_scan(peer: Context, mark: ScanMark, due_ms: int) -> None:
     )
 
 
-def _list_target_settings(peer: Context) -> tuple[str, ...]:
+def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
     return (peer.settings.notify.urls, peer.settings.report.url, peer.settings.telegram.chat)
 
 
-def _summarize_home(peer: Context) -> str:
+def _summarize_home(peer: LocalPeer) -> str:
     targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
     return f"{targets} {statistics.summarize_pending_actions(peer.home.db)}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from peer.core.config.settings import AGENT_MARKERS
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
 ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that runs an attempt.
@@ -19,7 +19,7 @@ def is_called_by_agent() -> bool:
     return any(map(os.environ.get, AGENT_MARKERS))
 
 
-def list_open_attempts(peer: Context) -> list[str]:
+def list_open_attempts(peer: LocalPeer) -> list[str]:
     """Return the IDs of the tasks with an attempt that its worker has not ended."""
     try:
         return os.listdir(os.path.join(peer.folder, OPEN_ATTEMPTS)) if peer.folder else []
@@ -35,7 +35,7 @@ def slot_lock_name(slot: int) -> str:
     return f"worker-{slot}.lock"
 
 
-def list_worker_slots(peer: Context) -> range:
+def list_worker_slots(peer: LocalPeer) -> range:
     """Return the numbers of the worker slots, one for each task that may run in parallel.
 
     Each agent that waits for its subtasks adds a slot, so that it cannot starve them.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
 TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
@@ -19,7 +19,7 @@ AGENT_LOGIN = "login"  # In a task's directory: an unconfined agent's login, dur
 SKILLS = os.path.join("brain", "skills")
 
 
-def get_task_dir(peer: Context, task_id: str) -> str:
+def get_task_dir(peer: LocalPeer, task_id: str) -> str:
     """Return the directory for a task's files, which may not exist yet.
 
     Raises:

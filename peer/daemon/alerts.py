@@ -7,7 +7,7 @@ hint: the tick verifies the page.
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.receive import UNREAD_FEED_PREFIX
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL
@@ -24,7 +24,7 @@ _CRITICAL_FIELD = b'"severity":"critical"'
 class AlertScanner:
     """Detector of critical alerts in the feed pages that no tick has read yet."""
 
-    def __init__(self, peer: Context) -> None:
+    def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._scanned_ms = peer.clock.monotonic_ms()
         self._last_seqs: dict[tuple[str, str], int] = {}  # By author and epoch prefix.

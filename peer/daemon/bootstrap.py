@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare, watch_stream
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
@@ -23,7 +23,7 @@ from peer.storage.paths import is_git_url, is_nats_url
 
 
 def run_daemon(
-    peer: Context,
+    peer: LocalPeer,
     share: WatchdogShare,
     waiter: Waiter,
     should_stop: Callable[[], bool],
@@ -50,7 +50,7 @@ def run_daemon(
 
 
 def _run_loop(
-    peer: Context,
+    peer: LocalPeer,
     share: WatchdogShare,
     waiter: Waiter,
     should_stop: Callable[[], bool],
@@ -93,7 +93,7 @@ def _run_loop(
         notifier.close()
 
 
-def _select_watch_mode(peer: Context, share: WatchdogShare) -> str:
+def _select_watch_mode(peer: LocalPeer, share: WatchdogShare) -> str:
     """Return the configured watch mode, or the one that suits the drive if it is "auto"."""
     watch = peer.settings.run.watch
     root = peer.identity.share
@@ -109,7 +109,7 @@ def _select_watch_mode(peer: Context, share: WatchdogShare) -> str:
     return modes[-1]
 
 
-def _get_poll_interval_ms(peer: Context, share: WatchdogShare) -> int:
+def _get_poll_interval_ms(peer: LocalPeer, share: WatchdogShare) -> int:
     """Return the polling interval, raised to the minimum that network drives need."""
     network_type = share.run_operation(
         "inspect", "", lambda: get_network_drive_type(peer.identity.share)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from threading import Event
 
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.daemon.bootstrap import run_daemon
@@ -15,7 +15,7 @@ from peer.daemon.waiter import EventWaiter
 from soma_protocol.errors import SomaError
 
 
-def run_embedded(peer: Context, stop: Event, emit: EmitEvent) -> bool:
+def run_embedded(peer: LocalPeer, stop: Event, emit: EmitEvent) -> bool:
     """Run the daemon loop in the calling thread while holding the identity's daemon lock.
 
     Args:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.local_peer import Context, stat_identity_files
+from peer.core.local_peer import LocalPeer, stat_identity_files
 from peer.core.tick_report import TickReport
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
@@ -44,7 +44,7 @@ class DaemonLoop:
 
     def __init__(
         self,
-        peer: Context,
+        peer: LocalPeer,
         schedule: TickSchedule,
         waiter: Waiter,
         notifier: ChangeNotifier,

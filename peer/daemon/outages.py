@@ -7,24 +7,24 @@ startup. An outage is recorded once, and again for each scheduled tick that it p
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.daemon.due_ticks import was_tick_due
 from peer.storage import outages
 from peer.tick import runner
 
 
-def record_hang(peer: Context, text: str) -> None:
+def record_hang(peer: LocalPeer, text: str) -> None:
     """Record from any thread that the shared folder hangs and the process is about to exit."""
     runner.record_hang(peer, text, _should_report_outage)
 
 
-def record_killed_daemon(peer: Context, text: str) -> None:
+def record_killed_daemon(peer: LocalPeer, text: str) -> None:
     """Record a failed tick for the previous daemon, which the supervisor had to kill."""
     if _should_report_outage(peer):
         runner.record_failed_tick(peer, "Silent", text)
 
 
-def _should_report_outage(peer: Context) -> bool:
+def _should_report_outage(peer: LocalPeer) -> bool:
     """Return whether the outage is unreported, or a tick has been due since its last report."""
     outage = outages.get_outage(peer.home.state)
     now_ms = peer.clock.wall_ms()

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.daemon.alerts import AlertScanner
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
@@ -50,7 +50,7 @@ class ChangeNotifier(Protocol):
 class FolderScanner:
     """Detector of new files in the folders from which a peer receives mail and documents."""
 
-    def __init__(self, peer: Context) -> None:
+    def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._alerts = AlertScanner(peer)
         self._known: dict[str, set[str]] = {}

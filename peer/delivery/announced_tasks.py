@@ -1,10 +1,10 @@
-"""Store the tasks that heartbeats announce. `peer.tasks.dispatch.announcements` selects and uses them."""
+"""Store the tasks that heartbeats announce, for `peer.tasks.dispatch.announcements`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.policy import evaluate_policy
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Announcement
@@ -16,26 +16,26 @@ _KEY_PREFIX = "tasks_of:"  # Followed by the short name of the local peer or a n
 _UNPUBLISHED_KEY = "tasks_unpublished"  # Present until a heartbeat has the local peer's list.
 
 
-def is_announcing(peer: Context) -> bool:
+def is_announcing(peer: LocalPeer) -> bool:
     """Return whether the local peer's settings and the charter let it announce tasks."""
     if peer.settings.work.announce != "yes":
         return False
     return evaluate_policy(peer, [Announcement.kind], ALL).verdict in ("free", "notice")
 
 
-def load_tasks(peer: Context, name: str) -> list[AnnouncedTask]:
+def load_tasks(peer: LocalPeer, name: str) -> list[AnnouncedTask]:
     """Return the tasks that the local peer or a neighbour announces, given its short name."""
     data = peer.home.state.get_bytes(_KEY_PREFIX + name)
     entries = canonical.decode(data)["tasks"] if data else ()
     return [wire.trusted(AnnouncedTask, entry) for entry in entries]
 
 
-def list_announcers(peer: Context) -> list[str]:
+def list_announcers(peer: LocalPeer) -> list[str]:
     """Return the short names of the peers that announce any task, including the local one."""
     return peer.home.state.list_suffixes(_KEY_PREFIX)
 
 
-def store_own_tasks(peer: Context, tasks: Sequence[AnnouncedTask]) -> None:
+def store_own_tasks(peer: LocalPeer, tasks: Sequence[AnnouncedTask]) -> None:
     """Set the tasks that the local peer's next heartbeat announces."""
     if load_tasks(peer, peer.name) != list(tasks):
         with peer.home.transaction(durable=False):
@@ -43,17 +43,17 @@ def store_own_tasks(peer: Context, tasks: Sequence[AnnouncedTask]) -> None:
             peer.home.state.put(_UNPUBLISHED_KEY, 1)
 
 
-def store_remote_tasks(peer: Context, name: str, heartbeat: Heartbeat) -> None:
+def store_remote_tasks(peer: LocalPeer, name: str, heartbeat: Heartbeat) -> None:
     """Replace a neighbour's tasks with those of its new heartbeat. Call inside a transaction."""
     _store_tasks(peer, name, () if heartbeat.lifecycle == "left" else heartbeat.tasks or ())
 
 
-def has_unpublished_tasks(peer: Context) -> bool:
+def has_unpublished_tasks(peer: LocalPeer) -> bool:
     """Return whether the local peer's tasks have changed since its last heartbeat."""
     return bool(peer.home.state.get_int(_UNPUBLISHED_KEY))
 
 
-def take_own_tasks(peer: Context, free_bytes: int) -> tuple[AnnouncedTask, ...]:
+def take_own_tasks(peer: LocalPeer, free_bytes: int) -> tuple[AnnouncedTask, ...]:
     """Return the tasks for a new heartbeat, as many as fit. Call inside a transaction.
 
     Args:
@@ -71,7 +71,7 @@ def take_own_tasks(peer: Context, free_bytes: int) -> tuple[AnnouncedTask, ...]:
     return tuple(fitting)
 
 
-def _store_tasks(peer: Context, name: str, tasks: Sequence[AnnouncedTask]) -> None:
+def _store_tasks(peer: LocalPeer, name: str, tasks: Sequence[AnnouncedTask]) -> None:
     if tasks:
         encoded = canonical.encode({"tasks": [wire.dump(task) for task in tasks]})
         peer.home.state.put(_KEY_PREFIX + name, encoded)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from peer.core.clock import Clock
 from peer.core.keys import RecoverySigner
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization
 from peer.storage.paths import Identity
 from soma_protocol import peer_documents
@@ -63,7 +63,7 @@ def build_card(
     return peer_documents.sign_peer_document(card, signer)
 
 
-def upgrade_card(peer: Context, authorization: Authorization) -> None:
+def upgrade_card(peer: LocalPeer, authorization: Authorization) -> None:
     """Republish the card, once, if the roster has no encryption key for the local peer.
 
     The card is the signed file from which stewards copy a peer's public keys into the roster.

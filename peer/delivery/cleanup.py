@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from soma_protocol.errors import (
@@ -36,7 +36,7 @@ from soma_registry.layout import PageName
 
 
 def remove_junk_files(
-    peer: Context,
+    peer: LocalPeer,
     folder: str,
     junk_count: int,
     is_valid_name: Callable[[str], bool],
@@ -73,7 +73,7 @@ def remove_junk_files(
 
 
 def remove_if_foreign_page(
-    peer: Context, recipient: str | None, name: PageName, report: TickReport
+    peer: LocalPeer, recipient: str | None, name: PageName, report: TickReport
 ) -> bool | None:
     """Quarantine and remove a file in the local outbox unless the local peer signed it.
 
@@ -128,7 +128,7 @@ def remove_if_foreign_page(
     return False
 
 
-def _apply_own_erasures(peer: Context, name: PageName, page: Page, data: bytes) -> None:
+def _apply_own_erasures(peer: LocalPeer, name: PageName, page: Page, data: bytes) -> None:
     """Apply the erasures in a page from a lost local epoch, and redact that page."""
     erasures = peer.home.erasures
     if new_hashes := set(list_erased_hashes(page)) - erasures.get_erased_hashes(peer.address):
@@ -140,7 +140,7 @@ def _apply_own_erasures(peer: Context, name: PageName, page: Page, data: bytes) 
 
 
 def _verify_own_page(
-    peer: Context, recipient: str | None, name: PageName, header: PageHeader
+    peer: LocalPeer, recipient: str | None, name: PageName, header: PageHeader
 ) -> None:
     """Raise RuleError unless a page has a valid local key and is stored under its own name."""
     audience = ALL if recipient is None else peer.full_address(recipient)

@@ -19,7 +19,7 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import keys
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.validation import MAX_DURATION_DAYS
 from peer.delivery import remote_epochs
 from peer.delivery.card import build_card
@@ -47,7 +47,7 @@ RECEIPT_TIMEOUT_TICKS = 2  # Local ticks to wait for a receipt before trying the
 
 
 def rank_bridges(
-    peer: Context, destination: str, visited: Collection[str] = (), seed: str = ""
+    peer: LocalPeer, destination: str, visited: Collection[str] = (), seed: str = ""
 ) -> list[str]:
     """Return the members that can forward a message towards another cluster, best first.
 
@@ -84,7 +84,7 @@ def rank_bridges(
 
 
 def queue_relay(
-    peer: Context,
+    peer: LocalPeer,
     recipient: str,
     page: dict[str, Any],
     *,
@@ -131,7 +131,7 @@ def queue_relay(
         peer.home.attachments.add([relay], is_local=True)
 
 
-def _build_local_card(peer: Context) -> dict[str, Any]:
+def _build_local_card(peer: LocalPeer) -> dict[str, Any]:
     """Return the card from which remote recipients learn the local keys and their succession."""
     previous_signer = None if peer.folder is None else keys.load_previous_key(peer.folder)
     card: dict[str, Any] = canonical.decode(
@@ -140,7 +140,7 @@ def _build_local_card(peer: Context) -> dict[str, Any]:
     return card
 
 
-def send_via_bridge(peer: Context, audience: str) -> int:
+def send_via_bridge(peer: LocalPeer, audience: str) -> int:
     """Send the pending pages for a remote address through a bridge, and return how many."""
     with peer.home.transaction():
         build_pages(peer, audience)
@@ -152,7 +152,7 @@ def send_via_bridge(peer: Context, audience: str) -> int:
     return len(pages)
 
 
-def _select_bridge_and_pages(peer: Context, audience: str) -> tuple[str, list[SentPage]]:
+def _select_bridge_and_pages(peer: LocalPeer, audience: str) -> tuple[str, list[SentPage]]:
     """Choose a bridge and the pages to give it now.
 
     New pages go out at once. If the receipt is late, all unacknowledged pages go to the next
@@ -181,7 +181,7 @@ def _select_bridge_and_pages(peer: Context, audience: str) -> tuple[str, list[Se
     return bridges[attempts % len(bridges)], unsent
 
 
-def _queue_page_relay(peer: Context, bridge: str, page: dict[str, Any]) -> None:
+def _queue_page_relay(peer: LocalPeer, bridge: str, page: dict[str, Any]) -> None:
     """Queue the relay for a cross-cluster page, which contains at most one item."""
     for value in page["items"]:
         item = load_stored_item(canonical.encode(value), understood=False)
@@ -193,7 +193,7 @@ def _queue_page_relay(peer: Context, bridge: str, page: dict[str, Any]) -> None:
         queue_relay(peer, bridge, page)
 
 
-def queue_remote_receipt(peer: Context, author: str, receipt: bytes) -> str | None:
+def queue_remote_receipt(peer: LocalPeer, author: str, receipt: bytes) -> str | None:
     """Queue a receipt for a remote author, preferring the bridge that its message came through.
 
     Must be called inside a transaction.
@@ -218,7 +218,7 @@ def queue_remote_receipt(peer: Context, author: str, receipt: bytes) -> str | No
     return bridge
 
 
-def verify_relayed_mail(peer: Context, relay: Item, key: str) -> RelayedMail:
+def verify_relayed_mail(peer: LocalPeer, relay: Item, key: str) -> RelayedMail:
     """Verify a wrapper of cross-cluster mail (relay), and return the mail inside it.
 
     Args:
@@ -234,7 +234,7 @@ def verify_relayed_mail(peer: Context, relay: Item, key: str) -> RelayedMail:
     return verify_mail_relay(relay.body, relay.head.author, key, sender.roles if sender else ())
 
 
-def receive_relay(peer: Context, relay: Item, key: str) -> None:
+def receive_relay(peer: LocalPeer, relay: Item, key: str) -> None:
     """Handle a relay: a direct message that wraps a page or receipt travelling between clusters.
 
     Mail for the local peer is stored. Mail for any other peer is left for this bridge's identity in
@@ -262,7 +262,7 @@ def receive_relay(peer: Context, relay: Item, key: str) -> None:
         fetch_remote_roster(peer, cluster_of(mail.author), relay.head.author)
 
 
-def ingest_remote_mail(peer: Context, mail: RelayedMail, relay: Item, bridge: str) -> None:
+def ingest_remote_mail(peer: LocalPeer, mail: RelayedMail, relay: Item, bridge: str) -> None:
     """Store a page, or apply a receipt, that a bridge forwarded from another cluster.
 
     Must be called inside a transaction.
@@ -298,7 +298,7 @@ def ingest_remote_mail(peer: Context, mail: RelayedMail, relay: Item, bridge: st
             apply_receipt(peer, document, canonical.encode(relay.body.page))
 
 
-def _verify_remote_key(peer: Context, mail: RelayedMail, bridge: str) -> bool:
+def _verify_remote_key(peer: LocalPeer, mail: RelayedMail, bridge: str) -> bool:
     """Return whether the mail is signed with its author's active key; raise if it is unknown."""
     address = mail.author
     cluster = cluster_of(mail.author)
@@ -319,13 +319,13 @@ def _verify_remote_key(peer: Context, mail: RelayedMail, bridge: str) -> bool:
     return states[0] == "active"
 
 
-def refresh_remote_roster(peer: Context, address: str) -> None:
+def refresh_remote_roster(peer: LocalPeer, address: str) -> None:
     """Fetch the latest roster of a remote address's cluster from every bridge that leads there."""
     for bridge in rank_bridges(peer, address):
         fetch_remote_roster(peer, cluster_of(address), bridge)
 
 
-def describe_unknown_address(peer: Context, address: str, *, refresh: bool) -> str | None:
+def describe_unknown_address(peer: LocalPeer, address: str, *, refresh: bool) -> str | None:
     """Return a warning if a remote address looks mistyped, or None if it is plausible.
 
     This is only a warning because the locally known rosters may be out of date.
@@ -355,7 +355,7 @@ def describe_unknown_address(peer: Context, address: str, *, refresh: bool) -> s
     return f"unknown cluster {cluster} (it may be reachable through {', '.join(sorted(links))})"
 
 
-def describe_missing_root(peer: Context, bridge: str) -> str | None:
+def describe_missing_root(peer: LocalPeer, bridge: str) -> str | None:
     """Return a suggested fix if the roster lacks the root key of a cluster that a bridge links."""
     roster = get_authorization(peer).roster
     member = roster.get_member(peer.short_name(bridge)) if roster else None
@@ -368,7 +368,7 @@ def describe_missing_root(peer: Context, bridge: str) -> str | None:
     return None
 
 
-def describe_missing_encryption_key(peer: Context, address: str) -> str:
+def describe_missing_encryption_key(peer: LocalPeer, address: str) -> str:
     """Return the error text for a remote recipient whose encryption key is unknown."""
     fix = describe_missing_root(peer, next(iter(rank_bridges(peer, address)), "")) or (
         "check the name, and first send a message without --encrypt; its receipt includes the key"

@@ -15,7 +15,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import field
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.verify_pages import PendingPage
 from peer.storage.mail.blobs import PARTIAL_SUFFIX, TEMP_SUFFIX, get_partial_name
@@ -76,7 +76,7 @@ class DownloadResult:
 
 
 def download_attachments(
-    peer: Context, pending: list[PendingPage], report: TickReport
+    peer: LocalPeer, pending: list[PendingPage], report: TickReport
 ) -> list[PendingPage]:
     """Download the attachments of pending pages, within the limits of one tick.
 
@@ -97,7 +97,7 @@ def download_attachments(
     return result.complete
 
 
-def download_attachment(peer: Context, author: str, name: str, size: int) -> bool:
+def download_attachment(peer: LocalPeer, author: str, name: str, size: int) -> bool:
     """Download one attachment immediately, and return whether its hash matches.
 
     Args:
@@ -119,7 +119,7 @@ def download_attachment(peer: Context, author: str, name: str, size: int) -> boo
 
 
 def _download_by_author(
-    peer: Context, pending: list[PendingPage], report: TickReport, result: DownloadResult
+    peer: LocalPeer, pending: list[PendingPage], report: TickReport, result: DownloadResult
 ) -> None:
     """Give each author a turn at downloading, starting with a different one on each tick."""
     by_author: dict[str, list[PendingPage]] = {}
@@ -169,7 +169,7 @@ class _DiskQuotas:
     actual size, whatever a message states.
     """
 
-    def __init__(self, peer: Context, messages: Mapping[str, Iterable[PendingPage]]) -> None:
+    def __init__(self, peer: LocalPeer, messages: Mapping[str, Iterable[PendingPage]]) -> None:
         self._limit = peer.settings.messages.attachments_mb * _MIB
         self._files = {author: _collect_file_sizes(group) for author, group in messages.items()}
         self._partial_names = {
@@ -187,7 +187,7 @@ class _DiskQuotas:
                 delete_orphaned_blobs(peer, local_sizes, {*partial_names, *names})
             self._measure_usage(peer, peer.blobs.list_sizes())
 
-    def _measure_usage(self, peer: Context, local_sizes: Mapping[str, int]) -> None:
+    def _measure_usage(self, peer: LocalPeer, local_sizes: Mapping[str, int]) -> None:
         sent_names = peer.home.attachments.filter_local(local_sizes)
         received_sizes = {
             name: size for name, size in local_sizes.items() if name not in sent_names
@@ -230,7 +230,10 @@ def _collect_file_sizes(messages: Iterable[PendingPage]) -> dict[str, int]:
 
 
 def delete_orphaned_blobs(
-    peer: Context, local_names: Iterable[str], expected: Container[str] = (), min_age_days: int = 0
+    peer: LocalPeer,
+    local_names: Iterable[str],
+    expected: Container[str] = (),
+    min_age_days: int = 0,
 ) -> None:
     """Delete attachment files that no stored message references.
 
@@ -265,7 +268,7 @@ def delete_orphaned_blobs(
 
 
 def _download_message_files(
-    peer: Context, message: PendingPage, budget: _AuthorBudget
+    peer: LocalPeer, message: PendingPage, budget: _AuthorBudget
 ) -> str | None:
     """Download a page's files until one fails, and return the reason, or None on success."""
     author = peer.short_name(message.stream.author)
@@ -312,7 +315,7 @@ def _download_message_files(
 
 
 def _download_file(
-    peer: Context, author: str, name: str, size: int, budget: _AuthorBudget
+    peer: LocalPeer, author: str, name: str, size: int, budget: _AuthorBudget
 ) -> bool | None:
     """Resume one download, and return whether the file is intact, or None if it is unfinished."""
     partial = peer.blobs.open_partial(name, author)
@@ -328,7 +331,7 @@ def _download_file(
 
 
 def _read_chunks(
-    peer: Context, author: str, name: str, byte_range: range, budget: _AuthorBudget
+    peer: LocalPeer, author: str, name: str, byte_range: range, budget: _AuthorBudget
 ) -> Iterator[bytes]:
     """Yield a range of a remote file in chunks, while the budget lasts."""
     offset = byte_range.start
@@ -343,7 +346,7 @@ def _read_chunks(
         yield data
 
 
-def _report_damaged_files(peer: Context, message: PendingPage) -> None:
+def _report_damaged_files(peer: LocalPeer, message: PendingPage) -> None:
     """List a page as damaged in the next receipt, so that its author uploads its files again."""
     name = message.page_file.name
     received = peer.home.received
@@ -355,7 +358,7 @@ def _report_damaged_files(peer: Context, message: PendingPage) -> None:
         received.schedule_receipt(author)
 
 
-def _update_blocked_notices(peer: Context, blocked: dict[str, str]) -> None:
+def _update_blocked_notices(peer: LocalPeer, blocked: dict[str, str]) -> None:
     """Warn the user about downloads that stay blocked, and resolve the warning when they resume."""
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
@@ -378,7 +381,7 @@ def _update_blocked_notices(peer: Context, blocked: dict[str, str]) -> None:
                 )
 
 
-def _describe_fix(peer: Context, author: str) -> str:
+def _describe_fix(peer: LocalPeer, author: str) -> str:
     return (
         f"ask {peer.short_name(author)} whether the files still exist; if this home is out of "
         "space, raise messages.attachments_mb with `peer config set`"

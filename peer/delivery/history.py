@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.paths import is_git_url
 from soma_registry.batch import get_batching
 
@@ -12,13 +12,13 @@ HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host ref
 HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer erase`"
 
 
-def request_truncation(peer: Context) -> None:
+def request_truncation(peer: LocalPeer) -> None:
     """Record that the history must be truncated. Must be called inside a transaction."""
     if is_git_url(peer.identity.share):
         peer.home.state.put(TRUNCATION_DUE_KEY, 1)
 
 
-def truncate_history(peer: Context) -> bool:
+def truncate_history(peer: LocalPeer) -> bool:
     """Truncate the history, and return False if the host refused (GIT-8).
 
     Call this after the redacted pages have been written. A refusal also opens a notice.

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from peer.core import keys
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_argument
 from peer.storage import Home
@@ -49,7 +49,7 @@ LINK_STARTED_PREFIX = "link-began:"
 PENDING_LINK_PREFIX = "linked:"
 
 
-def reload_signing_key(peer: Context) -> None:
+def reload_signing_key(peer: LocalPeer) -> None:
     """Switch to the key recorded in the database, in case another process rotated it.
 
     Raises:
@@ -66,7 +66,7 @@ def reload_signing_key(peer: Context) -> None:
         raise HomeError(f"this peer's new signing key {key[:8]}… is missing")
 
 
-def is_rotation_due(peer: Context) -> bool:
+def is_rotation_due(peer: LocalPeer) -> bool:
     """Return whether a steward has activated the new key that the local peer requested."""
     pending = load_pending_key(peer)
     member = None if pending is None else get_authorization(peer).find_member(peer.name)
@@ -75,7 +75,7 @@ def is_rotation_due(peer: Context) -> bool:
     )
 
 
-def load_pending_key(peer: Context) -> Signer | None:
+def load_pending_key(peer: LocalPeer) -> Signer | None:
     """Return the new key that the local peer requested, or None if there is no request."""
     if peer.folder is not None:
         # It may have been requested or replaced after this process started.
@@ -83,7 +83,7 @@ def load_pending_key(peer: Context) -> Signer | None:
     return peer.next_signer
 
 
-def format_admit_command(peer: Context) -> str:
+def format_admit_command(peer: LocalPeer) -> str:
     """Return the `peer admit` command that a steward must run to admit the local peer's key."""
     fingerprint = format_fingerprint(
         compute_fingerprint((load_pending_key(peer) or peer.signer).public)
@@ -97,13 +97,13 @@ def format_admit_command(peer: Context) -> str:
     return f"peer admit {peer.name}{rekey_option}{''.join(links)} --fingerprint {fingerprint}"
 
 
-def format_link_options(peer: Context, source: str) -> str:
+def format_link_options(peer: LocalPeer, source: str) -> str:
     """Return the `peer admit` options that make the local peer a bridge from cluster `source`."""
     root = peer.home.state.get_text(PENDING_LINK_PREFIX + source)
     return f" --link {source}" + (f" --root {root}" if root else "")
 
 
-def rotate_key(peer: Context) -> None:
+def rotate_key(peer: LocalPeer) -> None:
     """Switch to the requested signing key, and restart page numbering under a new epoch id.
 
     The caller must hold the home's lock and have checked `is_rotation_due`.
@@ -129,7 +129,7 @@ def rotate_key(peer: Context) -> None:
     _switch_signer(peer, signer)
 
 
-def _can_keep_tasks(peer: Context) -> bool:
+def _can_keep_tasks(peer: LocalPeer) -> bool:
     """Return whether this home has its invitation key and wrote the peer's latest heartbeat.
 
     Such a home has lost no task. The steward's next signed command replaces that key, often just
@@ -144,7 +144,7 @@ def _can_keep_tasks(peer: Context) -> bool:
     return published == peer.home.state.get_bytes("beat")
 
 
-def try_rotate_key(peer: Context) -> bool:
+def try_rotate_key(peer: LocalPeer) -> bool:
     """Perform a due key rotation outside a tick, unless a running tick holds the lock.
 
     Returns:
@@ -161,7 +161,7 @@ def try_rotate_key(peer: Context) -> bool:
         return get_authorization(peer).member is not None
 
 
-def finish_key_rotation(peer: Context) -> None:
+def finish_key_rotation(peer: LocalPeer) -> None:
     """Update the key and identity files after a rotation. The caller must hold the home's lock."""
     if not peer.home.state.get_int("unsettled"):
         return
@@ -175,7 +175,7 @@ def finish_key_rotation(peer: Context) -> None:
         peer.home.state.delete("unsettled")
 
 
-def _switch_signer(peer: Context, signer: Signer) -> None:
+def _switch_signer(peer: LocalPeer, signer: Signer) -> None:
     peer.signer = signer
     peer.next_signer = None
     peer.identity = replace(peer.identity, key=signer.key)
@@ -199,7 +199,7 @@ def describe_pause_fix(home: Home) -> str:
     return _SHARED_INVITATION_FIX if home.state.get_int("code") else _CLONE_FIX
 
 
-def require_not_paused(peer: Context) -> None:
+def require_not_paused(peer: LocalPeer) -> None:
     """Check that the local peer may sign.
 
     Raises:
@@ -218,7 +218,7 @@ def require_not_paused(peer: Context) -> None:
         raise HumanNeededError(f"{flags['paused']}; {describe_pause_fix(peer.home)}")
 
 
-def require_not_exported(peer: Context) -> None:
+def require_not_exported(peer: LocalPeer) -> None:
     """Reload the signing key, and check that the peer was not exported to another machine.
 
     Call this in every transaction that allocates a sequence number.
@@ -234,7 +234,7 @@ def require_not_exported(peer: Context) -> None:
         )
 
 
-def detect_invitation_reuse(peer: Context) -> None:
+def detect_invitation_reuse(peer: LocalPeer) -> None:
     """Pause the local peer if another peer joined with the same invitation code.
 
     Everyone who saw the code has the same key. On a conflict, this home signs only one more card,
@@ -263,7 +263,7 @@ def detect_invitation_reuse(peer: Context) -> None:
     publish_card(peer.identity, peer.share, peer.signer, peer.clock, pending)
 
 
-def _pause_for_invitation_reuse(peer: Context) -> None:
+def _pause_for_invitation_reuse(peer: LocalPeer) -> None:
     """Withdraw the key request, pause the peer and raise HumanNeededError."""
     from peer.delivery.card import publish_card
 
@@ -277,7 +277,7 @@ def _pause_for_invitation_reuse(peer: Context) -> None:
     require_not_paused(peer)
 
 
-def resume_if_invitation_revoked(peer: Context) -> None:
+def resume_if_invitation_revoked(peer: LocalPeer) -> None:
     """Resume a peer that paused over a reused invitation, once the code's key is revoked.
 
     The peer then requests its own key again, which a steward can admit by fingerprint.
@@ -296,7 +296,7 @@ def resume_if_invitation_revoked(peer: Context) -> None:
         peer.home.notices.resolve("paused", peer.clock.wall_ms())
 
 
-def detect_clone_in_heartbeat(peer: Context) -> None:
+def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
     """Pause the peer if its published heartbeat was signed by another copy of this home.
 
     Raises:
@@ -326,7 +326,7 @@ def detect_clone_in_heartbeat(peer: Context) -> None:
         pause_for_clone(peer, f"heartbeat {heartbeat.seq}")
 
 
-def detect_clone_in_feed(peer: Context) -> None:
+def detect_clone_in_feed(peer: LocalPeer) -> None:
     """Pause the peer if one of its published pages was signed by another copy of this home.
 
     Raises:
@@ -338,13 +338,13 @@ def detect_clone_in_feed(peer: Context) -> None:
     _detect_clone_in_pages(peer, ALL, pages, _make_outbox_fetcher(peer, None))
 
 
-def build_current_epoch_filter(peer: Context) -> Callable[[PageName], bool]:
+def build_current_epoch_filter(peer: LocalPeer) -> Callable[[PageName], bool]:
     """Return a predicate for the names of pages from the current database instance (epoch)."""
     epoch8 = peer.home.state.epoch[:8]
     return lambda page: page.epoch8 == epoch8
 
 
-def detect_clone_in_inbox(peer: Context, recipient: str, names: Iterable[PageName]) -> None:
+def detect_clone_in_inbox(peer: LocalPeer, recipient: str, names: Iterable[PageName]) -> None:
     """Pause the peer if a recipient's inbox has a page that another copy of this home signed.
 
     Args:
@@ -362,7 +362,7 @@ def detect_clone_in_inbox(peer: Context, recipient: str, names: Iterable[PageNam
     _detect_clone_in_pages(peer, peer.full_address(recipient), names, fetch)
 
 
-def detect_clone_in_outbox(peer: Context, recipient: str, names: Iterable[PageName]) -> None:
+def detect_clone_in_outbox(peer: LocalPeer, recipient: str, names: Iterable[PageName]) -> None:
     """Pause the peer if its outbox has a page that another copy of this home signed.
 
     Args:
@@ -378,12 +378,12 @@ def detect_clone_in_outbox(peer: Context, recipient: str, names: Iterable[PageNa
     )
 
 
-def _make_outbox_fetcher(peer: Context, recipient: str | None) -> PageFetcher:
+def _make_outbox_fetcher(peer: LocalPeer, recipient: str | None) -> PageFetcher:
     return lambda page: outbox.read_page(peer.share, recipient, page)
 
 
 def _detect_clone_in_pages(
-    peer: Context, audience: str, names: Iterable[PageName], fetch: PageFetcher
+    peer: LocalPeer, audience: str, names: Iterable[PageName], fetch: PageFetcher
 ) -> None:
     """Pause the peer if a page under the local key has a number that was never allocated."""
     epoch = peer.home.state.epoch
@@ -412,7 +412,7 @@ def _sample_suspects(suspects: list[PageName], tick: int) -> list[PageName]:
     return [*first, *(rest[start:] + rest[:start])[:MAX_SUSPECT_PAGES]]
 
 
-def pause_for_clone(peer: Context, evidence: str) -> None:
+def pause_for_clone(peer: LocalPeer, evidence: str) -> None:
     """Stop this home from signing until the user repairs it.
 
     Args:
@@ -432,7 +432,7 @@ def pause_for_clone(peer: Context, evidence: str) -> None:
     require_not_paused(peer)
 
 
-def describe_revoked_key(peer: Context) -> tuple[str, str] | None:
+def describe_revoked_key(peer: LocalPeer) -> tuple[str, str] | None:
     """Return (problem, fix) if the local key is retired or compromised, and None otherwise."""
     member = get_authorization(peer).find_member(peer.name)
     state = None if member is None else member.get_key_state(peer.signer.key)

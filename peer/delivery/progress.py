@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage import Home
 from peer.storage.mail.message_events import EVENT_TYPES, MessageEvent
 from soma_protocol import limits
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from soma_protocol.peer_documents import Receipt
 
 
-def schedule_progress_receipts(peer: Context) -> None:
+def schedule_progress_receipts(peer: LocalPeer) -> None:
     """Make a receipt due for each author whose messages have new events."""
     events = peer.home.message_events
     if not events.list_unreported_authors():
@@ -32,7 +32,7 @@ def schedule_progress_receipts(peer: Context) -> None:
         events.mark_reported()
 
 
-def build_progress(peer: Context, author: str) -> tuple[MessageProgress, ...] | None:
+def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] | None:
     """Return the `progress` field of the receipt for an author, or None to omit it (SESS-57)."""
     if not _may_report_to(peer, author):
         return None
@@ -53,7 +53,7 @@ def build_progress(peer: Context, author: str) -> tuple[MessageProgress, ...] | 
     return tuple(entries) or None
 
 
-def _may_report_to(peer: Context, author: str) -> bool:
+def _may_report_to(peer: LocalPeer, author: str) -> bool:
     """Return whether an author may learn about sessions, which are private to their cluster."""
     return peer.settings.sessions.publish == "yes" and "@" not in peer.short_name(author)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.verify_pages import PageFile, PageResult, PendingPage, accept_page
 from peer.governance.authorization import Authorization
@@ -37,7 +37,7 @@ class _ReadBatch(NamedTuple):
 
 
 def pull_outbox(
-    peer: Context,
+    peer: LocalPeer,
     authorization: Authorization,
     report: TickReport,
     author: str,
@@ -131,7 +131,7 @@ def _describe_gap(recipient: str | None, name: PageName) -> str:
 
 
 def _list_outbox(
-    peer: Context, author: str, recipient: str | None, audience: str
+    peer: LocalPeer, author: str, recipient: str | None, audience: str
 ) -> tuple[list[PageName], bool]:
     """Return an outbox's page names, preferring expected ones, and whether any were left out."""
     names = outbox.list_pages(peer.share, author, recipient)
@@ -142,7 +142,7 @@ def _list_outbox(
 
 
 def _plan_reads(
-    peer: Context, author: str, audience: str, names: list[PageName]
+    peer: LocalPeer, author: str, audience: str, names: list[PageName]
 ) -> tuple[list[_ReadBatch], Callable[[PageName], bool]]:
     """Return the read order, and a predicate for the pages whose damage is reported."""
     address = peer.full_address(author)
@@ -193,7 +193,7 @@ def _rotate_pages(pages: list[PageName], start: int) -> list[PageName]:
 
 
 def _read_page(
-    peer: Context,
+    peer: LocalPeer,
     authorization: Authorization,
     report: TickReport,
     name: PageName,
@@ -222,14 +222,14 @@ def _read_page(
 
 
 def _filter_unread(
-    peer: Context, author: str, audience: str, names: list[PageName]
+    peer: LocalPeer, author: str, audience: str, names: list[PageName]
 ) -> list[PageName]:
     positions = [(name.epoch8, name.seq) for name in names]
     received = peer.home.received.filter_received(peer.full_address(author), audience, positions)
     return [name for name in names if (name.epoch8, name.seq) not in received]
 
 
-def build_expected_page_filter(peer: Context, audience: str) -> Callable[[PageName], bool]:
+def build_expected_page_filter(peer: LocalPeer, audience: str) -> Callable[[PageName], bool]:
     """Return a predicate for the pages that their authors could have in flight now.
 
     These pages are read first, so flooding a folder cannot hide them unless the attacker keeps

@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any
 
 from peer.core.clock import ClockReading, read_clock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import announced_tasks, remote_epochs, spending
 from peer.delivery.verify_pages import freeze_stream, record_fork
@@ -39,7 +39,7 @@ _get_heads = attrgetter("heads")
 
 
 def read_member_heartbeats(
-    peer: Context, authorization: Authorization, report: TickReport
+    peer: LocalPeer, authorization: Authorization, report: TickReport
 ) -> list[str]:
     """Read all members' heartbeats, and fetch any steward documents that they announce.
 
@@ -96,7 +96,7 @@ def read_member_heartbeats(
 
 
 def _store_cluster_reports(
-    peer: Context, authorization: Authorization, heartbeats: list[Heartbeat]
+    peer: LocalPeer, authorization: Authorization, heartbeats: list[Heartbeat]
 ) -> None:
     """Record the bridges' announced summaries and, in a linked cluster, the members' orders."""
     state = peer.home.state
@@ -127,7 +127,7 @@ def _list_announced_orders(heartbeat: Heartbeat) -> list[str]:
 
 
 def _fetch_changed_heartbeats(
-    peer: Context, authorization: Authorization
+    peer: LocalPeer, authorization: Authorization
 ) -> list[tuple[Member, bytes | ShareError | None, Neighbour | None]]:
     """Return each member whose file has changed, its content or error, and the previous record."""
     active = authorization.active_members - {peer.name}
@@ -145,7 +145,7 @@ def _fetch_changed_heartbeats(
 
 
 def _verify_heartbeat(
-    peer: Context, member: Member, data: bytes, previous: Neighbour | None, report: TickReport
+    peer: LocalPeer, member: Member, data: bytes, previous: Neighbour | None, report: TickReport
 ) -> Heartbeat | None:
     """Return a heartbeat if it is genuine and new. An invalid one is quarantined."""
     address = peer.full_address(member.name)
@@ -180,7 +180,7 @@ def _verify_heartbeat(
 
 
 def _quarantine_heartbeat(
-    peer: Context, name: str, data: bytes, error: RuleError, report: TickReport
+    peer: LocalPeer, name: str, data: bytes, error: RuleError, report: TickReport
 ) -> None:
     """Quarantine an invalid heartbeat, and report it the first time only."""
     path = layout.heartbeat_path(name)
@@ -194,7 +194,7 @@ def _quarantine_heartbeat(
         report.problems.append(f"{path}: {error}")
 
 
-def _report_unreadable(peer: Context, name: str, error: ShareError, report: TickReport) -> None:
+def _report_unreadable(peer: LocalPeer, name: str, error: ShareError, report: TickReport) -> None:
     """Report a heartbeat file that is oversized, special or unreadable, on every tick."""
     path = layout.heartbeat_path(name)
     violation = to_rule_violation(error)
@@ -206,7 +206,7 @@ def _report_unreadable(peer: Context, name: str, error: ShareError, report: Tick
 
 
 def _build_neighbour(
-    peer: Context,
+    peer: LocalPeer,
     name: str,
     heartbeat: Heartbeat,
     data: bytes,
@@ -250,7 +250,7 @@ def _encode_capacity(heartbeat: Heartbeat) -> str:
     return "" if heartbeat.work is None else canonical.encode(wire.dump(heartbeat.work)).decode()
 
 
-def _complete_neighbour(peer: Context, row: Neighbour, heartbeat: Heartbeat, data: bytes) -> None:
+def _complete_neighbour(peer: LocalPeer, row: Neighbour, heartbeat: Heartbeat, data: bytes) -> None:
     """Store the fields of a known heartbeat that version 0.2 ignored. It is no new sign of life."""
     completed = row._replace(
         digest=content_digest(data),
@@ -260,7 +260,7 @@ def _complete_neighbour(peer: Context, row: Neighbour, heartbeat: Heartbeat, dat
     peer.home.neighbours.put([completed])
 
 
-def _apply_feed_head(peer: Context, heartbeat: Heartbeat, data: bytes) -> None:
+def _apply_feed_head(peer: LocalPeer, heartbeat: Heartbeat, data: bytes) -> None:
     """Record an announced feed head, and freeze the feed if the stored page differs (STREAM-8)."""
     if heartbeat.feed is None:
         return
@@ -285,7 +285,7 @@ def _apply_feed_head(peer: Context, heartbeat: Heartbeat, data: bytes) -> None:
         freeze_stream(peer, stream, "STREAM-8", heartbeat.feed.seq)
 
 
-def _check_witnessed_page(peer: Context, witnessed: dict[str, Any], compared: set[bytes]) -> None:
+def _check_witnessed_page(peer: LocalPeer, witnessed: dict[str, Any], compared: set[bytes]) -> None:
     """Detect a forked feed by comparing the local page with the one another peer saw (STREAM-1).
 
     An attacker who controls the drive can show each reader a different feed. Only the author's two
@@ -316,7 +316,7 @@ def measure_heartbeat_age_ms(neighbour: Neighbour, now: ClockReading) -> int:
 
 
 def _fetch_announced_documents(
-    peer: Context,
+    peer: LocalPeer,
     unknown: list[withheld.VerifiedHead],
     heartbeats: list[Heartbeat],
     report: TickReport,

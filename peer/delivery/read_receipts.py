@@ -13,7 +13,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from soma_protocol import canonical, wire
 from soma_protocol.errors import (
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from soma_protocol.peer_documents import Receipt, RefusedPage, StreamReceipt
 
 
-def read_awaited_receipts(peer: Context) -> None:
+def read_awaited_receipts(peer: LocalPeer) -> None:
     """Apply the receipts of the cluster's members that have not confirmed all their messages.
 
     A tick does this as it delivers. Between ticks, an answered message would otherwise still count
@@ -47,7 +47,7 @@ def read_awaited_receipts(peer: Context) -> None:
                 read_receipt(peer, recipient)
 
 
-def read_receipt(peer: Context, recipient: str) -> bool:
+def read_receipt(peer: LocalPeer, recipient: str) -> bool:
     """Read a recipient's receipt for the local peer, and apply it if it is new and valid.
 
     Args:
@@ -88,7 +88,7 @@ def read_receipt(peer: Context, recipient: str) -> bool:
     return True
 
 
-def _uses_retired_key(peer: Context, recipient: str, receipt: Receipt) -> bool:
+def _uses_retired_key(peer: LocalPeer, recipient: str, receipt: Receipt) -> bool:
     """Return whether a receipt predates its signer's key rotation, and so will be replaced."""
     from peer.delivery import remote_epochs
 
@@ -106,7 +106,7 @@ def _uses_retired_key(peer: Context, recipient: str, receipt: Receipt) -> bool:
 
 
 def _quarantine_receipt(
-    peer: Context, path: str, data: bytes, error: RuleError, author: str
+    peer: LocalPeer, path: str, data: bytes, error: RuleError, author: str
 ) -> None:
     with peer.home.transaction(durable=False):
         tick = peer.home.state.get_int("tick")
@@ -114,7 +114,7 @@ def _quarantine_receipt(
         peer.home.quarantine.add_unless_incomplete(path, data, error, tick, now, author)
 
 
-def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
+def apply_receipt(peer: LocalPeer, receipt: Receipt, data: bytes) -> None:
     """Mark pages as acknowledged, and requeue any that the recipient has lost.
 
     Args:
@@ -159,7 +159,7 @@ def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
             peer.home.state.delete(f"recheck:{receipt.reader}")
 
 
-def requeue_lost_messages(peer: Context, recipient: str) -> None:
+def requeue_lost_messages(peer: LocalPeer, recipient: str) -> None:
     """Requeue the messages that a recipient lost and whose pages are too old to resend as they are.
 
     Must be called inside a transaction.
@@ -174,7 +174,7 @@ def requeue_lost_messages(peer: Context, recipient: str) -> None:
 
 
 def _validate_stream_receipt(
-    peer: Context, recipient: str, stream_receipt: StreamReceipt
+    peer: LocalPeer, recipient: str, stream_receipt: StreamReceipt
 ) -> StreamReceipt | None:
     """Return the trustworthy part of a stream's acknowledgement, or None if it is impossible.
 
@@ -214,7 +214,7 @@ def _validate_stream_receipt(
     return None
 
 
-def _notify_refused_page(peer: Context, recipient: str, refused: RefusedPage) -> None:
+def _notify_refused_page(peer: LocalPeer, recipient: str, refused: RefusedPage) -> None:
     peer.home.notices.open(
         f"refused:{recipient}:{refused.seq}:{refused.rule}",
         "warn",
@@ -224,7 +224,7 @@ def _notify_refused_page(peer: Context, recipient: str, refused: RefusedPage) ->
     )
 
 
-def is_acknowledged(peer: Context, recipient: str, name: PageName) -> bool:
+def is_acknowledged(peer: LocalPeer, recipient: str, name: PageName) -> bool:
     """Return whether a stored receipt covers a local page that this home has no record of.
 
     Args:

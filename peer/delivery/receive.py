@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.cleanup import remove_junk_files
 from peer.delivery.download import download_attachments
@@ -46,7 +46,7 @@ UNREAD_FEED_PREFIX = "feed:"  # Followed by an author whose feed the next tick m
 
 
 def receive_pages(
-    peer: Context,
+    peer: LocalPeer,
     authorization: Authorization,
     report: TickReport,
     updated_peers: list[str],
@@ -84,7 +84,7 @@ def receive_pages(
 
 
 def _read_completed_page(
-    peer: Context, authorization: Authorization, report: TickReport, page_file: PageFile
+    peer: LocalPeer, authorization: Authorization, report: TickReport, page_file: PageFile
 ) -> bool:
     """Store a page whose attachments have arrived, and return whether it can leave the inbox."""
     if not page_file.in_author_folder:
@@ -97,7 +97,7 @@ def _read_completed_page(
     return False
 
 
-def _read_feeds(peer: Context, authorization: Authorization, report: TickReport) -> None:
+def _read_feeds(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
     """Read every feed that has new pages or could not be read completely last time."""
     state = peer.home.state
     unread = state.list_suffixes(UNREAD_FEED_PREFIX)
@@ -113,7 +113,7 @@ def _read_feeds(peer: Context, authorization: Authorization, report: TickReport)
                     state.put(UNREAD_FEED_PREFIX + author, 1)
 
 
-def _read_departed_feeds(peer: Context, authorization: Authorization, report: TickReport) -> None:
+def _read_departed_feeds(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
     """Read, once, the feeds of members whose keys were retired before this peer joined (KEEP-4).
 
     No heartbeat announces them any more, but their insights are still valid.
@@ -141,7 +141,7 @@ def _read_departed_feeds(peer: Context, authorization: Authorization, report: Ti
             peer.home.state.put(f"departed:{address}", 1)
 
 
-def delete_inbox_pages(peer: Context, names: list[PageName], report: TickReport) -> None:
+def delete_inbox_pages(peer: LocalPeer, names: list[PageName], report: TickReport) -> None:
     """Delete stored pages from the local inbox.
 
     Call this after writing receipts, so that the page or its receipt is always in the shared
@@ -161,14 +161,14 @@ def delete_inbox_pages(peer: Context, names: list[PageName], report: TickReport)
             report.problems.append(f"cannot remove {inbox.page_path(peer.name, name)}: {error}")
 
 
-def _schedule_receipt(peer: Context, author: str) -> None:
+def _schedule_receipt(peer: LocalPeer, author: str) -> None:
     """Rewrite the receipt for an author that still resends mail, since it has not seen it."""
     with peer.home.transaction(durable=False):
         peer.home.received.schedule_receipt(peer.full_address(author))
 
 
 def _read_inbox(
-    peer: Context,
+    peer: LocalPeer,
     authorization: Authorization,
     report: TickReport,
     pending: list[PendingPage],
@@ -216,7 +216,7 @@ def _read_inbox(
     return done
 
 
-def _prefetch_pages(peer: Context, names: list[PageName]) -> dict[PageName, PrefetchedPage]:
+def _prefetch_pages(peer: LocalPeer, names: list[PageName]) -> dict[PageName, PrefetchedPage]:
     """Read a batch of files and then verify them, which uses the CPU cache better than alternating.
 
     Each pass stops at its first error. `_read_message` meets that error again and handles it.
@@ -236,7 +236,7 @@ def _prefetch_pages(peer: Context, names: list[PageName]) -> dict[PageName, Pref
 
 
 def _read_message(
-    peer: Context,
+    peer: LocalPeer,
     authorization: Authorization,
     report: TickReport,
     name: PageName,
@@ -266,7 +266,7 @@ def _read_message(
     return result.done
 
 
-def _quarantine_special_file(peer: Context, page_file: PageFile, error: ShareError) -> PageResult:
+def _quarantine_special_file(peer: LocalPeer, page_file: PageFile, error: ShareError) -> PageResult:
     """Quarantine an oversized or special file that has a page's name."""
     violation = RuleError("PAGE-13", str(error))
     with peer.home.transaction():

@@ -7,7 +7,7 @@ is notified.
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from soma_protocol.governance.documents import Member
 from soma_protocol.peer_documents import Heartbeat
 
@@ -15,12 +15,12 @@ MIN_STALE_HEARTBEATS = 3
 MAX_HEARTBEAT_AGE_INTERVALS = 3
 
 
-def get_ended_epochs(peer: Context, address: str) -> tuple[str, ...]:
+def get_ended_epochs(peer: LocalPeer, address: str) -> tuple[str, ...]:
     """Return the ids of the database instances (epochs) that a peer has declared ended."""
     return tuple((peer.home.state.get_text(f"over:{address}") or "").split())
 
 
-def record_ended_epochs(peer: Context, address: str, epochs: tuple[str, ...]) -> None:
+def record_ended_epochs(peer: LocalPeer, address: str, epochs: tuple[str, ...]) -> None:
     """Record that a peer has declared some earlier instances (epochs) of its database ended.
 
     Must be called inside a transaction.
@@ -38,7 +38,7 @@ def record_ended_epochs(peer: Context, address: str, epochs: tuple[str, ...]) ->
         peer.home.receipts.end_epochs(address, newly_ended)
 
 
-def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) -> bool:
+def is_invitation_leftover(peer: LocalPeer, member: Member, key: str, epoch: str) -> bool:
     """Return whether a file is an expected leftover of a member's closed invitation.
 
     An invited peer signs with the invitation key until it learns that a steward has admitted its
@@ -61,7 +61,7 @@ def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) 
     return epoch == neighbour.epoch or epoch in get_ended_epochs(peer, address)
 
 
-def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
+def record_ended_epoch_heartbeat(peer: LocalPeer, heartbeat: Heartbeat) -> None:
     """Count a heartbeat from a peer's replaced database, and warn the user if more keep coming.
 
     The peer declared that database instance (epoch) ended, so it should be silent (EPOCH-9). A
@@ -89,7 +89,7 @@ def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
         )
 
 
-def clear_ended_epoch_notice(peer: Context, address: str) -> None:
+def clear_ended_epoch_notice(peer: LocalPeer, address: str) -> None:
     """Resolve the warning that a peer still runs on a database instance (epoch) that has ended.
 
     Call this once the peer has started a valid epoch. Must be called inside a transaction.

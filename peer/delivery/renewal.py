@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import accumulate
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.storage.key_value import RENEW_ALL_KEY
 from peer.storage.knowledge import ingest
@@ -37,7 +37,7 @@ _LIMIT_FIX = (
 )
 
 
-def select_lasting_items(peer: Context) -> list[LastingItem]:
+def select_lasting_items(peer: LocalPeer) -> list[LastingItem]:
     """Return the local items that must stay in the feed, and update the notice about their size."""
     discard_unproven_items(peer)
     items = peer.home.lasting.list_published(
@@ -51,7 +51,7 @@ def select_lasting_items(peer: Context) -> list[LastingItem]:
     return valid if is_in_grace else items[:fitting_count]
 
 
-def renew_in_new_epoch(peer: Context) -> None:
+def renew_in_new_epoch(peer: LocalPeer) -> None:
     """Queue all lasting items after a repair or a key change, since old pages may be rejected."""
     items = select_lasting_items(peer)
     with peer.home.transaction():
@@ -68,7 +68,7 @@ def _sum_bytes(items: Sequence[LastingItem]) -> int:
     return sum(item.size_bytes + _HASH_BYTES for item in items)
 
 
-def _report_usage(peer: Context, used_bytes: int, excess_count: int) -> bool:
+def _report_usage(peer: LocalPeer, used_bytes: int, excess_count: int) -> bool:
     """Update the notice about the size limit. Must be called inside a transaction.
 
     Args:
@@ -101,7 +101,7 @@ def _report_usage(peer: Context, used_bytes: int, excess_count: int) -> bool:
     return days_left > 0
 
 
-def recover_lasting_items(peer: Context, page: Page) -> None:
+def recover_lasting_items(peer: LocalPeer, page: Page) -> None:
     """Take back the lasting items of a local feed page that this home has no record of (KEEP-3).
 
     A home that was restored from a backup would otherwise let its later insights expire, and renew
@@ -133,7 +133,7 @@ def recover_lasting_items(peer: Context, page: Page) -> None:
             ingest.ingest_knowledge(peer, item, ALL)
 
 
-def _recover_relay(peer: Context, relay_id: str, relay: Relay) -> bool:
+def _recover_relay(peer: LocalPeer, relay_id: str, relay: Relay) -> bool:
     """Store the items that a local relay forwarded; return False if the link no longer exists."""
     member = get_authorization(peer).member
     try:
@@ -149,7 +149,7 @@ def _recover_relay(peer: Context, relay_id: str, relay: Relay) -> bool:
     return True
 
 
-def discard_unproven_items(peer: Context) -> None:
+def discard_unproven_items(peer: LocalPeer) -> None:
     """Delete the recovered items whose only proof is a key that is now compromised (KEEP-3).
 
     A thief may have written them, so they must not be signed with the new key. Retractions and

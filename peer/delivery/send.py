@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.core.local_peer import DEFAULT_TTL_MS, Context
+from peer.core.local_peer import DEFAULT_TTL_MS, LocalPeer
 from peer.delivery import key_state
 from peer.delivery.read_receipts import is_acknowledged, read_receipt, requeue_lost_messages
 from peer.governance.policy import have_rules_changed
@@ -44,7 +44,7 @@ LONG_FEED_PAGES = 200
 
 
 def build_pages(
-    peer: Context, audience: str, items: Sequence[Item] = (), due_ms: int | None = None
+    peer: LocalPeer, audience: str, items: Sequence[Item] = (), due_ms: int | None = None
 ) -> tuple[list[SentPage], bool]:
     """Store new items, and build every page that the send window allows.
 
@@ -87,7 +87,7 @@ def build_pages(
     return pages, bool(items)
 
 
-def _build_waiting_pages(peer: Context, stream: OutgoingStream) -> list[SentPage]:
+def _build_waiting_pages(peer: LocalPeer, stream: OutgoingStream) -> list[SentPage]:
     """Pack waiting items into pages, or build an empty page if the floor must be announced."""
     pages: list[SentPage] = []
     while has_window_space(peer, stream):
@@ -120,7 +120,7 @@ def _build_waiting_pages(peer: Context, stream: OutgoingStream) -> list[SentPage
     return pages
 
 
-def has_window_space(peer: Context, stream: OutgoingStream) -> bool:
+def has_window_space(peer: LocalPeer, stream: OutgoingStream) -> bool:
     """Return whether another page may be sent before the recipient acknowledges earlier ones.
 
     This limit, the send window, is smaller if the recipient's inbox was congested when it was last
@@ -134,7 +134,7 @@ def has_window_space(peer: Context, stream: OutgoingStream) -> bool:
 
 
 def _build_page(
-    peer: Context, stream: OutgoingStream, items: list[bytes], hashes: list[str] | None = None
+    peer: LocalPeer, stream: OutgoingStream, items: list[bytes], hashes: list[str] | None = None
 ) -> tuple[SentPage, OutgoingStream]:
     """Sign and store the next page of a stream, and return it with the updated stream."""
     now_ms = peer.clock.wall_ms()
@@ -159,7 +159,7 @@ def _build_page(
     )
 
 
-def _count_fitting_items(peer: Context, items: list[bytes], audience: str) -> int:
+def _count_fitting_items(peer: LocalPeer, items: list[bytes], audience: str) -> int:
     """Return how many leading items fit into one page.
 
     Feed pages are small enough to be forwarded, and cross-cluster pages hold one item.
@@ -184,7 +184,7 @@ MAX_UNKNOWN_PAGES = 2_000  # Checked per tick.
 MAX_RECEIPT_CHECKS = 3
 
 
-def deliver_pending(peer: Context, report: TickReport) -> None:
+def deliver_pending(peer: LocalPeer, report: TickReport) -> None:
     """Send all waiting and unacknowledged items, then repair the outbox and its attachments."""
     _recheck_receipts(peer, report)
     if peer.home.state.get_int(RENEW_ALL_KEY):
@@ -219,7 +219,7 @@ def deliver_pending(peer: Context, report: TickReport) -> None:
         )
 
 
-def _recheck_receipts(peer: Context, report: TickReport) -> None:
+def _recheck_receipts(peer: LocalPeer, report: TickReport) -> None:
     """Check the receipts of recipients that started a new epoch and may have lost messages.
 
     If the new receipt was lost too, neither side would notice. After a few checks, everything that
@@ -249,7 +249,7 @@ def _recheck_receipts(peer: Context, report: TickReport) -> None:
                 state.delete(f"recheck:{address}")
 
 
-def send_messages(peer: Context, audience: str) -> int:
+def send_messages(peer: LocalPeer, audience: str) -> int:
     """Deliver all waiting and unacknowledged messages to one recipient.
 
     Args:
@@ -272,7 +272,7 @@ def send_messages(peer: Context, audience: str) -> int:
     return write_pages(peer, recipient, window, listing).pages
 
 
-def sync_recipient_state(peer: Context, audience: str) -> InboxListing | None:
+def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
     """Apply a recipient's receipt and list its inbox, before signing anything for it.
 
     Both are checked for signs that another copy of this home (a clone) is running.
@@ -308,7 +308,7 @@ def sync_recipient_state(peer: Context, audience: str) -> InboxListing | None:
     return listing.sizes
 
 
-def _record_inbox_congestion(peer: Context, audience: str, *, congested: bool) -> None:
+def _record_inbox_congestion(peer: LocalPeer, audience: str, *, congested: bool) -> None:
     state = peer.home.state
     if congested != bool(state.get_int(f"crowded:{audience}")):
         with peer.home.transaction(durable=False):
@@ -331,7 +331,7 @@ class WriteResult(NamedTuple):
 
 
 def write_pages(
-    peer: Context, recipient: str, pages: list[SentPage], listing: InboxListing | None
+    peer: LocalPeer, recipient: str, pages: list[SentPage], listing: InboxListing | None
 ) -> WriteResult:
     """Write the pages that are missing from a recipient's inbox, falling back to the outbox.
 
@@ -360,7 +360,7 @@ def write_pages(
     return WriteResult(len(missing), sum(pulled_by_page.values()))
 
 
-def _queue_until_durable(peer: Context, row_ids: list[int]) -> None:
+def _queue_until_durable(peer: LocalPeer, row_ids: list[int]) -> None:
     """Show written pages as queued until their batch has succeeded, in case the process dies."""
 
     def record_outcome(is_durable: bool) -> None:
@@ -375,7 +375,7 @@ def _queue_until_durable(peer: Context, row_ids: list[int]) -> None:
         batching.after_batch(record_outcome)
 
 
-def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> list[SentPage]:
+def _upload_page_attachments(peer: LocalPeer, pages: list[SentPage]) -> list[SentPage]:
     """Upload the attachments of pages, which count as queued meanwhile, and return the pages."""
     # Inside a message's text the quotes would be escaped, so this cannot match there.
     if any(b'"attachments":' in page.data for page in pages):
@@ -389,7 +389,7 @@ def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> list[SentP
 
 
 def _record_write_results(
-    peer: Context, pages: list[SentPage], pulled_by_page: dict[int, bool]
+    peer: LocalPeer, pages: list[SentPage], pulled_by_page: dict[int, bool]
 ) -> None:
     """Record which pages were not written, were left for pulling, or were written on a retry."""
     unwritten = [page.row_id for page in pages if page.row_id not in pulled_by_page]
@@ -407,7 +407,7 @@ def _record_write_results(
                 peer.home.state.put(f"mail:{pages[0].audience}", 1)
 
 
-def _write_to_outbox(peer: Context, recipient: str, page: SentPage) -> bool:
+def _write_to_outbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
     """Write a page to the local outbox unless it is already there, and return True."""
     name = get_page_name(peer, page)
     if not _outbox_has_page(peer, recipient, name, page.data):
@@ -415,7 +415,7 @@ def _write_to_outbox(peer: Context, recipient: str, page: SentPage) -> bool:
     return True
 
 
-def _push_to_inbox(peer: Context, recipient: str, page: SentPage) -> bool:
+def _push_to_inbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
     """Write a page to the recipient's inbox, and return False if the inbox is unusable."""
     try:
         inbox.deliver_page(peer.share, recipient, get_page_name(peer, page), page.data)
@@ -424,7 +424,7 @@ def _push_to_inbox(peer: Context, recipient: str, page: SentPage) -> bool:
     return True
 
 
-def _clean_pull_outbox(peer: Context, audience: str, report: TickReport) -> None:
+def _clean_pull_outbox(peer: LocalPeer, audience: str, report: TickReport) -> None:
     """Remove acknowledged pages, withdrawn pages and junk from one recipient's outbox folder."""
     from peer.delivery import cleanup
 
@@ -471,18 +471,18 @@ def _clean_pull_outbox(peer: Context, audience: str, report: TickReport) -> None
     get_batching(peer.share).after_batch(record_outcome)
 
 
-def get_page_name(peer: Context, page: SentPage) -> PageName:
+def get_page_name(peer: LocalPeer, page: SentPage) -> PageName:
     """Return the file name of a page that the local peer built."""
     return PageName(peer.name, page.epoch[:8], page.seq)
 
 
-def may_skip_feed_scan(peer: Context) -> bool:
+def may_skip_feed_scan(peer: LocalPeer) -> bool:
     """Throttle listings of a long feed, which would make a run of publications quadratic."""
     page_count = peer.home.sent.get_stream(peer.home.state.epoch, ALL).open_pages
     return page_count > LONG_FEED_PAGES and peer.should_skip_poll(ALL)
 
 
-def publish_feed(peer: Context) -> int:
+def publish_feed(peer: LocalPeer) -> int:
     """Write the items that wait to be published to all peers, and return the number of pages."""
     key_state.detect_clone_in_feed(peer)
     with peer.home.transaction():
@@ -491,7 +491,7 @@ def publish_feed(peer: Context) -> int:
     return len(pages)
 
 
-def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
+def write_feed_pages(peer: LocalPeer, pages: list[SentPage]) -> None:
     """Write pages and their attachments to the local peer's feed, which all peers read.
 
     Raises:
@@ -508,7 +508,7 @@ def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
     _queue_until_durable(peer, [page.row_id for page in pages])
 
 
-def repair_feed(peer: Context, report: TickReport) -> None:
+def repair_feed(peer: LocalPeer, report: TickReport) -> None:
     """Rewrite the peer's published pages (feed) if missing or damaged, and remove foreign files.
 
     Every page is checked by size, and a rotating few on each tick by content.
@@ -545,7 +545,7 @@ def repair_feed(peer: Context, report: TickReport) -> None:
             _queue_until_durable(peer, [page.row_id])
 
 
-def _select_audited(peer: Context, file_count: int) -> set[int]:
+def _select_audited(peer: LocalPeer, file_count: int) -> set[int]:
     """Return the indexes of the files whose content is checked in this tick."""
     tick = peer.home.state.get_int("tick")
     return {
@@ -555,7 +555,7 @@ def _select_audited(peer: Context, file_count: int) -> set[int]:
 
 
 def _clean_feed(
-    peer: Context, unknown: list[PageName], audited: set[int], report: TickReport
+    peer: LocalPeer, unknown: list[PageName], audited: set[int], report: TickReport
 ) -> None:
     """Remove forged feed pages, and keep the intact pages of lost local epochs."""
     from peer.delivery import cleanup
@@ -584,7 +584,7 @@ def _clean_feed(
                     state.delete(flag)
 
 
-def _outbox_has_page(peer: Context, recipient: str | None, name: PageName, data: bytes) -> bool:
+def _outbox_has_page(peer: LocalPeer, recipient: str | None, name: PageName, data: bytes) -> bool:
     try:
         return outbox.read_page(peer.share, recipient, name) == data
     except ShareError:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.delivery.announced_tasks import is_announcing
 from peer.governance.authorization import get_authorization
@@ -35,7 +35,7 @@ _SHIFT_PREFIX = "spending_shift:"
 _PeriodKey = tuple[int, SpendingGroup | None]
 
 
-def build_own_report(peer: Context, free_bytes: int = MAX_SPENDING_BYTES) -> Spending | None:
+def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> Spending | None:
     """Return the report for the local peer's heartbeat, or None if there is nothing to report.
 
     If the report is too large, the smallest amounts lose their names. The totals stay complete.
@@ -121,7 +121,7 @@ def _fit_report(totals: dict[_PeriodKey, Usage], group_count: int) -> Spending:
     )
 
 
-def has_unpublished_spending(peer: Context) -> bool:
+def has_unpublished_spending(peer: LocalPeer) -> bool:
     """Return whether the local peer's report has changed since its last heartbeat."""
     report = build_own_report(peer)
     if report is None:
@@ -130,13 +130,13 @@ def has_unpublished_spending(peer: Context) -> bool:
     return heartbeat is None or canonical.encode(wire.dump(report)) not in heartbeat
 
 
-def list_reporters(peer: Context) -> list[str]:
+def list_reporters(peer: LocalPeer) -> list[str]:
     """Return the short names of the neighbours whose latest heartbeat reports any usage."""
     return peer.home.state.list_suffixes(_REPORT_PREFIX)
 
 
 def store_remote_report(
-    peer: Context, name: str, heartbeat: Heartbeat, previous: Neighbour | None
+    peer: LocalPeer, name: str, heartbeat: Heartbeat, previous: Neighbour | None
 ) -> None:
     """Replace a neighbour's report with that of its new heartbeat. Call inside a transaction.
 
@@ -164,17 +164,17 @@ def store_remote_report(
         state.put(_SIGNER_PREFIX + name, heartbeat.key)
 
 
-def get_clock_shift_ms(peer: Context, name: str) -> int:
+def get_clock_shift_ms(peer: LocalPeer, name: str) -> int:
     """Return the amount to add to the times in a neighbour's report to get local times."""
     return peer.home.state.get_int(_SHIFT_PREFIX + name)
 
 
-def get_signing_key(peer: Context, name: str) -> str:
+def get_signing_key(peer: LocalPeer, name: str) -> str:
     """Return the key that signed a neighbour's stored report, or "" if there is no report."""
     return peer.home.state.get_text(_SIGNER_PREFIX + name) or ""
 
 
-def list_remote_usage(peer: Context, name: str, since_ms: int) -> list[Usage]:
+def list_remote_usage(peer: LocalPeer, name: str, since_ms: int) -> list[Usage]:
     """Return the usage that a neighbour reports since a local time. Its names are untrusted."""
     data = peer.home.state.get_bytes(_REPORT_PREFIX + name)
     if data is None:
@@ -212,7 +212,7 @@ def expand_report(report: Spending, since_ms: int, shift_ms: int = 0) -> Iterabl
         yield usage
 
 
-def is_report_valid(peer: Context, name: str) -> bool:
+def is_report_valid(peer: LocalPeer, name: str) -> bool:
     """Return whether a neighbour is a member, and its stored report has no revoked signer."""
     member = get_authorization(peer).find_member(name)
     if member is None or not member.active:
@@ -221,7 +221,7 @@ def is_report_valid(peer: Context, name: str) -> bool:
     return not key or member.get_key_state(key) in ("active", "retired")
 
 
-def list_usage_by_member(peer: Context, since_ms: int) -> dict[str, list[Usage]]:
+def list_usage_by_member(peer: LocalPeer, since_ms: int) -> dict[str, list[Usage]]:
     """Return the usage since a local time of the local peer and each valid reporter, by name."""
     return {
         name: list_remote_usage(peer, name, since_ms)

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import (
     fetch_remote_roster,
@@ -74,7 +74,7 @@ class StoredSummary:
     is_withdrawn: bool = False
 
 
-def fetch_summaries(peer: Context, *, retry: bool = False) -> None:
+def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
     """Read the bundles whose announced hash has changed.
 
     A bundle with rejected entries is read again with exponential backoff, because a synchronized
@@ -106,12 +106,12 @@ def fetch_summaries(peer: Context, *, retry: bool = False) -> None:
             state.put(_FETCHED_PREFIX + bridge, f"{stamp} {tick + delay_ticks} {delay_ticks}")
 
 
-def _list_bridge_links(peer: Context, bridge: str) -> set[str]:
+def _list_bridge_links(peer: LocalPeer, bridge: str) -> set[str]:
     member = get_authorization(peer).find_member(bridge)
     return set(linked_clusters(member.roles)) if member is not None and member.active else set()
 
 
-def _fetch_bundle(peer: Context, bridge: str, digest: str | None) -> bool:
+def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
     """Store a bundle's valid summaries, and return whether it was as announced and all valid."""
     links = _list_bridge_links(peer, bridge)
     previous = {stored.entry.cluster: stored for stored in _load_from_bridge(peer, bridge)}
@@ -147,7 +147,7 @@ def _fetch_bundle(peer: Context, bridge: str, digest: str | None) -> bool:
 
 
 def _accept_entry(
-    peer: Context, bridge: str, entry: BundleEntry, previous: StoredSummary | None
+    peer: LocalPeer, bridge: str, entry: BundleEntry, previous: StoredSummary | None
 ) -> StoredSummary:
     """Return the summary to store for a bundle's entry, or raise RuleError (SUM-1 to SUM-5)."""
     if previous is not None and previous.entry.summary == entry.summary:
@@ -178,7 +178,7 @@ def _accept_entry(
 
 
 def _store(
-    peer: Context, bridge: str, summaries: list[StoredSummary], rejected: dict[str, str]
+    peer: LocalPeer, bridge: str, summaries: list[StoredSummary], rejected: dict[str, str]
 ) -> None:
     state = peer.home.state
     rows = [
@@ -196,7 +196,7 @@ def _store(
             state.put(ROUTES_PREFIX + bridge, " ".join(routes))
 
 
-def _load_from_bridge(peer: Context, bridge: str) -> tuple[StoredSummary, ...]:
+def _load_from_bridge(peer: LocalPeer, bridge: str) -> tuple[StoredSummary, ...]:
     data = peer.home.state.get_bytes(_STORED_PREFIX + bridge)
     return () if data is None else _parse_stored(bridge, data)
 
@@ -215,7 +215,7 @@ def _parse_stored(bridge: str, data: bytes) -> tuple[StoredSummary, ...]:
     )
 
 
-def list_summaries(peer: Context) -> list[StoredSummary]:
+def list_summaries(peer: LocalPeer) -> list[StoredSummary]:
     """Return every stored copy that came over a current link, the newest and nearest first."""
     summaries = []
     for bridge in peer.home.state.list_suffixes(_STORED_PREFIX):
@@ -226,7 +226,7 @@ def list_summaries(peer: Context) -> list[StoredSummary]:
     return sorted(summaries, key=lambda stored: (-stored.signed_ms, len(stored.entry.via)))
 
 
-def select_reachable(peer: Context, exclude_link: str = "") -> dict[str, StoredSummary]:
+def select_reachable(peer: LocalPeer, exclude_link: str = "") -> dict[str, StoredSummary]:
     """Return the newest summary of each cluster whose route does not include `exclude_link`."""
     return {
         stored.entry.cluster: stored
@@ -235,7 +235,7 @@ def select_reachable(peer: Context, exclude_link: str = "") -> dict[str, StoredS
     }
 
 
-def iter_rejections(peer: Context) -> Iterator[tuple[str, str]]:
+def iter_rejections(peer: LocalPeer) -> Iterator[tuple[str, str]]:
     """Yield each cluster whose latest summary from some bridge was rejected, with the reason."""
     for bridge in peer.home.state.list_suffixes(_REJECTED_PREFIX):
         data = peer.home.state.get_bytes(_REJECTED_PREFIX + bridge)
@@ -244,13 +244,13 @@ def iter_rejections(peer: Context) -> Iterator[tuple[str, str]]:
                 yield cluster, f"{reason} (from {bridge})"
 
 
-def load_own_summary(peer: Context) -> Summary | None:
+def load_own_summary(peer: LocalPeer) -> Summary | None:
     """Return the summary that the local peer signed last, or None if it has none."""
     data = peer.home.state.get_bytes(OWN_SUMMARY_KEY)
     return None if data is None else wire.trusted(Summary, canonical.decode(data)["signed"])
 
 
-def list_advertised_topics(peer: Context, exclude_link: str = "") -> dict[str, frozenset[str]]:
+def list_advertised_topics(peer: LocalPeer, exclude_link: str = "") -> dict[str, frozenset[str]]:
     """Return the topics of a bridge's own cluster and of those it reaches without `exclude_link`.
 
     A cluster without a summary is absent, and may know any topic.
@@ -264,7 +264,7 @@ def list_advertised_topics(peer: Context, exclude_link: str = "") -> dict[str, f
     return topics
 
 
-def is_stale(peer: Context, stored: StoredSummary, clusters_between: int = 0) -> bool:
+def is_stale(peer: LocalPeer, stored: StoredSummary, clusters_between: int = 0) -> bool:
     """Return whether two renewals are overdue, allowing for a slower local bridge.
 
     Args:
@@ -287,7 +287,7 @@ class ClusterDirectory:
     Each roster is verified once, so an instance must not outlive one query.
     """
 
-    def __init__(self, peer: Context) -> None:
+    def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._rosters = {peer.identity.cluster: get_authorization(peer).roster}
         self.copies: dict[str, list[StoredSummary]] = {}

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError
 from soma_registry import blobs
@@ -28,7 +28,7 @@ STRAY_RETENTION_DAYS = 30
 LOST_FILE_GRACE_DAYS = 2  # The wait before giving up on a lost file, since a disk may come back.
 
 
-def upload_attachments(peer: Context, page_ids: Collection[int]) -> None:
+def upload_attachments(peer: LocalPeer, page_ids: Collection[int]) -> None:
     """Upload the attachments of some outgoing pages, unless they are already present.
 
     Args:
@@ -48,7 +48,7 @@ def upload_attachments(peer: Context, page_ids: Collection[int]) -> None:
             peer.home.state.put("blobs", 1)
 
 
-def reconcile_attachments(peer: Context, report: TickReport) -> None:
+def reconcile_attachments(peer: LocalPeer, report: TickReport) -> None:
     """Upload missing attachments, and remove those that no unacknowledged page needs.
 
     The shared folder is not accessed if the local peer has no attachments in it.
@@ -76,12 +76,12 @@ def reconcile_attachments(peer: Context, report: TickReport) -> None:
         get_batching(peer.share).after_batch(record_outcome)
 
 
-def _list_required_files(peer: Context) -> list[RequiredFile]:
+def _list_required_files(peer: LocalPeer) -> list[RequiredFile]:
     return peer.home.attachments.list_required(limits.stream_pages_unreceipted_max)
 
 
 def _upload_missing(
-    peer: Context,
+    peer: LocalPeer,
     needed: list[RequiredFile],
     remote_sizes: dict[str, int | None],
     max_bytes: int | None,
@@ -129,7 +129,7 @@ def _upload_missing(
     return lost, problems
 
 
-def _track_lost_files(peer: Context, lost: set[str]) -> None:
+def _track_lost_files(peer: LocalPeer, lost: set[str]) -> None:
     """Expire the messages whose attachment has been missing from the home for several days.
 
     Such a message would otherwise block all later messages to its recipient.
@@ -148,12 +148,12 @@ def _track_lost_files(peer: Context, lost: set[str]) -> None:
                 peer.home.expiry.expire_with_attachment(sha256, peer.age_ms)
 
 
-def _upload_file(peer: Context, sha256: str) -> None:
+def _upload_file(peer: LocalPeer, sha256: str) -> None:
     blobs.publish_blob(peer.share, peer.name, sha256, lambda: peer.blobs.read_chunks(sha256))
 
 
 def _remove_unneeded(
-    peer: Context, remote_sizes: dict[str, int | None], needed: set[str], report: TickReport
+    peer: LocalPeer, remote_sizes: dict[str, int | None], needed: set[str], report: TickReport
 ) -> bool:
     """Remove files that no recipient needs, and return whether any must be checked again."""
     state = peer.home.state

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery import remote_epochs
 from peer.governance.authorization import Authorization
 from peer.storage.mail.received import IncomingStream, StoredPage
@@ -95,7 +95,7 @@ class PageResult:
 
 
 def accept_page(
-    peer: Context,
+    peer: LocalPeer,
     authorization: Authorization,
     page_file: PageFile,
     data: bytes,
@@ -153,7 +153,7 @@ def accept_page(
     return result
 
 
-def _unwrap_relay(peer: Context, item: Item, key: str) -> Item | RuleError:
+def _unwrap_relay(peer: LocalPeer, item: Item, key: str) -> Item | RuleError:
     """Ingest the mail inside a relay item, and return the item or the rule that it breaks."""
     if isinstance(item.body, Relay):
         from peer.delivery.cross_cluster import receive_relay  # Deferred: an import cycle.
@@ -165,7 +165,7 @@ def _unwrap_relay(peer: Context, item: Item, key: str) -> Item | RuleError:
     return item
 
 
-def _parse_page(peer: Context, page_file: PageFile, data: bytes) -> Page:
+def _parse_page(peer: LocalPeer, page_file: PageFile, data: bytes) -> Page:
     """Verify a page's format and signature, allowing a feed page to omit erased items."""
     if page_file.audience == ALL:
         erased = peer.home.erasures.get_erased_hashes(peer.full_address(page_file.name.author))
@@ -174,7 +174,7 @@ def _parse_page(peer: Context, page_file: PageFile, data: bytes) -> Page:
     return verify_page(data, peer.identity.network)
 
 
-def _list_files_if_incomplete(peer: Context, page: Page) -> tuple[tuple[str, int], ...]:
+def _list_files_if_incomplete(peer: LocalPeer, page: Page) -> tuple[tuple[str, int], ...]:
     """Return all attachments of a new direct page if any is missing, and nothing otherwise."""
     files = {
         (attachment.sha256, attachment.size): None
@@ -194,7 +194,7 @@ def _list_files_if_incomplete(peer: Context, page: Page) -> tuple[tuple[str, int
     return () if is_stored or stream.frozen else tuple(files)
 
 
-def _check_location(peer: Context, page: Page, page_file: PageFile) -> None:
+def _check_location(peer: LocalPeer, page: Page, page_file: PageFile) -> None:
     """Raise RuleError unless the file's name and folder match the page's header."""
     header = page.header
     location = (header.author, header.epoch[:8], header.seq, header.audience)
@@ -207,7 +207,7 @@ def _check_location(peer: Context, page: Page, page_file: PageFile) -> None:
         )
 
 
-def _is_invitation_leftover(peer: Context, authorization: Authorization, page: Page) -> bool:
+def _is_invitation_leftover(peer: LocalPeer, authorization: Authorization, page: Page) -> bool:
     header = page.header
     member = authorization.find_member(peer.short_name(header.author))
     return member is not None and remote_epochs.is_invitation_leftover(
@@ -215,7 +215,7 @@ def _is_invitation_leftover(peer: Context, authorization: Authorization, page: P
     )
 
 
-def _check_author(peer: Context, authorization: Authorization, page: Page) -> None:
+def _check_author(peer: LocalPeer, authorization: Authorization, page: Page) -> None:
     """Raise RuleError unless the roster admits the page's author with the signing key."""
     member = authorization.find_member(peer.short_name(page.header.author))
     state = None if member is None else member.get_key_state(page.header.key)
@@ -228,7 +228,7 @@ def _check_author(peer: Context, authorization: Authorization, page: Page) -> No
 
 
 def _quarantine_page(
-    peer: Context, page_file: PageFile, data: bytes, error: RuleError
+    peer: LocalPeer, page_file: PageFile, data: bytes, error: RuleError
 ) -> PageResult:
     """Quarantine an invalid page, unless it may be incomplete and needs another read."""
     state = peer.home.state
@@ -246,14 +246,14 @@ def _quarantine_page(
     return PageResult(problem=f"{page_file.path}: {error}")
 
 
-def _is_stored(peer: Context, page: Page) -> bool:
+def _is_stored(peer: LocalPeer, page: Page) -> bool:
     """Return whether exactly this page is already stored."""
     stream = peer.home.received.get_stream(page.stream)
     stored = None if stream is None else peer.home.received.get_page(stream.row_id, page.header.seq)
     return stored is not None and stored.digest == page.digest
 
 
-def _record_damage(peer: Context, page_file: PageFile, *, damaged: bool) -> None:
+def _record_damage(peer: LocalPeer, page_file: PageFile, *, damaged: bool) -> None:
     """Update the damaged pages in the next receipt, since only the author can rewrite them."""
     if not page_file.in_author_folder or (damaged and not page_file.report_damage):
         return
@@ -264,7 +264,7 @@ def _record_damage(peer: Context, page_file: PageFile, *, damaged: bool) -> None
 
 
 def store_page(
-    peer: Context, page: Page, is_ignored: Callable[[str], bool] | None = None
+    peer: LocalPeer, page: Page, is_ignored: Callable[[str], bool] | None = None
 ) -> PageResult:
     """Store a verified page and its items, and detect conflicting pages of its author (forks).
 
@@ -333,7 +333,7 @@ def store_page(
 
 
 def _check_hash_chain(
-    peer: Context, page: Page, stream: IncomingStream, adjacent: dict[int, StoredPage]
+    peer: LocalPeer, page: Page, stream: IncomingStream, adjacent: dict[int, StoredPage]
 ) -> str | None:
     """Return the rule that a page breaks, if any.
 
@@ -355,7 +355,7 @@ def _check_hash_chain(
     return None
 
 
-def _handle_fork(peer: Context, page: Page, stream: IncomingStream, other: bytes) -> PageResult:
+def _handle_fork(peer: LocalPeer, page: Page, stream: IncomingStream, other: bytes) -> PageResult:
     """Freeze a stream that has two different pages at one position (STREAM-1)."""
     record_fork(peer, stream, page.header.seq, other, strip_items(page.envelope))
     return PageResult(
@@ -367,7 +367,7 @@ def _handle_fork(peer: Context, page: Page, stream: IncomingStream, other: bytes
 
 
 def record_fork(
-    peer: Context, stream: IncomingStream, seq: int, first: bytes, second: bytes
+    peer: LocalPeer, stream: IncomingStream, seq: int, first: bytes, second: bytes
 ) -> None:
     """Store the proof that an author signed two different pages with the same number (a fork).
 
@@ -397,7 +397,7 @@ def record_fork(
     freeze_stream(peer, stream, "STREAM-1", seq)
 
 
-def freeze_stream(peer: Context, stream: IncomingStream, rule: str, seq: int) -> None:
+def freeze_stream(peer: LocalPeer, stream: IncomingStream, rule: str, seq: int) -> None:
     """Stop accepting a page sequence (stream) that has conflicting pages, and notify the user.
 
     Args:

@@ -6,7 +6,7 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import version
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery import announced_tasks, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
@@ -37,7 +37,7 @@ _URGENT_FIELDS = (
 _MAX_INTERVAL_RATIO = 1.25  # A peer counts as late after about 1.3 announced intervals.
 
 
-def is_heartbeat_due(peer: Context, *, halted: bool) -> bool:
+def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     """Return whether a tick that has nothing else to write must still write a heartbeat (GIT-9).
 
     That is always so unless the shared folder is rate-limited.
@@ -69,7 +69,7 @@ def is_heartbeat_due(peer: Context, *, halted: bool) -> bool:
     )
 
 
-def publish_current_heartbeat(peer: Context, *, halted: bool) -> int:
+def publish_current_heartbeat(peer: LocalPeer, *, halted: bool) -> int:
     """Publish a heartbeat with the peer's present activity, and return its sequence number."""
     lifecycle = statistics.get_busiest_lifecycle(
         peer.home.db, peer.home.state, peer.clock.wall_ms()
@@ -77,7 +77,7 @@ def publish_current_heartbeat(peer: Context, *, halted: bool) -> int:
     return publish_heartbeat(peer, "paused" if halted else lifecycle, halted=halted)
 
 
-def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) -> int:
+def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) -> int:
     """Sign the next heartbeat and write it to the shared folder.
 
     Its sequence number is committed durably before the file is written.
@@ -108,7 +108,7 @@ def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) ->
 
 
 def _sign_with_announcements(
-    peer: Context, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
+    peer: LocalPeer, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
 ) -> bytes:
     """Sign a heartbeat with as much spending and as many tasks, sessions and edits as fit."""
     data = peer_documents.sign_peer_document(heartbeat, peer.signer)
@@ -126,14 +126,14 @@ def _sign_with_announcements(
     return data
 
 
-def _sample_witnessed_page(peer: Context) -> dict[str, Any] | None:
+def _sample_witnessed_page(peer: LocalPeer) -> dict[str, Any] | None:
     """Pick another peer's feed header to witness. Hashing the tick avoids a periodic blind spot."""
     seed = int.from_bytes(sha256(b"%d" % peer.home.state.get_int("tick")).digest()[:6])
     data = peer.home.received.sample_feed_header(seed, MAX_WITNESSED_PAGE_BYTES)
     return None if data is None else canonical.decode(data)
 
 
-def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
+def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
     """Build an unsigned heartbeat from the local peer's current state, without its sessions.
 
     Args:
@@ -177,7 +177,7 @@ def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> He
     )
 
 
-def load_bundle_head(peer: Context) -> BundleHead | None:
+def load_bundle_head(peer: LocalPeer) -> BundleHead | None:
     """Return the reference to the bundle that `peer.gossip.summaries` last wrote, if any."""
     digest = peer.home.state.get_text(ANNOUNCED_BUNDLE_PREFIX + peer.name)
     if digest is None:
@@ -186,7 +186,7 @@ def load_bundle_head(peer: Context) -> BundleHead | None:
     return BundleHead(hash=digest, votes=has_votes)
 
 
-def _load_capacity(peer: Context) -> Capacity | None:
+def _load_capacity(peer: LocalPeer) -> Capacity | None:
     """Return the task capacity that `peer.tasks.dispatch.assignee` last recorded, if any."""
     data = peer.home.state.get_bytes("work")
     if data is None:

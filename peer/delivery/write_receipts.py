@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.key_state import pause_for_clone, require_not_exported
 from peer.delivery.progress import build_progress
 from peer.governance.authorization import get_authorization
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from peer.storage.mail.received import IncomingStream
 
 
-def audit_own_receipt(peer: Context, names: Sequence[str]) -> None:
+def audit_own_receipt(peer: LocalPeer, names: Sequence[str]) -> None:
     """Check one published receipt per tick, and schedule a rewrite if it changed (RCPT-16).
 
     The receipt may also be the last evidence of a database instance (epoch) that this home lost
@@ -62,7 +62,7 @@ def audit_own_receipt(peer: Context, names: Sequence[str]) -> None:
             peer.home.received.schedule_receipt(author)
 
 
-def write_due_receipts(peer: Context, report: TickReport) -> None:
+def write_due_receipts(peer: LocalPeer, report: TickReport) -> None:
     """Sign and publish a receipt for every author that is due one."""
     for author in peer.home.received.list_due_receipts():
         name = peer.short_name(author)
@@ -85,14 +85,16 @@ def write_due_receipts(peer: Context, report: TickReport) -> None:
         get_batching(peer.share).after_batch(partial(_record_receipt, peer, author, number, data))
 
 
-def _record_receipt(peer: Context, author: str, number: int, data: bytes, is_durable: bool) -> None:
+def _record_receipt(
+    peer: LocalPeer, author: str, number: int, data: bytes, is_durable: bool
+) -> None:
     """Record a receipt as written. If its batch failed, the receipt stays due."""
     if is_durable:
         with peer.home.transaction(durable=False):
             peer.home.received.mark_receipt_written(author, number, content_digest(data))
 
 
-def _send_remote_receipt(peer: Context, author: str) -> None:
+def _send_remote_receipt(peer: LocalPeer, author: str) -> None:
     """Send a receipt to an author in another cluster through a bridge, unless halted."""
     from peer.delivery.cross_cluster import queue_remote_receipt
     from peer.delivery.send import send_messages
@@ -113,7 +115,7 @@ def _send_remote_receipt(peer: Context, author: str) -> None:
 
 
 def _sign_within_limit(
-    peer: Context, receipt: Receipt, max_bytes: int = limits.document_bytes_max
+    peer: LocalPeer, receipt: Receipt, max_bytes: int = limits.document_bytes_max
 ) -> bytes:
     """Sign a receipt, dropping its oldest progress, then streams, until it fits the size limit."""
     while receipt.streams or receipt.progress:
@@ -127,7 +129,7 @@ def _sign_within_limit(
     return peer_documents.sign_peer_document(receipt, peer.signer)
 
 
-def _detect_clone_in_receipt(peer: Context, author: str, data: bytes | None) -> bool:
+def _detect_clone_in_receipt(peer: LocalPeer, author: str, data: bytes | None) -> bool:
     """Pause the peer if a receipt under the local key has a later number or epoch than this home.
 
     Returns:
@@ -149,7 +151,7 @@ def _detect_clone_in_receipt(peer: Context, author: str, data: bytes | None) -> 
     return True
 
 
-def build_receipt(peer: Context, author: str, number: int) -> Receipt:
+def build_receipt(peer: LocalPeer, author: str, number: int) -> Receipt:
     """Build an unsigned receipt that lists the pages received from one author.
 
     Args:
@@ -174,7 +176,7 @@ def build_receipt(peer: Context, author: str, number: int) -> Receipt:
     )
 
 
-def _build_stream_receipt(peer: Context, stream: IncomingStream) -> StreamReceipt:
+def _build_stream_receipt(peer: LocalPeer, stream: IncomingStream) -> StreamReceipt:
     """Build a receipt's entry for one stream. For a feed, it lists only damaged pages."""
     received = peer.home.received
     damaged = tuple(

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.core.tick_report import TickReport
 from peer.governance.pinning import format_root_fingerprint
@@ -96,7 +96,7 @@ class DemoNetwork:
         self.network = created.network
         self.root = format_root_fingerprint(created.network)
         self.signing = self._open_signing(self._entropies[STEWARD])
-        self.peers: dict[str, Context] = {}
+        self.peers: dict[str, LocalPeer] = {}
         for name in names:
             if name != NEWCOMER:
                 self.add_peer(name)
@@ -126,7 +126,7 @@ class DemoNetwork:
         code, _ = create_invitation(self.signing, folder, name, ttl_ms, squad=squad)
         return str(code)
 
-    def join_by_invitation(self, name: str, code: str) -> Context:
+    def join_by_invitation(self, name: str, code: str) -> LocalPeer:
         """Let the peer with this name join with its invitation code, and return it."""
         join_by_code(self.home, self.share, code, self.clock, self._entropies[name])
         self.peers[name] = self._open_peer(name, self._entropies[name])
@@ -220,7 +220,7 @@ class DemoNetwork:
             self.home, identity, archive, share, self.clock, lambda: keys.load_key(folder), entropy
         )
 
-    def _open_peer(self, name: str, entropy: Entropy) -> Context:
+    def _open_peer(self, name: str, entropy: Entropy) -> LocalPeer:
         folder, identity = select_identity(self.home, "peers", name, self.share)
         return open_peer(folder, identity, clock=self.clock, entropy=entropy)
 

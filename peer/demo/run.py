@@ -17,7 +17,7 @@ from typing import Any
 
 from peer.core.clock import SystemClock, sleep_ms
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.demo.common import PrintLine, get_peer_command, prepare_empty_folder
 from peer.demo.machine import TIMEOUT_S, Machine, ScriptedSession
 from peer.demo.project import AGENT_FILE, CONVENTION, write_project
@@ -249,7 +249,7 @@ class _Demo:
 
 
 @contextmanager
-def _open_peer(machine: Machine) -> Iterator[Context]:
+def _open_peer(machine: Machine) -> Iterator[LocalPeer]:
     [(folder, identity)] = list_identities(str(machine.home), "peers")
     peer = open_peer(folder, identity)
     with closing(peer.home):

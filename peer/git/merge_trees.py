@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
 from peer.git.command import Git, GitError, join_paths, split_paths
-from peer.git.mirror import Mirror
+from peer.git.mirror import TaskMirror
 from peer.platform.encoding import encode_losslessly
 from soma_protocol.records import record
 
@@ -38,7 +38,7 @@ class MergeResult:
 
 
 def merge_trees(
-    mirror: Mirror, base: str, ours: str, theirs: str, *, attributes_from: str = ""
+    mirror: TaskMirror, base: str, ours: str, theirs: str, *, attributes_from: str = ""
 ) -> MergeResult:
     """Apply the change from `base` to `theirs` to `ours`, whatever their histories are.
 
@@ -76,7 +76,7 @@ def merge_trees(
 
 
 def list_leftover_markers(
-    mirror: Mirror, old: str, new: str, conflicted_paths: Collection[str] = ()
+    mirror: TaskMirror, old: str, new: str, conflicted_paths: Collection[str] = ()
 ) -> list[str]:
     """Return the paths in which a change adds the traces of an unresolved `merge_trees`.
 
@@ -109,7 +109,7 @@ def _count_markers(text: str) -> int:
 
 
 @contextmanager
-def _open_attributes(mirror: Mirror, commit: str) -> Iterator[Git]:
+def _open_attributes(mirror: TaskMirror, commit: str) -> Iterator[Git]:
     """Yield a runner that sees the user's attributes, which git ignores in a bare repository.
 
     Its working tree holds only the `.gitattributes` files of a commit. The user's global attributes

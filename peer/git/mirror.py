@@ -36,7 +36,7 @@ _KEPT_REFS = "refs/kept/"
 _RULES_FILE = "rules.json"
 
 
-class Mirror:
+class TaskMirror:
     """The peer's private bare git repository with the commits of one submitter's tasks.
 
     There is one for each submitter and repository. It may not exist on disk yet.
@@ -177,7 +177,7 @@ class StagingRepository:
 
 @contextmanager
 def open_staging_repository(
-    task_folder: str, object_format: str, rules: GitRules, mirror: Mirror
+    task_folder: str, object_format: str, rules: GitRules, mirror: TaskMirror
 ) -> Iterator[StagingRepository]:
     """Create a temporary git repository for checking untrusted commits; delete it afterwards.
 
@@ -199,17 +199,17 @@ def open_staging_repository(
         delete_tree(path)
 
 
-def borrow_objects(object_directory: str, mirror: Mirror) -> None:
+def borrow_objects(object_directory: str, mirror: TaskMirror) -> None:
     """Let a new git repository read the objects of the peer's mirror without copying them."""
     os.makedirs(os.path.join(object_directory, "info"), exist_ok=True)
     with open(os.path.join(object_directory, "info", "alternates"), "wb") as file:
         file.write(encode_losslessly(mirror.objects) + b"\n")
 
 
-def list_mirrors(peer_folder: str) -> list[Mirror]:
+def list_mirrors(peer_folder: str) -> list[TaskMirror]:
     """Return all mirrors in an identity's directory."""
     names = glob.glob("*.git", root_dir=os.path.join(peer_folder, MIRRORS))
-    return [Mirror(peer_folder, name) for name in names]
+    return [TaskMirror(peer_folder, name) for name in names]
 
 
 def _create_bare_repository(path: str, object_format: str) -> None:

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.git.command import split_paths
 from peer.git.merge_trees import MergeResult, merge_trees
-from peer.git.mirror import Mirror
+from peer.git.mirror import TaskMirror
 from peer.storage.tasks.rows import Task
 from soma_protocol.records import record
 from soma_protocol.task_records import MAX_LANDED_COMMITS
@@ -32,7 +32,9 @@ class ChangeSummary:
     deletions: int
 
 
-def merge_saved_work(mirror: Mirror, task: Task, saved: str, base: str, root: str) -> MergeResult:
+def merge_saved_work(
+    mirror: TaskMirror, task: Task, saved: str, base: str, root: str
+) -> MergeResult:
     """Apply a task's work to a commit.
 
     After a rebuild, the history of `saved` can hold earlier commits of the task that `base` lacks.
@@ -57,7 +59,7 @@ def merge_saved_work(mirror: Mirror, task: Task, saved: str, base: str, root: st
     return MergeResult(tree, tuple(dict.fromkeys(conflicts)))
 
 
-def is_merged_by_user(mirror: Mirror, task: Task, saved: str, root: str, landings: int) -> bool:
+def is_merged_by_user(mirror: TaskMirror, task: Task, saved: str, root: str, landings: int) -> bool:
     """Return whether the user's commit has a task's former commits, or copies of all of them.
 
     `landings` is the result of `count_landings`.
@@ -69,7 +71,7 @@ def is_merged_by_user(mirror: Mirror, task: Task, saved: str, root: str, landing
     return not is_combined or has_merged_change(mirror, task, missing[-1], root)
 
 
-def count_landings(peer: Context, task: Task) -> int:
+def count_landings(peer: LocalPeer, task: Task) -> int:
     """Count a task's attempts that have landed.
 
     If the task has fewer commits than that, a rebuild may have combined several into one. A trailer
@@ -78,7 +80,7 @@ def count_landings(peer: Context, task: Task) -> int:
     return sum(attempt.outcome == "landed" for attempt in peer.home.tasks.list_attempts(task))
 
 
-def has_merged_change(mirror: Mirror, task: Task, commit: str, head: str) -> bool:
+def has_merged_change(mirror: TaskMirror, task: Task, commit: str, head: str) -> bool:
     """Return whether the last commit with a task's trailer in `head` has all of a commit's change.
 
     Later commits are ignored, because the user may have edited the same lines since.
@@ -89,7 +91,7 @@ def has_merged_change(mirror: Mirror, task: Task, commit: str, head: str) -> boo
     return False
 
 
-def has_task_commit(mirror: Mirror, task: Task, commit: str) -> bool:
+def has_task_commit(mirror: TaskMirror, task: Task, commit: str) -> bool:
     """Return whether a commit or any of its ancestors has a task's trailer."""
     return bool(_list_task_commits(mirror, task, commit))
 
@@ -100,7 +102,7 @@ def format_commit_message(task: Task) -> str:
     return f"{subject}\n\n{_format_trailer(task)}"
 
 
-def summarize_changes(mirror: Mirror, commits: Sequence[str]) -> ChangeSummary:
+def summarize_changes(mirror: TaskMirror, commits: Sequence[str]) -> ChangeSummary:
     """Add up the changes of some commits. Binary files count as no lines."""
     paths = set()
     insertions = 0
@@ -135,7 +137,7 @@ def _format_trailer(task: Task) -> str:
     return f"{TRAILER}: {task.id}"
 
 
-def _list_task_commits(mirror: Mirror, task: Task, revisions: str) -> list[str]:
+def _list_task_commits(mirror: TaskMirror, task: Task, revisions: str) -> list[str]:
     """Return the commits in a range that landed for a task, oldest first."""
     options = ("--reverse", "--no-merges", f"--max-count={MAX_LANDED_COMMITS}")
     pattern = f"--grep=^ *{_format_trailer(task)}$"

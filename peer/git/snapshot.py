@@ -23,7 +23,7 @@ from peer.git.bundles import store_pack
 from peer.git.command import SUBMODULE_MODE, Git, find_git, join_paths, split_paths
 from peer.git.external_content import TreeEntry, list_external_content
 from peer.git.file_matcher import FileMatcher
-from peer.git.mirror import Mirror, StagingRepository, borrow_objects
+from peer.git.mirror import StagingRepository, TaskMirror, borrow_objects
 from peer.git.read_only import (
     ChangeRefusedError,
     format_paths,
@@ -190,7 +190,7 @@ def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence
 def take_snapshot(
     directory: str,
     parent: str,
-    mirror: Mirror,
+    mirror: TaskMirror,
     staging: StagingRepository,
     confine: Confine,
     excluded_paths: Sequence[str] = (),
@@ -265,7 +265,7 @@ def move_working_directory(
     directory: str,
     current: str,
     target: str,
-    mirror: Mirror,
+    mirror: TaskMirror,
     staging: StagingRepository,
     confine: Confine,
 ) -> None:
@@ -307,7 +307,7 @@ def _refuse_unreadable(reason: str) -> ChangeRefusedError:
 
 @contextmanager
 def _open_reader(
-    directory: str, mirror: Mirror, staging: StagingRepository, confine: Confine
+    directory: str, mirror: TaskMirror, staging: StagingRepository, confine: Confine
 ) -> Iterator[_ConfinedReader]:
     scratch = os.path.join(os.path.dirname(staging.path), _SCRATCH)
     delete_tree(scratch)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
 from soma_protocol.knowledge import IncomingEdge
@@ -23,7 +23,7 @@ _OPPOSING_EDGES = ("refutes", "supersedes")
 class Appraiser:
     """Judges claims as the bridge's identity in their source cluster sees them, for one tick."""
 
-    def __init__(self, peer: Context) -> None:
+    def __init__(self, peer: LocalPeer) -> None:
         self._knowledge = peer.home.knowledge
         self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
         stewards = map(peer.full_address, get_authorization(peer).mailboxes)

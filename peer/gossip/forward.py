@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.gossip.alerts import forward_alerts
@@ -49,7 +49,7 @@ from soma_protocol.relay import (
 _BACKFILLED_KINDS = (Insight.kind, *OPINION_KINDS)
 
 
-def forward_knowledge(peer: Context, report: TickReport) -> None:
+def forward_knowledge(peer: LocalPeer, report: TickReport) -> None:
     """Run one round of gossip: forward items from every linked cluster into the peer's own.
 
     Args:
@@ -67,7 +67,7 @@ def forward_knowledge(peer: Context, report: TickReport) -> None:
             report.problems.append(f"cannot forward items from {cluster}: {error}")
 
 
-def _forward_from_cluster(peer: Context, cluster: str, all_linked: tuple[str, ...]) -> int:
+def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, ...]) -> int:
     """Forward over one link and return the number of items published."""
     with open_linked_identity(peer, cluster) as remote:
         if remote is None or peer.home.state.get_text(LINK_STARTED_PREFIX + cluster) is None:
@@ -87,14 +87,14 @@ def _forward_from_cluster(peer: Context, cluster: str, all_linked: tuple[str, ..
         return count
 
 
-def _may_act(remote: Context) -> bool:
+def _may_act(remote: LocalPeer) -> bool:
     """Return whether the linked identity may act, including halts since its last tick."""
     with suppress(ShareError):  # A removable drive is unavailable most of the time.
         refresh_linked_documents(remote)
     return get_authorization(remote).may_act
 
 
-def _start_link(peer: Context, cluster: str) -> None:
+def _start_link(peer: LocalPeer, cluster: str) -> None:
     """Reset a link, and record which of the peer's items predate it."""
     state = peer.home.state
     newest = str(peer.home.knowledge.get_newest_row_id())
@@ -105,7 +105,7 @@ def _start_link(peer: Context, cluster: str) -> None:
             state.put(LINK_STARTED_PREFIX + cluster, newest)
 
 
-def _clear_link_state(peer: Context, cluster: str) -> None:
+def _clear_link_state(peer: LocalPeer, cluster: str) -> None:
     """Delete the cursor and queue of a link. Must be called inside a transaction."""
     peer.home.state.delete(LINK_STARTED_PREFIX + cluster)
     peer.home.state.delete(f"link:{cluster}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.gossip.link import (
     deliver_answer_to_asker,
     discard_forged_withdrawals,
@@ -23,7 +23,7 @@ from soma_protocol.relay import cluster_of, list_gossip_items, verify_feed_relay
 INGEST_BUDGET_DAYS = 38
 
 
-def ingest_relay(peer: Context, relay: Item) -> list[Item]:
+def ingest_relay(peer: LocalPeer, relay: Item) -> list[Item]:
     """Verify a page that a bridge forwarded from another cluster, and return its new knowledge.
 
     `relay` is the bridge's wrapper around that page. Must be called inside a transaction.
@@ -67,7 +67,7 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     return [item for item in new_items if not isinstance(item.body, Alert)]
 
 
-def _reject_forged_withdrawals(peer: Context, items: list[Item], key: str) -> None:
+def _reject_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> None:
     """Raise if items under an unverified key retract or supersede their author's verified ones."""
     target_ids = {
         target_id

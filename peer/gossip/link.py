@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import NamedTuple
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.governance import policy
 from peer.governance.authorization import Authorization, get_authorization
@@ -54,7 +54,7 @@ class Link:
         source: The name of the source cluster.
     """
 
-    def __init__(self, peer: Context, remote: Context) -> None:
+    def __init__(self, peer: LocalPeer, remote: LocalPeer) -> None:
         self.peer = peer
         self.remote = remote
         self.source = remote.identity.cluster
@@ -170,7 +170,7 @@ class Link:
                 ingest.ingest_knowledge(self.peer, item, ALL)
 
 
-def deliver_answer_to_asker(peer: Context, item: Item) -> None:
+def deliver_answer_to_asker(peer: LocalPeer, item: Item) -> None:
     """Put a forwarded item in the inbox if it answers one of this peer's questions."""
     if isinstance(item.body, Answer) and item.head.re and peer.home.sent.is_local(item.head.re):
         peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms())
@@ -199,7 +199,7 @@ def _count_bridges(authorization: Authorization) -> Counter[str]:
     )
 
 
-def discard_forged_withdrawals(peer: Context, items: list[Item], key: str) -> None:
+def discard_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> None:
     """Delete the unverified withdrawals that arrived before their verified targets (LINK-27).
 
     Must be called inside a transaction, before the items are recorded as forwarded.
@@ -224,7 +224,7 @@ def discard_forged_withdrawals(peer: Context, items: list[Item], key: str) -> No
                 knowledge.discard(edge.id)
 
 
-def store_forwarded_alert(peer: Context, alert: Item, bridge: str) -> None:
+def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
     """Store an alert from another cluster, and open, update or resolve its notice.
 
     The notice is only a warning, because the problem is for that cluster's people to solve. Must be
@@ -266,7 +266,7 @@ def store_forwarded_alert(peer: Context, alert: Item, bridge: str) -> None:
 
 
 @contextmanager
-def open_linked_identity(peer: Context, cluster: str) -> Iterator[Context | None]:
+def open_linked_identity(peer: LocalPeer, cluster: str) -> Iterator[LocalPeer | None]:
     """Open the bridge's identity in another cluster for the duration of a `with` block.
 
     Yields:
@@ -292,7 +292,7 @@ def open_linked_identity(peer: Context, cluster: str) -> Iterator[Context | None
     yield None
 
 
-def refresh_linked_documents(remote: Context) -> None:
+def refresh_linked_documents(remote: LocalPeer) -> None:
     """Load a linked identity's new steward documents, with a deadline because it has no watchdog.
 
     Raises:
@@ -303,7 +303,7 @@ def refresh_linked_documents(remote: Context) -> None:
     refresh_documents(remote, fail_fast=True)
 
 
-def _is_linked(remote: Context, peer: Context) -> bool:
+def _is_linked(remote: LocalPeer, peer: LocalPeer) -> bool:
     return peer.identity.cluster in get_authorization(remote).linked_clusters
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from functools import cached_property
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.gossip.link import Link
 from soma_protocol import canonical
 
@@ -32,7 +32,7 @@ class PriorityQuota:
         by_period = canonical.decode(self._state.get_bytes(self._key) or b"{}")
         return Counter[str](by_period.get(self._period))
 
-    def try_charge(self, holder: Context, item_id: str, author: str) -> bool:
+    def try_charge(self, holder: LocalPeer, item_id: str, author: str) -> bool:
         """Charge the member responsible for an item, or return False if its quota is used up.
 
         Args:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.gossip.link import open_linked_identity
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
@@ -13,7 +13,7 @@ MAX_REVIEW_CLAIMS = 3
 
 
 def select_claims_to_review(
-    peer: Context, max_claims: int = MAX_REVIEW_CLAIMS
+    peer: LocalPeer, max_claims: int = MAX_REVIEW_CLAIMS
 ) -> list[KnowledgeNode]:
     """Return the claims that this bridge forwards and has not endorsed or disputed.
 

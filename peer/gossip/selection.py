@@ -21,7 +21,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.gossip.appraisal import Appraiser
 from peer.gossip.link import Link, get_target_id, has_body
 from peer.gossip.priority import PriorityQuota
@@ -221,7 +221,7 @@ class Selection:
         stored_ms = self._remote.clock.wall_ms() - arrival_ms if arrival_ms else 0
         return review_ms - max(queued_ms, stored_ms)
 
-    def _try_prioritize(self, holder: Context, item_id: str, author: str) -> bool:
+    def _try_prioritize(self, holder: LocalPeer, item_id: str, author: str) -> bool:
         """Return whether an item gets priority, which is free while half of the budget is left."""
         return self._used < self._backlog_limit or (
             self._used < self._overdraft_limit and self.priority.try_charge(holder, item_id, author)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import PENDING_LINK_PREFIX, load_pending_key
@@ -244,13 +244,13 @@ def list_unused_bridges(home: str) -> list[str]:
 
 
 @contextmanager
-def _open_identity(folder: str, identity: Identity) -> Iterator[Context]:
+def _open_identity(folder: str, identity: Identity) -> Iterator[LocalPeer]:
     peer = open_peer(folder, identity)
     with closing(peer.home):
         yield peer
 
 
-def _list_source_clusters(peer: Context) -> list[str]:
+def _list_source_clusters(peer: LocalPeer) -> list[str]:
     """Return the clusters that a peer may forward from or has asked to forward from."""
     return sorted(
         {
@@ -260,7 +260,7 @@ def _list_source_clusters(peer: Context) -> list[str]:
     )
 
 
-def _clear_approved_requests(peer: Context) -> None:
+def _clear_approved_requests(peer: LocalPeer) -> None:
     """Delete approved link requests, so that a link that is revoked later is not pending again."""
     approved = {*get_authorization(peer).linked_clusters}.intersection(
         peer.home.state.list_suffixes(PENDING_LINK_PREFIX)
@@ -271,7 +271,7 @@ def _clear_approved_requests(peer: Context) -> None:
                 peer.home.state.delete(PENDING_LINK_PREFIX + source)
 
 
-def _list_bridges(peer: Context, source: str) -> list[str]:
+def _list_bridges(peer: LocalPeer, source: str) -> list[str]:
     """Return the members of the peer's cluster that may forward from `source`."""
     roster = get_authorization(peer).roster
     return [
@@ -282,7 +282,7 @@ def _list_bridges(peer: Context, source: str) -> list[str]:
 
 
 def _build_status(
-    peer: Context, source: str, remote_identities: list[Context], folder_error: str | None
+    peer: LocalPeer, source: str, remote_identities: list[LocalPeer], folder_error: str | None
 ) -> LinkStatus:
     authorization = get_authorization(peer)
     home = peer.home
@@ -340,7 +340,7 @@ def _build_status(
     )
 
 
-def _describe_delay(peer: Context, pending: PendingForward) -> Row:
+def _describe_delay(peer: LocalPeer, pending: PendingForward) -> Row:
     """Return when a queued item is due (`until`) and why it was deferred (`because`)."""
     due_wall_ms = peer.clock.wall_ms() - peer.age_ms + pending.due_ms
     return {

@@ -14,7 +14,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from hashlib import sha256
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.summaries import (
     OWN_SUMMARY_KEY,
     REVISION_KEY,
@@ -40,7 +40,7 @@ _INPUT_STAMP_KEY = "summary_inputs"
 _BUNDLE_STAMP_KEY = "summary_bundle_inputs"
 
 
-def exchange_summaries(peer: Context, *, publish: bool = True) -> list[str]:
+def exchange_summaries(peer: LocalPeer, *, publish: bool = True) -> list[str]:
     """Publish, fetch and sign summaries as a bridge, and return any problems.
 
     Args:
@@ -58,7 +58,7 @@ def exchange_summaries(peer: Context, *, publish: bool = True) -> list[str]:
     return problems
 
 
-def _sign_own_summary(peer: Context) -> None:
+def _sign_own_summary(peer: LocalPeer) -> None:
     """Sign a summary of the local cluster if it has changed or its renewal is due (SUM-8)."""
     state = peer.home.state
     stamp = compute_input_stamp(peer)
@@ -80,7 +80,7 @@ def _sign_own_summary(peer: Context) -> None:
             state.put(REVISION_KEY, state.get_int(REVISION_KEY) + 1)
 
 
-def _publish_bundle(peer: Context) -> None:
+def _publish_bundle(peer: LocalPeer) -> None:
     """Write the bundle if its content has changed, and daily in case it was deleted."""
     state = peer.home.state
     linked = get_authorization(peer).linked_clusters
@@ -126,7 +126,7 @@ def _publish_bundle(peer: Context) -> None:
     get_batching(peer.share).after_batch(record_outcome)
 
 
-def _collect_entries(remotes: list[Context], destination: str) -> list[BundleEntry]:
+def _collect_entries(remotes: list[LocalPeer], destination: str) -> list[BundleEntry]:
     """Return the nearest summary of each cluster that the linked identities reach."""
     entries = []
     for remote in remotes:

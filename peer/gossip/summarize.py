@@ -10,7 +10,7 @@ from collections import Counter
 from hashlib import sha256
 
 from peer.core.clock import read_clock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.delivery import spending
@@ -42,7 +42,7 @@ _MAX_SAMPLED_INSIGHTS = 2_000
 _EXTERNAL_READER = "reader@"  # This address is in no cluster.
 
 
-def compute_input_stamp(peer: Context) -> str:
+def compute_input_stamp(peer: LocalPeer) -> str:
     """Return a text that changes whenever the summary may have changed, and at least hourly."""
     state = peer.home.state
     inputs = (
@@ -60,7 +60,7 @@ def compute_input_stamp(peer: Context) -> str:
     return sha256(repr(inputs).encode()).hexdigest()
 
 
-def build_summary(peer: Context, *, for_export: bool) -> Summary:
+def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
     """Build an unsigned summary of the local cluster, whose roster must be known.
 
     Args:
@@ -99,13 +99,13 @@ def build_summary(peer: Context, *, for_export: bool) -> Summary:
     return summary
 
 
-def _choose_renewal_ms(peer: Context) -> int:
+def _choose_renewal_ms(peer: LocalPeer) -> int:
     """Return a few tick intervals in whole hours, so that jitter does not change the summary."""
     hours = max(round(RENEWAL_TICKS * peer.next_beat_ms / HOUR_MS), 1)
     return min(hours * HOUR_MS, MAX_RENEWAL_MS)
 
 
-def _list_members(peer: Context) -> list[str]:
+def _list_members(peer: LocalPeer) -> list[str]:
     """Return the active members that are expected to tick, including the local peer."""
     authorization = get_authorization(peer)
     neighbours = peer.home.neighbours.all()
@@ -118,7 +118,7 @@ def _list_members(peer: Context) -> list[str]:
     ]
 
 
-def _measure_cluster(peer: Context) -> Totals:
+def _measure_cluster(peer: LocalPeer) -> Totals:
     """Count the members and add up their spending. A halted member that ticks is alive."""
     now = read_clock(peer.clock)
     members = _list_members(peer)
@@ -141,7 +141,7 @@ def _measure_cluster(peer: Context) -> Totals:
     )
 
 
-def _add_up_region(peer: Context, roster: Roster, own: Totals) -> Totals | None:
+def _add_up_region(peer: LocalPeer, roster: Roster, own: Totals) -> Totals | None:
     """Add the totals of the region's clusters to its own, or return None if it has none (SUM-7)."""
     clusters = list_subclusters(roster)
     if not clusters:
@@ -157,7 +157,7 @@ def _add_up_region(peer: Context, roster: Roster, own: Totals) -> Totals | None:
     return add_totals(parts)
 
 
-def _list_critical_alerts(peer: Context) -> list[Item]:
+def _list_critical_alerts(peer: LocalPeer) -> list[Item]:
     """Return the members' alerts whose latest update is critical, newest first."""
     authorization = get_authorization(peer)
     latest: dict[tuple[str, str], Item] = {}
@@ -174,13 +174,13 @@ def _list_critical_alerts(peer: Context) -> list[Item]:
     ]
 
 
-def _quote_alert(peer: Context, alert: Item) -> OpenAlert:
+def _quote_alert(peer: LocalPeer, alert: Item) -> OpenAlert:
     assert isinstance(alert.body, Alert)
     text = "".join(filter(str.isprintable, one_line(mask_secrets(alert.body.text), _ALERT_CHARS)))
     return OpenAlert(author=peer.short_name(alert.head.author), text=text)
 
 
-def _list_topics(peer: Context) -> tuple[str, ...]:
+def _list_topics(peer: LocalPeer) -> tuple[str, ...]:
     """Return the most frequent topics of the members' insights that may leave the cluster."""
     knowledge = peer.home.knowledge
     names = sorted(get_authorization(peer).active_members)
@@ -199,7 +199,7 @@ def _list_topics(peer: Context) -> tuple[str, ...]:
     return tuple(sorted(ranked[: limits.summary_topics_max]))
 
 
-def list_cluster_orders(peer: Context) -> dict[str, Order]:
+def list_cluster_orders(peer: LocalPeer) -> dict[str, Order]:
     """Return the stored orders for whole clusters by digest: active halts, then newest first."""
     halts = get_authorization(peer).all_halts
     orders = [
@@ -210,7 +210,7 @@ def list_cluster_orders(peer: Context) -> dict[str, Order]:
     return dict(sorted(orders, key=lambda pair: (pair[0] not in halts, -pair[1].at, pair[0])))
 
 
-def _list_confirmations(peer: Context) -> tuple[OrderConfirmation, ...]:
+def _list_confirmations(peer: LocalPeer) -> tuple[OrderConfirmation, ...]:
     """Count the members that are known to have each order for this cluster (REGION-6)."""
     digests = [
         digest

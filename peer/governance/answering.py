@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from peer.core.autonomy import is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 
 
-def has_answering_agent(peer: Context) -> bool:
+def has_answering_agent(peer: LocalPeer) -> bool:
     """Return whether `answer.with` is set or autonomy is on, unless the peer is a mailbox."""
     is_enabled = bool(peer.settings.answer.with_) or is_autonomous(peer)
     return is_enabled and not get_authorization(peer).is_mailbox

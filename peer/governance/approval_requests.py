@@ -17,7 +17,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization, get_authorization
 from peer.governance.policy import (
     PolicyDecision,
@@ -53,7 +53,7 @@ MAX_OPEN_REQUESTS = 100
 _STALE_NOTICE_KEY = "approvals-stale"
 
 
-def find_refusal_reason(peer: Context, items: list[Item]) -> str | None:
+def find_refusal_reason(peer: LocalPeer, items: list[Item]) -> str | None:
     """Return the reason why approval cannot be requested for these items, or None if it can."""
     if any(len(item.data) > limits.request_bytes_max for item in items):
         return (
@@ -68,13 +68,13 @@ def find_refusal_reason(peer: Context, items: list[Item]) -> str | None:
     return None
 
 
-def is_request_queue_full(peer: Context, additional: int) -> bool:
+def is_request_queue_full(peer: LocalPeer, additional: int) -> bool:
     """Return whether `additional` new approval requests would exceed the limit on open ones."""
     return len(peer.home.approvals.list_open()) + additional > MAX_OPEN_REQUESTS
 
 
 def hold_for_approval(
-    peer: Context,
+    peer: LocalPeer,
     item: Item,
     audience: str,
     decision: PolicyDecision,
@@ -99,7 +99,7 @@ def hold_for_approval(
 
 
 def _create_request(
-    peer: Context,
+    peer: LocalPeer,
     item_id: str,
     data: bytes,
     audience: str,
@@ -143,7 +143,7 @@ def hash_cause(effect: Send | Publish, item: Item) -> str:
     return hashlib.sha256(canonical.encode_unchecked(fields)).hexdigest()
 
 
-def send_approval_requests(peer: Context) -> set[str]:
+def send_approval_requests(peer: LocalPeer) -> set[str]:
     """Queue each open approval request for every steward who has not been sent it yet.
 
     A steward receives requests through a peer of their own, called a mailbox. Opens a notice if the
@@ -170,7 +170,7 @@ def send_approval_requests(peer: Context) -> set[str]:
     return recipients
 
 
-def _compose_request(peer: Context, request: ApprovalRecord) -> Item:
+def _compose_request(peer: LocalPeer, request: ApprovalRecord) -> Item:
     """Build the message that asks a steward to approve a held item."""
     stored = peer.home.messages.get(request.item)
     item = canonical.decode(stored.data)
@@ -183,7 +183,7 @@ def _compose_request(peer: Context, request: ApprovalRecord) -> Item:
 
 
 def compose_automatic(
-    peer: Context, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
+    peer: LocalPeer, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
 ) -> Item:
     """Build a system-generated message that is not a reply to any other message.
 
@@ -206,7 +206,7 @@ def compose_automatic(
     return build_item(head, mask_body_secrets(body))
 
 
-def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:
+def _update_no_mailbox_notice(peer: LocalPeer, pending_count: int) -> None:
     """Open or resolve the notice that requests are pending but no steward has a mailbox."""
     notices = peer.home.notices
     now = peer.clock.wall_ms()
@@ -224,7 +224,7 @@ def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:
     )
 
 
-def apply_decisions(peer: Context) -> None:
+def apply_decisions(peer: LocalPeer) -> None:
     """Apply new approvals, denials and charter changes to the messages that wait to be sent.
 
     Call this before building a page, so that nothing is signed under outdated rules. Must be called
@@ -240,7 +240,7 @@ def apply_decisions(peer: Context) -> None:
     peer.home.state.put("rules", get_rules_hash(peer))
 
 
-def _apply_decision(peer: Context, auth: Authorization, request: ApprovalRecord) -> None:
+def _apply_decision(peer: LocalPeer, auth: Authorization, request: ApprovalRecord) -> None:
     """Release or drop one held item according to the current decisions and charters."""
     now = peer.clock.wall_ms()
     decision = auth.get_decision(request.hash, peer.address)
@@ -266,14 +266,14 @@ def _apply_decision(peer: Context, auth: Authorization, request: ApprovalRecord)
         _store_published_knowledge(peer, request)
 
 
-def _get_task_id(peer: Context, request: ApprovalRecord) -> str:
+def _get_task_id(peer: LocalPeer, request: ApprovalRecord) -> str:
     """Return the id of the task that a request asks to run."""
     body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
     assert isinstance(body, TaskRequest)
     return body.task
 
 
-def _store_published_knowledge(peer: Context, request: ApprovalRecord) -> None:
+def _store_published_knowledge(peer: LocalPeer, request: ApprovalRecord) -> None:
     """Add a released item to the local knowledge graph, so that it can answer questions."""
     from peer.storage.knowledge import ingest
 
@@ -281,7 +281,7 @@ def _store_published_knowledge(peer: Context, request: ApprovalRecord) -> None:
     ingest.ingest_knowledge(peer, item, request.audience)
 
 
-def _reevaluate_queued_item(peer: Context, item: UnpagedItem) -> None:
+def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
     """Check an item that is not in a page yet against the current policy."""
     if peer.home.approvals.is_approved(item.id):
         return
@@ -306,7 +306,7 @@ def _reevaluate_queued_item(peer: Context, item: UnpagedItem) -> None:
             _apply_decision(peer, get_authorization(peer), request)
 
 
-def _is_denied(peer: Context, item: UnpagedItem) -> bool:
+def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
     """Return whether a steward has denied this item (ASK-5).
 
     A home restored from a backup may have lost the request, but the denial still applies.
@@ -320,7 +320,7 @@ def _is_denied(peer: Context, item: UnpagedItem) -> bool:
     return decision is not None and decision.decision == "deny"
 
 
-def _get_policy_kinds(peer: Context, data: bytes) -> list[str]:
+def _get_policy_kinds(peer: LocalPeer, data: bytes) -> list[str]:
     """Return the kinds to check against policy, including the inner kind of an encrypted item."""
     from soma_protocol.encryption import parse_plaintext
 
@@ -332,7 +332,7 @@ def _get_policy_kinds(peer: Context, data: bytes) -> list[str]:
     return [Encrypted.kind] if decrypted is None else [Encrypted.kind, decrypted.item.head.kind]
 
 
-def expire_requests(peer: Context) -> None:
+def expire_requests(peer: LocalPeer) -> None:
     """Drop approval requests that have timed out or whose task was stopped.
 
     Must be called inside a transaction.
@@ -349,7 +349,7 @@ def expire_requests(peer: Context) -> None:
             _report_rejection(peer, request, "the approval request expired without a decision")
 
 
-def report_unanswered(peer: Context) -> None:
+def report_unanswered(peer: LocalPeer) -> None:
     """Warn the user while approval requests have been open for over a day, then clear the warning.
 
     The day is measured by the home's monotonic age. The warning is also sent to the stewards.
@@ -376,7 +376,7 @@ def report_unanswered(peer: Context) -> None:
     )
 
 
-def _report_rejection(peer: Context, request: ApprovalRecord, reason: str) -> None:
+def _report_rejection(peer: LocalPeer, request: ApprovalRecord, reason: str) -> None:
     """Fail the task, or open a notice for the item, of a request that was not approved."""
     short_id = request.item[:8]
     if request.effect == RUN_EFFECT:  # The reason is shown in the list of failed tasks.

@@ -56,7 +56,7 @@ from soma_protocol.records import record, replace
 from soma_registry import layout
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
     from peer.storage.neighbours import Neighbour
 
 T = TypeVar("T")
@@ -231,7 +231,7 @@ def load_effective_roster(home: Home, network: str, cluster: str, now_ms: int = 
     )
 
 
-def cache_roster_digest(peer: Context) -> None:
+def cache_roster_digest(peer: LocalPeer) -> None:
     """Store the effective roster's digest, so that listing messages need not evaluate documents.
 
     The value is left empty if any key has been revoked. Saving a new document clears it.
@@ -248,7 +248,7 @@ def cache_roster_digest(peer: Context) -> None:
             peer.home.state.put("roster", value)
 
 
-def cache_halt_status(peer: Context) -> None:
+def cache_halt_status(peer: LocalPeer) -> None:
     """Store the time until which the local peer is known not to be halted, for fast checks.
 
     Stores 0 if the peer is halted. Saving a new document clears the value.
@@ -462,7 +462,7 @@ class Authorization:
         )
 
 
-def get_authorization(peer: Context) -> Authorization:
+def get_authorization(peer: LocalPeer) -> Authorization:
     """Return the membership, halts and policy that apply to the local peer now.
 
     Uses only the documents stored in the home and never accesses the shared folder.
@@ -478,7 +478,7 @@ def get_authorization(peer: Context) -> Authorization:
     return auth
 
 
-def list_live_members(peer: Context) -> dict[str, Neighbour]:
+def list_live_members(peer: LocalPeer) -> dict[str, Neighbour]:
     """Return the other active members that appear to be alive, keyed by full address.
 
     Steward mailboxes are excluded, because a human reads them and they never reply automatically.
@@ -495,12 +495,12 @@ def list_live_members(peer: Context) -> dict[str, Neighbour]:
     }
 
 
-def get_effective_documents(peer: Context) -> EffectiveDocuments:
+def get_effective_documents(peer: LocalPeer) -> EffectiveDocuments:
     """Return the steward documents that are effective now, according to the local peer's clock."""
     return load_effective_documents(peer.home, peer.identity.network, peer.clock.wall_ms())
 
 
-def _compute_authorization(peer: Context) -> tuple[EffectiveDocuments, Authorization]:
+def _compute_authorization(peer: LocalPeer) -> tuple[EffectiveDocuments, Authorization]:
     """Compute the authorization snapshot, together with the documents it is based on."""
     documents = peer.home.documents
     effective = get_effective_documents(peer)
@@ -573,7 +573,7 @@ def get_head_signers(head: bytes) -> frozenset[str]:
     return frozenset(signature["key"] for signature in canonical.decode(head)["signatures"])
 
 
-def get_pause_end_ms(peer: Context, digest: str, body: Order) -> int | None:
+def get_pause_end_ms(peer: LocalPeer, digest: str, body: Order) -> int | None:
     """Return the home's monotonic age at which a pause ends, or None for an indefinite halt.
 
     A pause starts when this home first sees it, because clocks differ and time spent offline does
@@ -589,7 +589,7 @@ def get_pause_end_ms(peer: Context, digest: str, body: Order) -> int | None:
     return peer.home.state.get_int(f"paused:{digest}") + body.ms
 
 
-def _load_applicable_charters(peer: Context, effective: EffectiveDocuments) -> list[Charter]:
+def _load_applicable_charters(peer: LocalPeer, effective: EffectiveDocuments) -> list[Charter]:
     """Return the effective charters whose scope includes the local peer."""
     charters = [
         peer.home.documents.get(digest)
@@ -599,7 +599,7 @@ def _load_applicable_charters(peer: Context, effective: EffectiveDocuments) -> l
     return [parse_stored_body(Charter, stored.data) for stored in charters if stored is not None]
 
 
-def _load_valid_decisions(peer: Context, trust: Trust) -> dict[str, tuple[Decision, ...]]:
+def _load_valid_decisions(peer: LocalPeer, trust: Trust) -> dict[str, tuple[Decision, ...]]:
     """Group all denials, and the approvals whose signers are still authorized, by request hash."""
     by_request: dict[str, list[Decision]] = {}
     for stored in peer.home.documents.list_by_type(DECISION):
@@ -614,7 +614,7 @@ def _get_expiry_ms(body: Decision) -> int:
     return limits.int_abs_max if body.until is None else body.until
 
 
-def list_effective_documents(peer: Context) -> list[StoredDocument]:
+def list_effective_documents(peer: LocalPeer) -> list[StoredDocument]:
     """Return the current version of each steward document, plus all orders and revocations.
 
     An order halts, pauses or resumes peers.
@@ -625,7 +625,9 @@ def list_effective_documents(peer: Context) -> list[StoredDocument]:
     )
 
 
-def _list_effective_documents(peer: Context, effective: EffectiveDocuments) -> list[StoredDocument]:
+def _list_effective_documents(
+    peer: LocalPeer, effective: EffectiveDocuments
+) -> list[StoredDocument]:
     """Compute the result of `list_effective_documents` without using the cache."""
     documents = peer.home.documents
     newest = [documents.get(effective.newest[slot]) for slot in sorted(effective.newest)]
@@ -634,7 +636,7 @@ def _list_effective_documents(peer: Context, effective: EffectiveDocuments) -> l
     return [replace(stored, data=intern_bytes(stored.data)) for stored in result]
 
 
-def list_supporting_documents(peer: Context) -> list[StoredDocument]:
+def list_supporting_documents(peer: LocalPeer) -> list[StoredDocument]:
     """Return the older documents that peers restore to the shared folder if they go missing.
 
     These are the earlier roots, which newcomers need in order to reach the current one, the
@@ -647,7 +649,7 @@ def list_supporting_documents(peer: Context) -> list[StoredDocument]:
 
 
 def _list_supporting_documents(
-    peer: Context, effective: EffectiveDocuments
+    peer: LocalPeer, effective: EffectiveDocuments
 ) -> list[StoredDocument]:
     """Compute the result of `list_supporting_documents` without using the cache."""
     voting_digests = get_voting_documents(peer.home, peer.identity.network)
@@ -658,7 +660,7 @@ def _list_supporting_documents(
     ]
 
 
-def find_orphaned_documents(peer: Context) -> frozenset[str]:
+def find_orphaned_documents(peer: LocalPeer) -> frozenset[str]:
     """Return the digests of stored documents that a peer seeing them now would reject.
 
     They are no longer restored to the shared folder. Versioned documents are never included. Nor
@@ -670,7 +672,7 @@ def find_orphaned_documents(peer: Context) -> frozenset[str]:
     )
 
 
-def _find_orphaned_documents(peer: Context, effective: EffectiveDocuments) -> frozenset[str]:
+def _find_orphaned_documents(peer: LocalPeer, effective: EffectiveDocuments) -> frozenset[str]:
     """Compute the result of `find_orphaned_documents` without using the cache."""
     by_type = map(peer.home.documents.list_by_type, (ORDER, DECISION, REVOCATION))
     return frozenset(
@@ -680,7 +682,7 @@ def _find_orphaned_documents(peer: Context, effective: EffectiveDocuments) -> fr
     )
 
 
-def get_heartbeat_heads(peer: Context) -> tuple[dict[str, Any], ...]:
+def get_heartbeat_heads(peer: LocalPeer) -> tuple[dict[str, Any], ...]:
     """Return signed references (heads) to the current steward documents, for the heartbeat.
 
     They let other peers detect documents that are missing from the shared folder. Root, charters
@@ -694,7 +696,7 @@ def get_heartbeat_heads(peer: Context) -> tuple[dict[str, Any], ...]:
 
 
 def _select_heartbeat_heads(
-    peer: Context, effective: EffectiveDocuments
+    peer: LocalPeer, effective: EffectiveDocuments
 ) -> tuple[dict[str, Any], ...]:
     """Select heads in order of importance until the size or count limit is reached."""
     ranked = sorted(

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 
 
-def find_squad_coordinator(peer: Context, squad: str) -> str:
+def find_squad_coordinator(peer: LocalPeer, squad: str) -> str:
     """Return the full address of a squad's coordinator, or "" if it has none (SQUAD-1).
 
     The address is the local peer's own if it is the coordinator.

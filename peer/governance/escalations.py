@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import is_within_auto_send_limit
@@ -33,7 +33,7 @@ CLUSTER_BUDGET_KEY_PREFIX = "cluster-budget:"
 _VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
-def send_escalations(peer: Context) -> None:
+def send_escalations(peer: LocalPeer) -> None:
     """Queue all due reports and requests for the stewards, and apply their new decisions."""
     with peer.home.transaction(durable=False):
         _resolve_former_member_notices(peer)
@@ -50,7 +50,7 @@ def send_escalations(peer: Context) -> None:
 DueEscalation = tuple[str, Escalation, SentEscalation]
 
 
-def _find_due_escalations(peer: Context) -> Iterator[DueEscalation]:
+def _find_due_escalations(peer: LocalPeer) -> Iterator[DueEscalation]:
     """Yield the mailbox, the message and the bookkeeping record of each escalation that is due."""
     mailboxes = [peer.full_address(name) for name in get_authorization(peer).mailboxes]
     sent = {(entry.key, entry.mailbox): entry for entry in peer.home.escalations.list_sent()}
@@ -74,7 +74,7 @@ def _find_due_escalations(peer: Context) -> Iterator[DueEscalation]:
         yield report.mailbox, body, report
 
 
-def _select_notices(peer: Context) -> list[StoredNotice]:
+def _select_notices(peer: LocalPeer) -> list[StoredNotice]:
     """Return the notices that need a human: all local ones, then a few from each other peer.
 
     The limit per peer keeps one noisy peer from crowding out the rest.
@@ -98,7 +98,7 @@ def _select_notices(peer: Context) -> list[StoredNotice]:
     return [*(notice for notice in notices if notice.author is None), *selected]
 
 
-def _resolve_former_member_notices(peer: Context) -> None:
+def _resolve_former_member_notices(peer: LocalPeer) -> None:
     """Resolve the notices raised by peers of this cluster that are no longer active members."""
     auth = get_authorization(peer)
     local_suffix = f"@{peer.identity.cluster}"
@@ -112,7 +112,7 @@ def _resolve_former_member_notices(peer: Context) -> None:
 
 
 def _next_report_number(
-    peer: Context, notice: StoredNotice, previous: SentEscalation | None
+    peer: LocalPeer, notice: StoredNotice, previous: SentEscalation | None
 ) -> int:
     """Return the 1-based number of the report to send now, or 0 if none is due."""
     if previous is None or previous.since_ms != notice.since_ms:
@@ -121,7 +121,7 @@ def _next_report_number(
     return previous.times + 1 if is_due else 0
 
 
-def _is_published_alert(peer: Context, notice: StoredNotice) -> bool:
+def _is_published_alert(peer: LocalPeer, notice: StoredNotice) -> bool:
     """Return whether a notice stems from a broadcast alert, which the mailboxes also received."""
     if not notice.key.startswith("item:"):
         return False
@@ -144,7 +144,9 @@ def _to_printable_line(text: str) -> str:
     return "".join(char if char.isprintable() else "?" for char in text)[: limits.line_chars_max]
 
 
-def _send_escalation(peer: Context, mailbox: str, body: Escalation, report: SentEscalation) -> None:
+def _send_escalation(
+    peer: LocalPeer, mailbox: str, body: Escalation, report: SentEscalation
+) -> None:
     """Queue one escalation and record it, unless the rate limit is reached."""
     if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
         if not is_within_auto_send_limit(peer, mailbox):
@@ -157,7 +159,7 @@ def _send_escalation(peer: Context, mailbox: str, body: Escalation, report: Sent
         peer.home.escalations.record_sent(report)
 
 
-def _send_digest(peer: Context) -> None:
+def _send_digest(peer: LocalPeer) -> None:
     """Send every mailbox a daily count of the actions that policy reported or blocked."""
     if not peer.home.approvals.list_action_counts() or (
         peer.age_ms - peer.home.state.get_int("digest_ms") < DAY_MS
@@ -174,7 +176,7 @@ def _send_digest(peer: Context) -> None:
     peer.home.state.put("digest_ms", peer.age_ms)
 
 
-def format_digest_lines(peer: Context) -> list[str]:
+def format_digest_lines(peer: LocalPeer) -> list[str]:
     """Return the lines of the stewards' daily summary: counts of reported and blocked actions."""
     return [
         f"{times} × {effect} {kind}".rstrip() + _VERDICT_SUFFIXES.get(verdict, f", {verdict}")

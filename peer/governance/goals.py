@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import authorization
 from peer.storage import Home
 from peer.storage.mail.messages import StoredMessage
@@ -93,7 +93,7 @@ def _is_overridden(rows: list[dict[str, Any]], row: dict[str, Any]) -> bool:
     )
 
 
-def unflag_announcements(peer: Context) -> None:
+def unflag_announcements(peer: LocalPeer) -> None:
     """Clear the "serves no goal" warning of each work announcement that now serves a goal."""
     charters = load_effective_charters(peer.home, peer.identity.network)
     goal_ids = " ".join(f"{row['scope']}/{row['id']}" for row in list_goals(charters))
@@ -108,7 +108,7 @@ def unflag_announcements(peer: Context) -> None:
         peer.home.state.put("goals", goal_ids)
 
 
-def _find_announcement(peer: Context, key: str) -> StoredMessage | None:
+def _find_announcement(peer: LocalPeer, key: str) -> StoredMessage | None:
     """Return the announcement that a notice key refers to, or None."""
     if not key.startswith("item:"):
         return None
@@ -121,7 +121,7 @@ def _find_announcement(peer: Context, key: str) -> StoredMessage | None:
     return message
 
 
-def _evaluate_announcement(peer: Context, message: StoredMessage) -> GoalWarning | None:
+def _evaluate_announcement(peer: LocalPeer, message: StoredMessage) -> GoalWarning | None:
     """Check an announcement against its author's goals and return the warning, if any."""
     body = load_stored_item(message.data, understood=True).body
     assert isinstance(body, Announcement)

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import get_home_root, get_identity_dir, read_identity
 from soma_protocol.errors import SomaError
 
 
 @contextmanager
-def open_home_peer(peer: Context, address: str) -> Iterator[Context | None]:
+def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
     """Yield a member of the local cluster if it is in this home, and otherwise None.
 
     A directory whose key is no longer the member's does not count, nor does a damaged one.

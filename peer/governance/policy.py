@@ -18,7 +18,7 @@ import hashlib
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_duration
 from peer.governance.authorization import Authorization, get_authorization
 from soma_protocol import HOUR_MS
@@ -70,7 +70,7 @@ class PolicyDecision:
     exempt: bool = False
 
 
-def evaluate_policy(peer: Context, kinds: Collection[str], audience: str) -> PolicyDecision:
+def evaluate_policy(peer: LocalPeer, kinds: Collection[str], audience: str) -> PolicyDecision:
     """Decide whether the charters allow the local peer to send a message to one peer or to all.
 
     Args:
@@ -82,7 +82,7 @@ def evaluate_policy(peer: Context, kinds: Collection[str], audience: str) -> Pol
 
 
 def evaluate_policy_batch(
-    peer: Context, items: Sequence[tuple[str, ...]], audience: str
+    peer: LocalPeer, items: Sequence[tuple[str, ...]], audience: str
 ) -> list[PolicyDecision]:
     """Decide for each message whether the charters allow it, checking equal kinds only once.
 
@@ -104,7 +104,9 @@ def evaluate_policy_batch(
     return [cache[kinds] for kinds in items]
 
 
-def _evaluate_kind(peer: Context, auth: Authorization, kind: str, audience: str) -> PolicyDecision:
+def _evaluate_kind(
+    peer: LocalPeer, auth: Authorization, kind: str, audience: str
+) -> PolicyDecision:
     """Evaluate the policy for sending one kind of item to an audience."""
     effect = effect_for_audience(audience, peer.address)
     is_to_mailbox = audience != ALL and peer.short_name(audience) in auth.mailboxes
@@ -126,7 +128,7 @@ def _evaluate_kind(peer: Context, auth: Authorization, kind: str, audience: str)
     return PolicyDecision(verdict, effect, kind, _describe_rule(match, matched_effect, kind))
 
 
-def evaluate_run_policy(peer: Context, methods: Collection[str]) -> PolicyDecision:
+def evaluate_run_policy(peer: LocalPeer, methods: Collection[str]) -> PolicyDecision:
     """Return the strictest policy decision for running a task with any of these methods locally.
 
     Steward mailboxes are not exempt here, because a program or an agent runs the task no matter who
@@ -140,7 +142,7 @@ def evaluate_run_policy(peer: Context, methods: Collection[str]) -> PolicyDecisi
     )
 
 
-def evaluate_local_effect(peer: Context, effect: str) -> PolicyDecision:
+def evaluate_local_effect(peer: LocalPeer, effect: str) -> PolicyDecision:
     """Decide whether the charters allow a message handler's action that sends nothing.
 
     There is no item to approve, so a verdict of `approve` becomes `forbidden`.
@@ -161,12 +163,12 @@ def _describe_rule(match: RuleMatch, effect: str, kind: str) -> str:
     return f"{verdict} by the charter of {describe_scope(match.scope)}: {effect} {kind}"
 
 
-def have_rules_changed(peer: Context) -> bool:
+def have_rules_changed(peer: LocalPeer) -> bool:
     """Return whether charters or approval decisions changed since `apply_decisions` last ran."""
     return (peer.home.state.get_text("rules") or "") != get_rules_hash(peer)
 
 
-def get_rules_hash(peer: Context) -> str:
+def get_rules_hash(peer: LocalPeer) -> str:
     """Return a hash of all inputs to policy verdicts, or "" if there are no rules or decisions."""
     auth = get_authorization(peer)
     return peer.home.documents.get_derived("rules", lambda: _hash_rules(auth))
@@ -185,7 +187,7 @@ def _hash_rules(auth: Authorization) -> str:
     return hashlib.sha256(inputs.encode()).hexdigest()
 
 
-def find_exceeded_budget(peer: Context, effect: str, count: int) -> str | None:
+def find_exceeded_budget(peer: LocalPeer, effect: str, count: int) -> str | None:
     """Check whether sending more items would exceed a budget (rate limit) set by a charter.
 
     Usage is measured by the wall clock. Held and denied items count too, which also limits the rate
@@ -229,7 +231,7 @@ def find_exceeded_budget(peer: Context, effect: str, count: int) -> str | None:
     return None
 
 
-def is_within_auto_send_limit(peer: Context, audience: str) -> bool:
+def is_within_auto_send_limit(peer: LocalPeer, audience: str) -> bool:
     """Return whether the hourly rate limit allows another automatic message to this recipient."""
     since_ms = peer.clock.wall_ms() - HOUR_MS
     return peer.home.sent.count_automatic(audience, since_ms) < MAX_AUTO_SENDS_PER_HOUR

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
@@ -65,7 +65,7 @@ class StewardQuota:
         return True
 
 
-def check_quota(peer: Context, document: StewardDocument, trust: Trust) -> None:
+def check_quota(peer: LocalPeer, document: StewardDocument, trust: Trust) -> None:
     """Reject a document whose signers have exceeded their storage quota.
 
     This applies only to orders, decisions and revocations that do not affect the local peer now.
@@ -89,7 +89,7 @@ def check_quota(peer: Context, document: StewardDocument, trust: Trust) -> None:
         )
 
 
-def _load_quota_usage(peer: Context, trust: Trust) -> StewardQuota:
+def _load_quota_usage(peer: LocalPeer, trust: Trust) -> StewardQuota:
     """Charge all stored unversioned documents to a new quota."""
     quota = StewardQuota(trust)
     for keys, size in peer.home.documents.list_signers_and_sizes(UNVERSIONED_TYPES):
@@ -97,7 +97,7 @@ def _load_quota_usage(peer: Context, trust: Trust) -> StewardQuota:
     return quota
 
 
-def _affects_local_peer(peer: Context, document: StewardDocument) -> bool:
+def _affects_local_peer(peer: LocalPeer, document: StewardDocument) -> bool:
     """Return whether storing a document would change anything for the local peer now."""
     auth = get_authorization(peer)
     match document.body:
@@ -123,7 +123,7 @@ def _affects_local_peer(peer: Context, document: StewardDocument) -> bool:
     return True
 
 
-def report_quota_exceeded(peer: Context) -> None:
+def report_quota_exceeded(peer: LocalPeer) -> None:
     """Warn the user that a steward has signed more documents than the quota allows.
 
     Must be called inside a transaction.
@@ -139,6 +139,6 @@ def report_quota_exceeded(peer: Context) -> None:
     )
 
 
-def get_over_quota_paths(peer: Context) -> set[str]:
+def get_over_quota_paths(peer: LocalPeer) -> set[str]:
     """Return the paths of the documents that were quarantined for exceeding a steward's quota."""
     return peer.home.quarantine.list_files_by_rule(QUOTA_RULE)

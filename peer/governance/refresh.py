@@ -20,7 +20,7 @@ from functools import partial
 from os.path import join
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import authorization, quotas, scan, withheld
 from peer.governance.authorization import (
     find_orphaned_documents,
@@ -74,7 +74,7 @@ ROOT_EXPIRY_WARNING_MS = 30 * DAY_MS
 MAX_REISSUE_CHECKS = 4
 
 
-def refresh_documents(peer: Context, *, fail_fast: bool = False) -> list[str]:
+def refresh_documents(peer: LocalPeer, *, fail_fast: bool = False) -> list[str]:
     """Verify the folder's `NETWORK.json` and load new steward documents, at most once a second.
 
     Args:
@@ -100,7 +100,7 @@ def refresh_documents(peer: Context, *, fail_fast: bool = False) -> list[str]:
         raise
 
 
-def read_local_documents(peer: Context) -> list[str]:
+def read_local_documents(peer: LocalPeer) -> list[str]:
     """Load new steward documents from the stewards and other peers on this machine.
 
     Returns:
@@ -137,7 +137,7 @@ def read_local_documents(peer: Context) -> list[str]:
     return problems
 
 
-def _find_documents_in_other_home(peer: Context, folder: str) -> dict[str, Callable[[], bytes]]:
+def _find_documents_in_other_home(peer: LocalPeer, folder: str) -> dict[str, Callable[[], bytes]]:
     """Return loaders, by path, for new documents that apply to this peer in a sibling's home."""
     loaders: dict[str, Callable[[], bytes]] = {}
     known_digests = peer.home.documents.get_digests()
@@ -161,7 +161,7 @@ def _find_documents_in_other_home(peer: Context, folder: str) -> dict[str, Calla
     return loaders
 
 
-def _is_in_transit(peer: Context, stored: StoredDocument, source_folder: str) -> bool:
+def _is_in_transit(peer: LocalPeer, stored: StoredDocument, source_folder: str) -> bool:
     """Return whether a sibling's document is needed to halt or resume a cluster beyond this one.
 
     Delegations and revocations travel with orders, because they decide who may sign (REGION-5).
@@ -186,7 +186,7 @@ def _trust_order_key(path: str) -> tuple[bool, bool, str]:
     return ".root." not in path, ".delegation." not in path, path
 
 
-def verify_marker(peer: Context, *, fail_fast: bool = False) -> None:
+def verify_marker(peer: LocalPeer, *, fail_fast: bool = False) -> None:
     """Check that the shared folder's `NETWORK.json` (marker) names the network this home joined.
 
     A deleted marker is restored if the folder can be recognized without it.
@@ -214,7 +214,7 @@ def verify_marker(peer: Context, *, fail_fast: bool = False) -> None:
         peer.home.state.put("marker", data)
 
 
-def _restore_marker(peer: Context) -> bytes:
+def _restore_marker(peer: LocalPeer) -> bytes:
     """Restore a deleted marker if the folder still has the first root or the last local heartbeat.
 
     Raises:
@@ -233,7 +233,7 @@ def _restore_marker(peer: Context) -> bytes:
     return steward_documents.fetch_marker(peer.share)
 
 
-def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> list[str]:
+def read_shared_documents(peer: LocalPeer, heads: Iterable[DocumentHead] = ()) -> list[str]:
     """Load new steward documents from the shared folder and restore missing or corrupt ones.
 
     If the folder is flooded with junk files, each call reads only some of them (see `scan`).
@@ -287,7 +287,7 @@ def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> 
     return problems
 
 
-def _store_document(peer: Context, document: StewardDocument) -> None:
+def _store_document(peer: LocalPeer, document: StewardDocument) -> None:
     """Store a document and, if it changes trust, release the files rejected under the old trust.
 
     Both steps must share one transaction; after a crash between them, the files would never be
@@ -317,7 +317,7 @@ def _may_change_trust(trust: Trust, document: StewardDocument) -> bool:
 IngestResult = tuple[int | None, list[str], "StewardDocument | None"]
 
 
-def _ingest_file(peer: Context, trust: Trust, path: str) -> IngestResult:
+def _ingest_file(peer: LocalPeer, trust: Trust, path: str) -> IngestResult:
     """Read an unknown file from the shared folder, then store or quarantine it.
 
     Returns:
@@ -338,7 +338,7 @@ def _ingest_file(peer: Context, trust: Trust, path: str) -> IngestResult:
     return _ingest_bytes(peer, trust, path, data)
 
 
-def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> IngestResult:
+def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> IngestResult:
     """Store or quarantine the content of a file, and return the same as `_ingest_file`."""
     from peer.governance.verify_documents import find_obsolete_digest, verify_document_at
 
@@ -370,7 +370,7 @@ def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> Ingest
     return None, [], document
 
 
-def _check_for_reissues(peer: Context, present: set[str]) -> None:
+def _check_for_reissues(peer: LocalPeer, present: set[str]) -> None:
     """Check whether a steward with version 0.2 has re-signed unauthorized documents (AUTH-25).
 
     Outranked documents are checked a few per tick, in rotation, because a thief whose key was
@@ -387,7 +387,7 @@ def _check_for_reissues(peer: Context, present: set[str]) -> None:
             _reconcile_shared_copy(peer, path, document)
 
 
-def _report_conflicting_root(peer: Context, data: bytes, error: RuleError) -> None:
+def _report_conflicting_root(peer: LocalPeer, data: bytes, error: RuleError) -> None:
     """Open a notice if two roots have the same predecessor; the one seen first stays effective."""
     if error.rule != "ROOT-7":
         return
@@ -412,7 +412,7 @@ def _report_conflicting_root(peer: Context, data: bytes, error: RuleError) -> No
         )
 
 
-def _restore_missing_documents(peer: Context, present: set[str]) -> None:
+def _restore_missing_documents(peer: LocalPeer, present: set[str]) -> None:
     """Rewrite effective documents that are missing or corrupt in the shared folder, if possible."""
     orphaned = find_orphaned_documents(peer)
     for stored in list_effective_documents(peer):
@@ -431,7 +431,7 @@ def _restore_missing_documents(peer: Context, present: set[str]) -> None:
                 peer.share.write(path, stored.data)
 
 
-def _reconcile_shared_copy(peer: Context, path: str, stored: StoredDocument) -> bool:
+def _reconcile_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument) -> bool:
     """Return whether a document's shared copy is intact, adopting better signatures from it."""
     try:
         data = steward_documents.fetch_document(peer.share, path)
@@ -440,7 +440,7 @@ def _reconcile_shared_copy(peer: Context, path: str, stored: StoredDocument) -> 
     return data == stored.data or _adopt_shared_copy(peer, path, stored, data)
 
 
-def _adopt_shared_copy(peer: Context, path: str, stored: StoredDocument, data: bytes) -> bool:
+def _adopt_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument, data: bytes) -> bool:
     """Store a differing shared copy if it is better, and return whether to leave the file alone.
 
     Of two valid copies, every peer prefers the one with more signatures, then the lower bytes.
@@ -469,7 +469,7 @@ def _adopt_shared_copy(peer: Context, path: str, stored: StoredDocument, data: b
     return True
 
 
-def _report_conflicting_versions(peer: Context) -> None:
+def _report_conflicting_versions(peer: LocalPeer) -> None:
     """Open a notice for each document that lost to another with the same version number."""
     for type_, scope, number, digest in peer.home.documents.list_conflicts():
         type_name = type_.split("/")[1]
@@ -489,7 +489,7 @@ def _report_conflicting_versions(peer: Context) -> None:
             )
 
 
-def _report_root_expiry(peer: Context, trust: Trust) -> None:
+def _report_root_expiry(peer: LocalPeer, trust: Trust) -> None:
     """Open a notice 30 days before the root expires.
 
     Two days after it expires, peers stop accepting most new documents.

@@ -35,7 +35,7 @@ from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
     from peer.storage import Home
     from soma_protocol.governance.documents import Member, Roster
 
@@ -43,19 +43,19 @@ if TYPE_CHECKING:
 MAX_REMOTE_CLUSTERS = 1_000
 
 
-def get_remote_member(peer: Context, address: str) -> Member | None:
+def get_remote_member(peer: LocalPeer, address: str) -> Member | None:
     """Return the verified roster entry of a peer in another cluster, or None if there is none."""
     name, _, cluster = address.partition("@")
     roster = get_remote_roster(peer, cluster)
     return None if roster is None else roster.get_member(name)
 
 
-def get_remote_roster(peer: Context, cluster: str) -> Roster | None:
+def get_remote_roster(peer: LocalPeer, cluster: str) -> Roster | None:
     """Return the verified roster of another cluster, or None if no valid one is stored."""
     return _verify_chain(peer, cluster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster))
 
 
-def list_cluster_roots(peer: Context, cluster: str) -> list[str]:
+def list_cluster_roots(peer: LocalPeer, cluster: str) -> list[str]:
     """Return the digests of the known roots of the local or a remote cluster, oldest first."""
     from soma_protocol.governance.remote_roster import list_chain_roots
 
@@ -65,7 +65,7 @@ def list_cluster_roots(peer: Context, cluster: str) -> list[str]:
     return [] if data is None else list_chain_roots(data)
 
 
-def count_cluster_resets(peer: Context, cluster: str) -> int:
+def count_cluster_resets(peer: LocalPeer, cluster: str) -> int:
     """Return the number of the latest verified reset of the local or a remote cluster, or 0."""
     from soma_protocol.governance.remote_roster import verify_roster_chain
 
@@ -115,7 +115,7 @@ class ForwardedAuthors:
         return f"{author} (unverified)" if self.is_unverified(item_id, author) else author
 
 
-def _verify_chain(peer: Context, cluster: str, data: bytes | None) -> Roster | None:
+def _verify_chain(peer: LocalPeer, cluster: str, data: bytes | None) -> Roster | None:
     return _verify_roster(get_authorization(peer).roster, cluster, data, peer.clock.wall_ms())
 
 
@@ -135,7 +135,7 @@ def _verify_roster(
     return apply_revocations(trust, roster)
 
 
-def refresh_remote_rosters(peer: Context) -> None:
+def refresh_remote_rosters(peer: LocalPeer) -> None:
     """Fetch each known remote cluster's roster from the peer that links to it, at most daily."""
     state = peer.home.state
     for cluster in list(state.list_suffixes(MEMBERS_SOURCE_PREFIX)):
@@ -148,7 +148,7 @@ def refresh_remote_rosters(peer: Context) -> None:
             fetch_remote_roster(peer, cluster, bridge)
 
 
-def resolve_orphaned_alerts(peer: Context) -> None:
+def resolve_orphaned_alerts(peer: LocalPeer) -> None:
     """Close the warnings about alerts whose link or author is gone, as no all-clear can follow."""
     roster = get_authorization(peer).roster
     notices = peer.home.relays.list_alert_notices()
@@ -176,7 +176,7 @@ def resolve_orphaned_alerts(peer: Context) -> None:
                 peer.home.notices.resolve(key, peer.clock.wall_ms())
 
 
-def fetch_author_roster(peer: Context, cluster: str, bridge: str) -> None:
+def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
     """Fetch the roster that verifies a forwarded item, and retry daily if it is not there yet.
 
     A stored roster may predate the item's author. Must be called inside a transaction. The
@@ -191,7 +191,7 @@ def fetch_author_roster(peer: Context, cluster: str, bridge: str) -> None:
         state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{peer.short_name(bridge)} {state.age_days}")
 
 
-def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
+def fetch_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
     """Fetch another cluster's roster from the peer that links to it (`bridge`).
 
     The roster is stored if it is valid and is not a rollback to an older one.
@@ -222,7 +222,7 @@ def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
         state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{name} {state.age_days}")
 
 
-def _should_store_chain(peer: Context, cluster: str, data: bytes, latest_roster_ms: int) -> bool:
+def _should_store_chain(peer: LocalPeer, cluster: str, data: bytes, latest_roster_ms: int) -> bool:
     """Return whether a verified chain may be stored without a rollback or exceeding the limit."""
     from soma_protocol.governance.remote_roster import can_replace_chain
 
@@ -239,7 +239,7 @@ def _should_store_chain(peer: Context, cluster: str, data: bytes, latest_roster_
 
 
 def publish_remote_rosters(
-    peer: Context, remote: Context, direct_clusters: tuple[str, ...]
+    peer: LocalPeer, remote: LocalPeer, direct_clusters: tuple[str, ...]
 ) -> None:
     """Publish the rosters of a linked cluster, and of those behind it, for local peers to read.
 
@@ -288,7 +288,7 @@ def publish_remote_rosters(
 
 
 def _write_chain(
-    peer: Context, cluster: str, source: str, documents: list[bytes], onward_chain: bytes | None
+    peer: LocalPeer, cluster: str, source: str, documents: list[bytes], onward_chain: bytes | None
 ) -> None:
     """Publish a cluster's chain, unless it is too large or leads back through the local cluster."""
     from soma_protocol.governance.remote_roster import build_roster_chain
@@ -300,7 +300,7 @@ def _write_chain(
             peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
 
 
-def _collect_chain_documents(peer: Context) -> list[bytes]:
+def _collect_chain_documents(peer: LocalPeer) -> list[bytes]:
     """Return every document needed to verify the peer's roster, starting with the first root."""
     from soma_protocol.governance.remote_roster import scope_overlaps
 

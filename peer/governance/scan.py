@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from soma_registry import layout, steward_documents
 from soma_registry.interface import Rank
 
@@ -30,7 +30,7 @@ _CURSOR_KEYS = {False: "strangers", True: "strangers_judged"}
 class DocumentScan:
     """One rate-limited pass over the unverified steward-document files in the shared folder."""
 
-    def __init__(self, peer: Context, heads: Iterable[DocumentHead]) -> None:
+    def __init__(self, peer: LocalPeer, heads: Iterable[DocumentHead]) -> None:
         withheld = (
             (row.type, row.number, row.digest) for row in peer.home.documents.list_withheld()
         )

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization, load_effective_roster
 from peer.storage import Home
 from peer.storage.paths import Identity
 
 
-def list_own_squads(peer: Context) -> tuple[str, ...]:
+def list_own_squads(peer: LocalPeer) -> tuple[str, ...]:
     """Return the names of the local peer's squads."""
     return list_squads_of(peer, peer.address)
 
@@ -22,7 +22,7 @@ def load_own_squads(home: Home, identity: Identity) -> tuple[str, ...]:
     return member.squads if member and member.active else ()
 
 
-def list_squads_of(peer: Context, address: str) -> tuple[str, ...]:
+def list_squads_of(peer: LocalPeer, address: str) -> tuple[str, ...]:
     """Return the squads of the peer with a full address; none unless it is an active member."""
     authorization = get_authorization(peer)
     if not authorization.admits(address):
@@ -31,7 +31,7 @@ def list_squads_of(peer: Context, address: str) -> tuple[str, ...]:
     return () if member is None else member.squads
 
 
-def list_common_squads(peer: Context, addresses: Iterable[str]) -> tuple[str, ...]:
+def list_common_squads(peer: LocalPeer, addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the local peer's squads to which all peers with these full addresses also belong."""
     memberships = [list_squads_of(peer, address) for address in addresses]
     return tuple(
@@ -39,7 +39,7 @@ def list_common_squads(peer: Context, addresses: Iterable[str]) -> tuple[str, ..
     )
 
 
-def list_squad_members(peer: Context, squad: str) -> list[str]:
+def list_squad_members(peer: LocalPeer, squad: str) -> list[str]:
     """Return the short names of a squad's active members, including the local peer."""
     roster = get_authorization(peer).roster
     members = roster.members if roster else ()

@@ -7,7 +7,7 @@ Text from a trusted peer is still quoted as untrusted data.
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted, list_muted
 from peer.storage import Home
@@ -15,7 +15,7 @@ from soma_protocol import canonical
 from soma_protocol.governance.documents import STEWARD_ROLE, Member, Roster
 
 
-def is_trusted_peer(peer: Context, address: str, key: str | None) -> bool:
+def is_trusted_peer(peer: LocalPeer, address: str, key: str | None) -> bool:
     """Return whether the local peer trusts the author of an item (SESS-6).
 
     Args:
@@ -88,7 +88,7 @@ class TrustCircle:
         )
 
 
-def is_trusted_name(peer: Context, name: str) -> bool:
+def is_trusted_name(peer: LocalPeer, name: str) -> bool:
     """Return whether the local peer trusts the member with a short name, given its current keys."""
     if name == peer.name:
         return True
@@ -98,7 +98,7 @@ def is_trusted_name(peer: Context, name: str) -> bool:
     )
 
 
-def is_asked_for_untrusted_peer(peer: Context, item_id: str) -> bool:
+def is_asked_for_untrusted_peer(peer: LocalPeer, item_id: str) -> bool:
     """Return whether an item is a question that its author forwarded for an untrusted asker."""
     node = peer.home.knowledge.get(item_id)
     if node is None or node.kind != "question":
@@ -107,7 +107,7 @@ def is_asked_for_untrusted_peer(peer: Context, item_id: str) -> bool:
     return asker is not None and not is_trusted_name(peer, peer.short_name(asker))
 
 
-def is_member_in_good_standing(peer: Context, address: str, key: str | None) -> bool:
+def is_member_in_good_standing(peer: LocalPeer, address: str, key: str | None) -> bool:
     """Return whether an author is an unmuted member of this cluster with an uncompromised key.
 
     Args:

@@ -17,7 +17,7 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import authorization
 from peer.governance.authorization import (
     get_authorization,
@@ -50,7 +50,7 @@ class VerifiedHead(NamedTuple):
     data: bytes
 
 
-def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[VerifiedHead]:
+def find_unknown_heads(peer: LocalPeer, heads: Sequence[dict[str, Any]]) -> list[VerifiedHead]:
     """Return the valid document references (heads) that point to documents this peer lacks.
 
     Documents that a newer version has replaced are left out.
@@ -73,14 +73,14 @@ def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[V
     return list(unknown.values())
 
 
-def _verify_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
+def _verify_head(peer: LocalPeer, value: dict[str, Any]) -> DocumentHead:
     """Verify a head, importing the validator only when it is needed."""
     from peer.governance.verify_documents import verify_announced_head
 
     return verify_announced_head(value, get_authorization(peer).trust)
 
 
-def is_superseded(peer: Context, head: DocumentHead) -> bool:
+def is_superseded(peer: LocalPeer, head: DocumentHead) -> bool:
     """Return whether the effective document is at least as new as the one that a head names."""
     if head.of == ORDER:
         return False
@@ -96,7 +96,7 @@ def get_document_path(head: DocumentHead) -> str:
 
 
 def record_withheld(
-    peer: Context, heads: Sequence[VerifiedHead], announcers: Mapping[str, str]
+    peer: LocalPeer, heads: Sequence[VerifiedHead], announcers: Mapping[str, str]
 ) -> list[str]:
     """Record and report steward documents that exist but are missing from the shared folder.
 
@@ -132,7 +132,7 @@ def record_withheld(
 
 
 def _find_signers_over_limit(
-    peer: Context, candidate: StoredDocument, limit: int
+    peer: LocalPeer, candidate: StoredDocument, limit: int
 ) -> frozenset[str]:
     """Return a new head's signers if all of them have reached the limit, or an empty set."""
     count_by_key: Counter[str] = Counter()
@@ -144,7 +144,7 @@ def _find_signers_over_limit(
     return signers if all(count_by_key[key] >= limit for key in signers) else frozenset()
 
 
-def _report_withheld(peer: Context, head: DocumentHead, reporter: str | None) -> str:
+def _report_withheld(peer: LocalPeer, head: DocumentHead, reporter: str | None) -> str:
     """Open a notice for one withheld document and return its text."""
     type_name = head.of.split("/")[1]
     text = (
@@ -161,7 +161,7 @@ def _report_withheld(peer: Context, head: DocumentHead, reporter: str | None) ->
     return text
 
 
-def _report_overflow(peer: Context, signers: frozenset[str]) -> list[str]:
+def _report_overflow(peer: LocalPeer, signers: frozenset[str]) -> list[str]:
     """Open a notice that these signers reached the limit, and return its text the first time."""
     names = sorted(get_authorization(peer).trust.get_steward_name(key) for key in signers)
     text = (
@@ -179,7 +179,7 @@ def _report_overflow(peer: Context, signers: frozenset[str]) -> list[str]:
     return [text] if is_new else []
 
 
-def clear_withheld(peer: Context, digests: Sequence[str]) -> None:
+def clear_withheld(peer: LocalPeer, digests: Sequence[str]) -> None:
     """Stop treating these steward documents as missing (withheld), and clear their warnings.
 
     Must be called inside a transaction.
@@ -189,7 +189,7 @@ def clear_withheld(peer: Context, digests: Sequence[str]) -> None:
         peer.home.notices.resolve(f"hidden:{digest}", peer.clock.wall_ms())
 
 
-def prune_withheld(peer: Context) -> None:
+def prune_withheld(peer: LocalPeer) -> None:
     """Stop waiting for missing steward documents whose signers are no longer authorized.
 
     Such a document may never have existed.

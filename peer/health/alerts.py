@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
@@ -32,7 +32,7 @@ _DEFAULT_REMEDY = "fix the cause; this notice clears when the check passes again
 RESOLVED_TEXT = "resolved"
 
 
-def run_self_checks(peer: Context, report: TickReport) -> None:
+def run_self_checks(peer: LocalPeer, report: TickReport) -> None:
     """Run the peer's health checks, publish any due alerts, and add them to the tick report."""
     now_ms = peer.clock.monotonic_ms()
     if peer.last_check_ms is not None and now_ms - peer.last_check_ms < MIN_CHECK_INTERVAL_MS:
@@ -50,7 +50,7 @@ def run_self_checks(peer: Context, report: TickReport) -> None:
 
 
 def _list_issue_updates(
-    peer: Context, results: Mapping[str, CheckResult]
+    peer: LocalPeer, results: Mapping[str, CheckResult]
 ) -> Iterator[tuple[str, HealthIssue | None]]:
     """Yield (key, issue) for each current issue, and (key, None) for each resolved one."""
     current = {key: issue for result in results.values() for key, issue in result.issues.items()}
@@ -66,7 +66,7 @@ def _list_issue_updates(
             yield key, None
 
 
-def _update_issue(peer: Context, key: str, issue: HealthIssue | None) -> str | None:
+def _update_issue(peer: LocalPeer, key: str, issue: HealthIssue | None) -> str | None:
     """Store an issue's state, publish an alert if one is due, and return a summary of it."""
     store = peer.home.health_issues
     age_ms = peer.age_ms
@@ -90,7 +90,7 @@ def _update_issue(peer: Context, key: str, issue: HealthIssue | None) -> str | N
     return summary
 
 
-def _update_notice(peer: Context, key: str) -> None:
+def _update_notice(peer: LocalPeer, key: str) -> None:
     """Open or update the local notice for an issue, keyed by its alert if it has one."""
     notices = peer.home.notices
     now_ms = peer.clock.wall_ms()
@@ -114,7 +114,7 @@ def _update_notice(peer: Context, key: str) -> None:
     )
 
 
-def _resolve_issue(peer: Context, issue: StoredHealthIssue) -> str | None:
+def _resolve_issue(peer: LocalPeer, issue: StoredHealthIssue) -> str | None:
     """Close an issue, and delete it once its resolution is published or never can be."""
     notices = peer.home.notices
     now_ms = peer.clock.wall_ms()
@@ -130,7 +130,7 @@ def _resolve_issue(peer: Context, issue: StoredHealthIssue) -> str | None:
     return f"published alert: {text}"
 
 
-def _publish_alert(peer: Context, text: str, severity: Severity, re: str | None) -> str | None:
+def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | None) -> str | None:
     """Queue an alert to all peers and return its id, or None if policy or a limit prevents it."""
     decision = evaluate_policy(peer, [Alert.kind], ALL)
     if get_authorization(peer).is_mailbox or decision.verdict in ("approve", "forbidden"):
@@ -157,13 +157,13 @@ def _publish_alert(peer: Context, text: str, severity: Severity, re: str | None)
     return item.id
 
 
-def _may_publish_later(peer: Context) -> bool:
+def _may_publish_later(peer: LocalPeer) -> bool:
     """Return whether only a rate limit or a budget, and not policy, can block an alert."""
     decision = evaluate_policy(peer, [Alert.kind], ALL)
     return not get_authorization(peer).is_mailbox and decision.verdict in ("free", "notice")
 
 
-def _alert_notice_key(peer: Context, alert_id: str) -> str:
+def _alert_notice_key(peer: LocalPeer, alert_id: str) -> str:
     return f"item:{peer.address}:{alert_id}"
 
 

@@ -8,7 +8,7 @@ used.
 from __future__ import annotations
 
 from peer.core.clock import read_clock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import Row, format_timestamp
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
@@ -24,13 +24,13 @@ _HEAD_FIELDS = ("of", "scope", "number")
 _CACHED_FIELDS = ("seq", "tick", "epoch", "at", "lifecycle")
 
 
-def get_last_tick_ms(peer: Context) -> int | None:
+def get_last_tick_ms(peer: LocalPeer) -> int | None:
     """Return the Unix time at which the last tick ended or failed, or None if none has run."""
     state = peer.home.state
     return max(state.get_int("last_tick_at"), state.get_int("tick_ended")) or None
 
 
-def get_next_tick_ms(peer: Context) -> int | None:
+def get_next_tick_ms(peer: LocalPeer) -> int | None:
     """Return the Unix time by which the last heartbeat promised the next one.
 
     The time is in the past if a tick is overdue. Returns None before the first heartbeat.
@@ -39,7 +39,7 @@ def get_next_tick_ms(peer: Context) -> int | None:
     return None if heartbeat is None else heartbeat.at + heartbeat.next_beat_ms
 
 
-def describe_heartbeat(peer: Context, name: str | None) -> Row:
+def describe_heartbeat(peer: LocalPeer, name: str | None) -> Row:
     """Return a member's latest heartbeat as JSON fields, or the local one if `name` is None.
 
     Raises:
@@ -53,7 +53,7 @@ def describe_heartbeat(peer: Context, name: str | None) -> Row:
     return _describe_remote_heartbeat(peer, auth, name)
 
 
-def _describe_own_heartbeat(peer: Context) -> Row:
+def _describe_own_heartbeat(peer: LocalPeer) -> Row:
     now_ms = peer.clock.wall_ms()
     heartbeat = _load_own_heartbeat(peer)
     last_ms = None if heartbeat is None else heartbeat.at
@@ -66,12 +66,12 @@ def _describe_own_heartbeat(peer: Context) -> Row:
     }
 
 
-def _load_own_heartbeat(peer: Context) -> Heartbeat | None:
+def _load_own_heartbeat(peer: LocalPeer) -> Heartbeat | None:
     data = peer.home.state.get_bytes("beat")
     return None if data is None else verify_heartbeat(data, peer.identity.network, peer.address)
 
 
-def _describe_remote_heartbeat(peer: Context, auth: Authorization, name: str) -> Row:
+def _describe_remote_heartbeat(peer: LocalPeer, auth: Authorization, name: str) -> Row:
     cached = peer.home.neighbours.all().get(name)
     now_ms = peer.clock.wall_ms()
     health = next(entry for entry in build_liveness_table(peer, auth) if entry["name"] == name)
@@ -106,7 +106,7 @@ def _describe_remote_heartbeat(peer: Context, auth: Authorization, name: str) ->
 
 
 def _read_remote_heartbeat(
-    peer: Context, auth: Authorization, name: str
+    peer: LocalPeer, auth: Authorization, name: str
 ) -> tuple[Heartbeat | None, str | None]:
     """Return a member's verified heartbeat and None, or None and an error message."""
     path = layout.heartbeat_path(name)

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import ClockReading, read_clock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.governance.authorization import Authorization
 from peer.governance.refresh import verify_marker
@@ -37,7 +37,7 @@ GRACE_CHECKS = 3
 MAX_GRACE_INTERVALS = 3
 
 
-def update_liveness(peer: Context, authorization: Authorization, report: TickReport) -> None:
+def update_liveness(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
     """Reassess which other peers are alive, and raise or clear the warnings about dead ones.
 
     Args:
@@ -76,7 +76,7 @@ def update_liveness(peer: Context, authorization: Authorization, report: TickRep
 
 
 def evaluate_liveness(
-    peer: Context, authorization: Authorization, row: Neighbour, now: ClockReading
+    peer: LocalPeer, authorization: Authorization, row: Neighbour, now: ClockReading
 ) -> str:
     """Return a neighbour's current liveness state, such as "alive", "dead" or "halted".
 
@@ -98,7 +98,7 @@ def evaluate_liveness(
 
 
 def _apply_grace_period(
-    peer: Context, rows: list[Neighbour], states: dict[str, str]
+    peer: LocalPeer, rows: list[Neighbour], states: dict[str, str]
 ) -> dict[str, str]:
     """Keep states from getting worse than late while a local problem is the likelier cause."""
     store = peer.home.state
@@ -133,7 +133,7 @@ def _apply_grace_period(
     return capped
 
 
-def _get_ms_since_last_check(peer: Context) -> int:
+def _get_ms_since_last_check(peer: LocalPeer) -> int:
     """Return the local time that has passed since the last liveness check."""
     state = peer.home.state
     clock = peer.clock
@@ -142,7 +142,7 @@ def _get_ms_since_last_check(peer: Context) -> int:
     return max(clock.wall_ms() - state.get_int("last_wall"), 0)
 
 
-def _has_clock_jumped(peer: Context) -> bool:
+def _has_clock_jumped(peer: LocalPeer) -> bool:
     """Return whether the wall clock moved by over an hour more than can be accounted for."""
     state = peer.home.state
     clock = peer.clock
@@ -155,7 +155,7 @@ def _has_clock_jumped(peer: Context) -> bool:
     return abs(elapsed_ms) > HOUR_MS
 
 
-def _reset_last_seen_after_reboot(peer: Context) -> None:
+def _reset_last_seen_after_reboot(peer: LocalPeer) -> None:
     """Reset all heartbeat ages to zero after a reboot across which the clock jumped."""
     boot_id = peer.clock.boot_id()
     if boot_id == peer.home.state.get_text("last_boot") or not _has_clock_jumped(peer):
@@ -174,7 +174,7 @@ def _reset_last_seen_after_reboot(peer: Context) -> None:
         )
 
 
-def _record_check_time(peer: Context) -> None:
+def _record_check_time(peer: LocalPeer) -> None:
     now = read_clock(peer.clock)
     state = peer.home.state
     state.put_all(
@@ -187,7 +187,7 @@ def _record_check_time(peer: Context) -> None:
     )
 
 
-def _update_dead_notice(peer: Context, name: str, old_state: str, new_state: str) -> None:
+def _update_dead_notice(peer: LocalPeer, name: str, old_state: str, new_state: str) -> None:
     notices = peer.home.notices
     now_ms = peer.clock.wall_ms()
     if peer.identity.for_link:  # Peers that share a removable drive may be silent for weeks.
@@ -204,7 +204,7 @@ def _update_dead_notice(peer: Context, name: str, old_state: str, new_state: str
         notices.resolve(f"dead:{name}", now_ms)
 
 
-def build_liveness_table(peer: Context, authorization: Authorization) -> list[dict[str, Any]]:
+def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[dict[str, Any]]:
     """Return one row per other member with its liveness, reputation and mentoring role.
 
     `peer peers --json` prints these rows.
@@ -222,7 +222,7 @@ def build_liveness_table(peer: Context, authorization: Authorization) -> list[di
 
 
 def _snapshot_liveness(
-    now: ClockReading, peer: Context, authorization: Authorization
+    now: ClockReading, peer: LocalPeer, authorization: Authorization
 ) -> Callable[[], list[dict[str, Any]]]:
     """Return a function that builds the current liveness table, even after the home is closed.
 

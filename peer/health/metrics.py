@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from peer.core import version
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health import liveness
 from peer.platform.files import replace_file, set_file_mode, sync_file
@@ -39,7 +39,7 @@ class MetricFamily(NamedTuple):
     samples: list[tuple[Labels, float]]
 
 
-def collect_metrics(peer: Context) -> list[MetricFamily]:
+def collect_metrics(peer: LocalPeer) -> list[MetricFamily]:
     """Collect the current values of all Prometheus metrics from the peer's home."""
     auth = get_authorization(peer)
     return [
@@ -50,7 +50,7 @@ def collect_metrics(peer: Context) -> list[MetricFamily]:
     ]
 
 
-def format_metrics(peer: Context, families: Iterable[MetricFamily]) -> str:
+def format_metrics(peer: LocalPeer, families: Iterable[MetricFamily]) -> str:
     """Format metrics in the Prometheus text exposition format, version 0.0.4."""
     common = {"peer": peer.address, "network": peer.identity.network[:_NETWORK_CHARS]}
     lines = []
@@ -65,7 +65,7 @@ def format_metrics(peer: Context, families: Iterable[MetricFamily]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def write_textfile(peer: Context, path: str) -> str:
+def write_textfile(peer: LocalPeer, path: str) -> str:
     """Atomically write the metrics file for node-exporter's textfile collector.
 
     The caller must hold the tick lock.
@@ -110,7 +110,7 @@ def _single_sample(value: float) -> list[tuple[Labels, float]]:
     return [(_NO_LABELS, value)]
 
 
-def _collect_tick_metrics(peer: Context) -> Iterator[MetricFamily]:
+def _collect_tick_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
     state = peer.home.state
     yield MetricFamily(
         "build_info",
@@ -162,7 +162,7 @@ def _collect_tick_metrics(peer: Context) -> Iterator[MetricFamily]:
     )
 
 
-def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
+def _collect_throughput_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
     counters = (
         ("items_received_total", "received", "Items received from other peers and stored."),
         ("items_processed_total", "processed", "Received items that have been processed."),
@@ -196,7 +196,7 @@ def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
     )
 
 
-def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
+def _collect_mail_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
     home = peer.home
     waiting = statistics.count_unacknowledged_messages(home.db)
     yield MetricFamily(
@@ -239,7 +239,7 @@ def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
     )
 
 
-def _collect_status_metrics(peer: Context, auth: Authorization) -> Iterator[MetricFamily]:
+def _collect_status_metrics(peer: LocalPeer, auth: Authorization) -> Iterator[MetricFamily]:
     state = peer.home.state
     levels = Counter(notice.level for notice in peer.home.notices.list_open())
     yield MetricFamily(

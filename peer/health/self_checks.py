@@ -16,7 +16,7 @@ from itertools import islice
 from threading import Thread
 from typing import NamedTuple
 
-from peer.core.local_peer import Context, HealthCheck
+from peer.core.local_peer import HealthCheck, LocalPeer
 from peer.core.safe_call import call_safely
 from peer.platform.dates import format_utc
 from peer.storage import outages
@@ -31,12 +31,12 @@ _MIB = 1 << 20
 _PASSING_SEVERITIES = ("ok", "info")
 
 
-def enable_builtin_checks(peer: Context) -> None:
+def enable_builtin_checks(peer: LocalPeer) -> None:
     """Make the peer run the built-in checks in its ticks, in addition to its custom checks."""
     peer.checks = builtin_checks(peer) | dict(peer.checks)
 
 
-def builtin_checks(peer: Context) -> dict[str, HealthCheck]:
+def builtin_checks(peer: LocalPeer) -> dict[str, HealthCheck]:
     """Return the health checks that every peer runs, by name."""
     return {
         "disk": lambda: check_disk_space(peer),
@@ -107,7 +107,7 @@ def _make_result(issues: Iterable[HealthIssue], *, is_complete: bool) -> CheckRe
     return CheckResult({issue.key: issue for issue in issues}, is_complete)
 
 
-def check_disk_space(peer: Context) -> list[HealthIssue]:
+def check_disk_space(peer: LocalPeer) -> list[HealthIssue]:
     """Return an issue for the home's disk and the shared folder's disk if nearly full.
 
     A full shared disk affects every peer. To avoid duplicate alerts, only the live peer whose name
@@ -166,7 +166,7 @@ def _get_disk_usage_with_timeout(path: str) -> DiskUsage | None:
 
 
 def _evaluate_disk(
-    peer: Context, key: str, label: str, usage: DiskUsage, path: str
+    peer: LocalPeer, key: str, label: str, usage: DiskUsage, path: str
 ) -> list[HealthIssue]:
     settings = peer.settings.checks
     # As in `df`, space reserved for root does not count as free.
@@ -180,14 +180,14 @@ def _evaluate_disk(
     return [HealthIssue(key, "critical" if is_critical else "warn", text, remedy)]
 
 
-def _is_designated_reporter(peer: Context) -> bool:
+def _is_designated_reporter(peer: LocalPeer) -> bool:
     rows = peer.home.neighbours.all().values()
     return not any(
         row.state == "alive" and row.lifecycle != "left" and row.name < peer.name for row in rows
     )
 
 
-def check_missed_ticks(peer: Context) -> list[HealthIssue]:
+def check_missed_ticks(peer: LocalPeer) -> list[HealthIssue]:
     """Return an issue if too many scheduled ticks were missed since the last completed one.
 
     Elapsed time comes from a monotonic clock, so a wrong date causes no false alert. The latest
@@ -215,7 +215,7 @@ def _format_utc_minute(at_ms: int) -> str:
     return format_utc(at_ms, "%Y-%m-%d %H:%M UTC")
 
 
-def _count_due_ticks(peer: Context, after_ms: int, until_ms: int) -> int:
+def _count_due_ticks(peer: LocalPeer, after_ms: int, until_ms: int) -> int:
     """Count the ticks due in (after_ms, until_ms], stopping just above `MAX_COUNTED_SLOTS`."""
     timetable = peer.settings.schedule.build_timetable(peer.address)
     jitter_ms = timetable.jitter_ms()
@@ -227,7 +227,7 @@ def _count_due_ticks(peer: Context, after_ms: int, until_ms: int) -> int:
     return count
 
 
-def run_check_command(peer: Context) -> list[HealthIssue]:
+def run_check_command(peer: LocalPeer) -> list[HealthIssue]:
     """Run the `checks.command` setting and parse its `severity key text` lines as issues.
 
     Empty lines and the severities `ok` and `info` are ignored.

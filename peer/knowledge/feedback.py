@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.knowledge.beliefs import CLAIM_KINDS, ID_CHARS
@@ -33,7 +33,7 @@ Verdict = Literal["helped", "wrong"]
 
 
 def record_feedback(
-    peer: Context, helped: Iterable[str], wrong: Iterable[str], reason: str = ""
+    peer: LocalPeer, helped: Iterable[str], wrong: Iterable[str], reason: str = ""
 ) -> list[str]:
     """Publish an agent's feedback, skipping whatever cannot be published.
 
@@ -64,7 +64,7 @@ def split_ids(ids: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(words))[:MAX_REPORTED_IDS]
 
 
-def send_feedback(peer: Context, prefix: str, verdict: Verdict, reason: str = "") -> Sent:
+def send_feedback(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str = "") -> Sent:
     """Publish an agent's verdict on one claim. A verdict on a direct answer goes to its author.
 
     Args:
@@ -81,7 +81,7 @@ def send_feedback(peer: Context, prefix: str, verdict: Verdict, reason: str = ""
     return next(iter(_rate_claims(peer, prefix, verdict, reason).values()))
 
 
-def _rate_claims(peer: Context, prefix: str, verdict: Verdict, reason: str) -> dict[str, Sent]:
+def _rate_claims(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str) -> dict[str, Sent]:
     """Rate the claims with an id prefix, and return the results by id. Raise if none was rated."""
     if peer.settings.memory.feedback == "no":
         raise UsageError(
@@ -99,7 +99,7 @@ def _rate_claims(peer: Context, prefix: str, verdict: Verdict, reason: str) -> d
     return sent_by_id
 
 
-def _rate_claim(peer: Context, claim: KnowledgeNode, verdict: Verdict, reason: str) -> Sent:
+def _rate_claim(peer: LocalPeer, claim: KnowledgeNode, verdict: Verdict, reason: str) -> Sent:
     if claim.author == peer.address:
         raise UsageError(
             f"{claim.id[:8]} was written by this peer; if it is wrong, retract or supersede it"
@@ -123,7 +123,7 @@ def _rate_claim(peer: Context, claim: KnowledgeNode, verdict: Verdict, reason: s
     return sent
 
 
-def withdraw_feedback(peer: Context, claim_id: str) -> None:
+def withdraw_feedback(peer: LocalPeer, claim_id: str) -> None:
     """Retract the feedback of this peer's agents on a claim, because its user has now rated it."""
     claim = peer.home.knowledge.get(claim_id)
     if claim is not None:
@@ -131,7 +131,7 @@ def withdraw_feedback(peer: Context, claim_id: str) -> None:
         _retract_opinions(peer, ALL if claim.is_public else claim.author, feedback)
 
 
-def find_claim(peer: Context, prefix: str) -> KnowledgeNode:
+def find_claim(peer: LocalPeer, prefix: str) -> KnowledgeNode:
     """Return the published insight or answer, or the direct answer, with an id prefix.
 
     Raises:
@@ -143,7 +143,7 @@ def find_claim(peer: Context, prefix: str) -> KnowledgeNode:
     return claim
 
 
-def _find_claims(peer: Context, prefix: str) -> list[KnowledgeNode]:
+def _find_claims(peer: LocalPeer, prefix: str) -> list[KnowledgeNode]:
     """Return the claims with an id prefix. A prefix shorter than `ID_CHARS` must be unique.
 
     An author can make two ids agree in that many characters, which must not prevent a dispute.
@@ -162,11 +162,11 @@ def _find_claims(peer: Context, prefix: str) -> list[KnowledgeNode]:
     return claims
 
 
-def _list_own_opinions(peer: Context, claim_id: str) -> list[OpinionRecord]:
+def _list_own_opinions(peer: LocalPeer, claim_id: str) -> list[OpinionRecord]:
     opinions = peer.home.knowledge.list_opinions_on([claim_id])
     return [opinion for opinion in opinions if opinion.witness == peer.address]
 
 
-def _retract_opinions(peer: Context, audience: str, opinions: list[OpinionRecord]) -> None:
+def _retract_opinions(peer: LocalPeer, audience: str, opinions: list[OpinionRecord]) -> None:
     for opinion in opinions:
         send_items(peer, [audience], [Retraction()], re=opinion.opinion, depth=1)

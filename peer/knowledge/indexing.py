@@ -11,7 +11,7 @@ import os
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.storage import statistics
 from peer.storage.paths import get_home_root, read_private, write_private
@@ -37,7 +37,7 @@ def enable_indexing(folder: str, model_dir: str) -> None:
     write_private(get_marker_path(folder), os.fsencode(model_dir))
 
 
-def prepare_for_hooks(peer: Context) -> None:
+def prepare_for_hooks(peer: LocalPeer) -> None:
     """Index new items and store the discredited authors, so that a prompt waits for neither."""
     if peer.folder is None:
         return
@@ -56,7 +56,7 @@ def prepare_for_hooks(peer: Context) -> None:
             )
 
 
-def embed_new_items(peer: Context, report: TickReport) -> None:
+def embed_new_items(peer: LocalPeer, report: TickReport) -> None:
     """Embed a batch of new items if indexing is enabled and the model is still installed."""
     if peer.folder is None:
         return
@@ -99,7 +99,7 @@ def apply_deletions(home: Home, shared: SharedIndex | None) -> None:
         home.vectors.finish_deletions(item_ids)
 
 
-def _delete_with_backoff(peer: Context, report: TickReport) -> None:
+def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
     now_ms = peer.clock.wall_ms()
     if 0 <= now_ms - peer.home.state.get_int(_DELETION_FAILED_KEY) < DELETION_RETRY_MS:
         return

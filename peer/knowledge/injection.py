@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads
@@ -26,7 +26,7 @@ _HEADING = f"Your team's insights. {UNTRUSTED_NOTICE}"
 _CUT_MARK = "… (`recall` has the rest)"
 
 
-def build_scope(peer: Context, repository: str | None, *, any_repository: bool = False) -> Scope:
+def build_scope(peer: LocalPeer, repository: str | None, *, any_repository: bool = False) -> Scope:
     """Return the scope of the local peer's agent when it works in a repository, or in none."""
     return Scope(repository, list_own_squads(peer), any_repository)
 
@@ -61,7 +61,7 @@ def format_insights(
 
 
 def select_unseen(
-    peer: Context, conversation: str, insights: Sequence[RelevantInsight]
+    peer: LocalPeer, conversation: str, insights: Sequence[RelevantInsight]
 ) -> list[RelevantInsight]:
     """Return the insights that fit into one prompt and that a conversation has not seen.
 
@@ -71,7 +71,7 @@ def select_unseen(
     return _limit_count([insight for insight in insights if not seen >= _digest_texts(insight)])
 
 
-def record_shown(peer: Context, conversation: str, insights: Sequence[RelevantInsight]) -> None:
+def record_shown(peer: LocalPeer, conversation: str, insights: Sequence[RelevantInsight]) -> None:
     """Remember that a conversation has seen these insights and their corrections."""
     digests = {digest for insight in insights for digest in _digest_texts(insight)}
     with peer.home.transaction(durable=False):

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.muting import filter_unmuted, list_muted
 from peer.knowledge import gate
 from peer.knowledge.beliefs import Beliefs
@@ -107,7 +107,7 @@ class RelevantInsight:
 
 
 def find_relevant_insights(
-    peer: Context,
+    peer: LocalPeer,
     text: str,
     scope: Scope,
     *,
@@ -160,7 +160,7 @@ def find_relevant_insights(
 
 
 def list_best_supported_insights(
-    peer: Context, scope: Scope, limit: int, *, readers: Collection[str] = ()
+    peer: LocalPeer, scope: Scope, limit: int, *, readers: Collection[str] = ()
 ) -> list[RelevantInsight]:
     """Return the trustworthy insights with the most support, for use when there is no query.
 
@@ -194,12 +194,12 @@ def extract_content_words(text: str) -> frozenset[str]:
     return frozenset(stem_words(word.text for word in split_words(text)).values())
 
 
-def _list_backers(peer: Context) -> list[str]:
+def _list_backers(peer: LocalPeer) -> list[str]:
     """Return the peers whose authorship or endorsement can qualify an insight."""
     return [peer.address, *ReputationScorer(peer.home, peer.address).list_credible_others()]
 
 
-def _build_filter(peer: Context, scope: Scope, backers: Collection[str]) -> NodeFilter:
+def _build_filter(peer: LocalPeer, scope: Scope, backers: Collection[str]) -> NodeFilter:
     """Return the filter that keeps inapplicable insights from filling the pool of candidates."""
     node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
     node_filter.restrict_to_backed(backers)
@@ -211,7 +211,7 @@ def _build_filter(peer: Context, scope: Scope, backers: Collection[str]) -> Node
 
 
 def _compare_meanings(
-    peer: Context, text: str, node_filter: NodeFilter, row_ids: Collection[int]
+    peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
 ) -> dict[int, float]:
     """Return the cosines of the full-text matches and of the nearest insights, by row id.
 
@@ -260,7 +260,7 @@ def _build_candidates(
 
 
 def _build_results(
-    peer: Context, nodes: Iterable[KnowledgeNode], scope: Scope, readers: Collection[str]
+    peer: LocalPeer, nodes: Iterable[KnowledgeNode], scope: Scope, readers: Collection[str]
 ) -> list[RelevantInsight]:
     """Return the usable insights with their corrections, the best supported first."""
     insights = _select_usable(peer, nodes, scope, readers)
@@ -282,7 +282,7 @@ def _build_results(
 
 
 def _map_earlier_texts(
-    peer: Context, insights: Sequence[RelevantInsight]
+    peer: LocalPeer, insights: Sequence[RelevantInsight]
 ) -> dict[str, RelevantInsight]:
     """Return the undisputed insights by the normalised texts of their authors' earlier versions.
 
@@ -311,7 +311,7 @@ def _is_outdated_copy(insight: RelevantInsight, revision: RelevantInsight) -> bo
 
 
 def _find_correction(
-    peer: Context, insight: RelevantInsight, scope: Scope, readers: Collection[str]
+    peer: LocalPeer, insight: RelevantInsight, scope: Scope, readers: Collection[str]
 ) -> RelevantInsight | None:
     """Return the best supported, undisputed replacement of an insight or of its replacements."""
     knowledge = peer.home.knowledge
@@ -332,7 +332,7 @@ def _find_correction(
 
 
 def _select_usable(
-    peer: Context, nodes: Iterable[KnowledgeNode], scope: Scope, readers: Collection[str]
+    peer: LocalPeer, nodes: Iterable[KnowledgeNode], scope: Scope, readers: Collection[str]
 ) -> list[RelevantInsight]:
     """Return one result for each current, visible and trustworthy text, best supported first."""
     in_scope = [node for node in nodes if scope.includes(_get_body(node))]
@@ -365,7 +365,7 @@ def _select_usable(
 
 
 def _drop_disputed_texts(
-    peer: Context, nodes: Sequence[KnowledgeNode], candidates: Sequence[KnowledgeNode]
+    peer: LocalPeer, nodes: Sequence[KnowledgeNode], candidates: Sequence[KnowledgeNode]
 ) -> list[KnowledgeNode]:
     """Remove the unrated copies of the candidates that the local peer disputes."""
     opinions = peer.home.knowledge.list_opinions_on([node.id for node in candidates])

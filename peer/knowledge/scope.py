@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Collection
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.squads import list_own_squads
 from peer.mail.reachability import refresh_if_reachable
 from peer.sessions.repository import identify_repository, normalize_url
@@ -15,7 +15,7 @@ from soma_protocol.errors import UsageError
 _COMMIT = r"[0-9a-f]{40}|[0-9a-f]{64}"
 
 
-def resolve_repository(peer: Context, repository: str | None, *, everywhere: bool) -> str | None:
+def resolve_repository(peer: LocalPeer, repository: str | None, *, everywhere: bool) -> str | None:
     """Return the identifier of the repository to which a new insight applies, or None for all.
 
     Args:
@@ -49,7 +49,7 @@ def resolve_repository(peer: Context, repository: str | None, *, everywhere: boo
     return identifier
 
 
-def find_caller_directory(peer: Context) -> str | None:
+def find_caller_directory(peer: LocalPeer) -> str | None:
     """Return the directory in which the calling user or agent works, or None for a program."""
     caller = peer.caller
     if caller.directory or caller.session_id is None:
@@ -62,7 +62,7 @@ def find_caller_directory(peer: Context) -> str | None:
         return None
 
 
-def check_own_squad(peer: Context, squad: str) -> str:
+def check_own_squad(peer: LocalPeer, squad: str) -> str:
     """Return a squad's name, or raise UsageError if the local peer is not a member."""
     if squad not in list_own_squads(peer):
         refresh_if_reachable(peer)  # A steward may have added the peer since its last tick.
@@ -93,7 +93,7 @@ def describe_scope(repository: str | None, squad: str | None) -> str:
     )
 
 
-def resolve_squad(peer: Context, squad: str | None, source_ids: Collection[str]) -> str | None:
+def resolve_squad(peer: LocalPeer, squad: str | None, source_ids: Collection[str]) -> str | None:
     """Return the squad to which a new insight applies, or None for all peers.
 
     Args:

@@ -23,7 +23,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
 from peer.reputation.evidence import Evidence, cap_evidence, sum_evidence
 from peer.reputation.scores import ReputationScorer
@@ -71,7 +71,7 @@ class TrackRecord:
 
 
 def rank_by_record(
-    peer: Context, addresses: Sequence[str], topics: Collection[str], text: str, *, seed: str
+    peer: LocalPeer, addresses: Sequence[str], topics: Collection[str], text: str, *, seed: str
 ) -> list[TrackRecord]:
     """Rank peers for a task or question, the best first.
 
@@ -113,7 +113,7 @@ def _should_explore(seed: str) -> bool:
 
 
 def _weigh_results(
-    peer: Context, results: list[TaskResult], topics: frozenset[str], keywords: frozenset[str]
+    peer: LocalPeer, results: list[TaskResult], topics: frozenset[str], keywords: frozenset[str]
 ) -> dict[str, list[Evidence]]:
     """Return each worker's results, weighted by how similar their tasks were."""
     if topics:
@@ -164,7 +164,7 @@ def _measure_similarity(terms: frozenset[str], term_sets: Iterable[frozenset[str
 
 
 def _weigh_tallies(
-    peer: Context, scorer: ReputationScorer, topics: frozenset[str]
+    peer: LocalPeer, scorer: ReputationScorer, topics: frozenset[str]
 ) -> dict[str, list[Evidence]]:
     """Return the results on the topics that credible peers report for each worker."""
     reports = [
@@ -187,7 +187,7 @@ def _weigh_tallies(
 
 
 def _weigh_opinions(
-    peer: Context, scorer: ReputationScorer, topics: frozenset[str]
+    peer: LocalPeer, scorer: ReputationScorer, topics: frozenset[str]
 ) -> dict[str, list[Evidence]]:
     """Return credible peers' opinions on each peer's claims on the topics."""
     opinions = {}
@@ -209,7 +209,7 @@ def _weigh_opinions(
 
 
 def _weigh_lessons(
-    peer: Context, scorer: ReputationScorer, topics: frozenset[str]
+    peer: LocalPeer, scorer: ReputationScorer, topics: frozenset[str]
 ) -> dict[str, list[Evidence]]:
     """Return the lessons on the topics that each credible peer has published."""
     knowledge = peer.home.knowledge

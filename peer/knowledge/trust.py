@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.muting import is_muted
 from peer.governance.remote_members import ForwardedAuthors
 from peer.reputation.scores import ReputationScorer
@@ -30,7 +30,7 @@ from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol import canonical
 
 
-def filter_trustworthy(peer: Context, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
     """Return the claims that may be put into an agent's prompt, in their original order.
 
     Visibility, scope and validity are separate checks.

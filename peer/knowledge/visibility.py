@@ -28,7 +28,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.goals import load_policy
 from peer.governance.squads import list_common_squads, load_own_squads
@@ -42,7 +42,7 @@ from soma_protocol.relay import LOCAL_TOPIC, cluster_of
 
 
 def filter_visible(
-    peer: Context, readers: Collection[str], nodes: Iterable[KnowledgeNode]
+    peer: LocalPeer, readers: Collection[str], nodes: Iterable[KnowledgeNode]
 ) -> list[KnowledgeNode]:
     """Return the items that all of the readers may see, in their original order.
 
@@ -86,7 +86,7 @@ def build_owner_beliefs(home: Home, identity: Identity, now_ms: int) -> Beliefs:
     return Beliefs(home, identity.address, now_ms, visible, is_owner=True)
 
 
-def build_reader_beliefs(peer: Context, readers: Collection[str]) -> Beliefs:
+def build_reader_beliefs(peer: LocalPeer, readers: Collection[str]) -> Beliefs:
     """Build a view of the peer's knowledge that returns only the items that `readers` may see."""
     visible = partial(filter_visible, peer, readers)
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms(), visible)
@@ -104,12 +104,12 @@ def list_reply_readers(item: Item) -> set[str]:
     return readers
 
 
-def is_external(peer: Context, address: str) -> bool:
+def is_external(peer: LocalPeer, address: str) -> bool:
     """Return whether a full address is outside the peer's cluster."""
     return cluster_of(address) != peer.identity.cluster
 
 
-def find_released_lessons(peer: Context) -> set[str]:
+def find_released_lessons(peer: LocalPeer) -> set[str]:
     """Return the ids of the lessons that may leave their cluster despite the topic `local`.
 
     A person in the author's cluster must have endorsed them (LESSON-3).
@@ -133,7 +133,7 @@ def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:
     return body.claims if isinstance(body, Answer) else ()
 
 
-def _find_retracted(peer: Context, nodes: Sequence[KnowledgeNode]) -> set[str]:
+def _find_retracted(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
     """Return the ids of the items that their own authors retracted."""
     # A retraction cannot itself be retracted (KNOW-6).
     authors = {node.id: node.author for node in nodes if node.kind != Retraction.kind}
@@ -145,14 +145,14 @@ def _find_retracted(peer: Context, nodes: Sequence[KnowledgeNode]) -> set[str]:
     }
 
 
-def _find_blocked_by_charter(peer: Context, nodes: Sequence[KnowledgeNode]) -> set[str]:
+def _find_blocked_by_charter(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
     """Return the ids of the items that a charter keeps in the cluster."""
     pairs = {(node.author, node.kind) for node in nodes}
     blocked = {pair for pair in pairs if is_blocked_by_charter(peer, *pair)}
     return {node.id for node in nodes if (node.author, node.kind) in blocked}
 
 
-def is_blocked_by_charter(peer: Context, author: str, kind: str) -> bool:
+def is_blocked_by_charter(peer: LocalPeer, author: str, kind: str) -> bool:
     """Return whether this peer's charters, or the author's, keep a kind of item in the cluster.
 
     The verdict `approve` blocks an item too, because no steward is asked about stored items.

@@ -11,7 +11,7 @@ import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.secret_screening import refuse_secrets
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.storage.mail.blobs import CHUNK_BYTES
@@ -60,7 +60,7 @@ def make_file_source(path: str) -> AttachmentSource:
     return AttachmentSource(safe_name[-MAX_NAME_CHARS:], lambda: _read_chunks(path))
 
 
-def screen_attachment(peer: Context, source: AttachmentSource) -> AttachmentSource:
+def screen_attachment(peer: LocalPeer, source: AttachmentSource) -> AttachmentSource:
     """Return a source that raises `SecretError` on reading a secret. Binary data is skipped."""
 
     def read() -> Iterator[bytes]:
@@ -76,7 +76,7 @@ def screen_attachment(peer: Context, source: AttachmentSource) -> AttachmentSour
 
 
 def store_attachments(
-    peer: Context, sources: Sequence[AttachmentSource], *, encrypted: bool
+    peer: LocalPeer, sources: Sequence[AttachmentSource], *, encrypted: bool
 ) -> list[StoredAttachment]:
     """Copy files into the home's blob store, so that they can be sent as attachments.
 
@@ -99,7 +99,9 @@ def store_attachments(
     ]
 
 
-def register_attachments(peer: Context, items: Sequence[Item], *, is_outgoing: bool = True) -> None:
+def register_attachments(
+    peer: LocalPeer, items: Sequence[Item], *, is_outgoing: bool = True
+) -> None:
     """Record the attachments of locally written items, in the transaction that stores the items.
 
     Args:
@@ -121,12 +123,12 @@ def register_attachments(peer: Context, items: Sequence[Item], *, is_outgoing: b
                 )
 
 
-def _store_plain(peer: Context, source: AttachmentSource) -> StoredAttachment:
+def _store_plain(peer: LocalPeer, source: AttachmentSource) -> StoredAttachment:
     sha256, size = peer.blobs.put(_enforce_size_limit(source.read(), source.name))
     return StoredAttachment(Attachment(sha256=sha256, size=size, name=source.name), None)
 
 
-def _store_encrypted(peer: Context, source: AttachmentSource) -> StoredAttachment:
+def _store_encrypted(peer: LocalPeer, source: AttachmentSource) -> StoredAttachment:
     from soma_protocol.encryption import EncryptedAttachment, encrypt_parts
 
     key = peer.entropy.random_bytes(32)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import authorization
 from peer.storage.remote_peers import load_remote_peer
 from soma_protocol.encryption import can_encrypt
@@ -12,7 +12,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.page import ALL
 
 
-def find_encryption_key(peer: Context, address: str) -> str | None:
+def find_encryption_key(peer: LocalPeer, address: str) -> str | None:
     """Return the public key for encrypting to a member, or None if no trusted key is known.
 
     For a peer in another cluster, the key must be in that cluster's signed roster or be announced
@@ -35,7 +35,7 @@ def find_encryption_key(peer: Context, address: str) -> str | None:
     return next((key for key in candidates if key and can_encrypt(key)), None)
 
 
-def check_encryption(peer: Context, recipients: Sequence[str], *, folder_reachable: bool) -> None:
+def check_encryption(peer: LocalPeer, recipients: Sequence[str], *, folder_reachable: bool) -> None:
     """Check that a message can be encrypted for every recipient.
 
     Args:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import upload
 from peer.delivery.history import request_truncation, truncate_history
@@ -49,7 +49,7 @@ class Erased:
         return value | {"history": self.history} if self.history else value
 
 
-def erase_item(peer: Context, prefix: str) -> Erased:
+def erase_item(peer: LocalPeer, prefix: str) -> Erased:
     """Erase an item that the local peer published, and tell all peers to delete it.
 
     Args:
@@ -85,7 +85,7 @@ def erase_item(peer: Context, prefix: str) -> Erased:
     return Erased(message.id, sent.ids[0], "queued") if sent.state == "queued" else erased
 
 
-def _redact_shared_folder(peer: Context, item_id: str, erasure_id: str | None) -> Erased:
+def _redact_shared_folder(peer: LocalPeer, item_id: str, erasure_id: str | None) -> Erased:
     """Replace the pages that contain erased items, and drop their attachments and history."""
     try:
         with get_batching(peer.share).batch():
@@ -99,7 +99,7 @@ def _redact_shared_folder(peer: Context, item_id: str, erasure_id: str | None) -
     return Erased(item_id, erasure_id, "delivered", "truncated" if is_truncated else "kept")
 
 
-def _delete_attachments(peer: Context, item_id: str) -> None:
+def _delete_attachments(peer: LocalPeer, item_id: str) -> None:
     """Delete an item's attachments from the home, unless another item needs them."""
     # The transaction excludes a concurrent send, which checks for its blobs inside its own.
     with peer.home.transaction(durable=False):

@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from peer.core.clock import read_clock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import format_minute, format_timestamp
 from peer.delivery.cross_cluster import describe_missing_root, rank_bridges
@@ -51,7 +51,7 @@ class DelayCause(NamedTuple):
     next: str
 
 
-def list_pending_messages(peer: Context, *, check_folder: bool = False) -> list[Message]:
+def list_pending_messages(peer: LocalPeer, *, check_folder: bool = False) -> list[Message]:
     """Return the unacknowledged messages, oldest first, each with the cause of its delay.
 
     Args:
@@ -78,7 +78,7 @@ def list_pending_messages(peer: Context, *, check_folder: bool = False) -> list[
     ]
 
 
-def _check_shared_folder(peer: Context) -> DelayCause | None:
+def _check_shared_folder(peer: LocalPeer) -> DelayCause | None:
     """Return a cause if the shared folder is unavailable."""
     try:
         fetch_marker(peer.identity.share, peer.home_root)
@@ -108,7 +108,7 @@ def _diagnose_message(
     return local_blocker or recipient.diagnose(message)
 
 
-def _find_local_blockers(peer: Context) -> Iterator[DelayCause]:
+def _find_local_blockers(peer: LocalPeer) -> Iterator[DelayCause]:
     """Yield the conditions that stop the local peer from sending at all."""
     state = peer.home.state
     authorization = get_authorization(peer)
@@ -143,7 +143,7 @@ def _find_local_blockers(peer: Context) -> Iterator[DelayCause]:
 class _RecipientDiagnosis:
     """Diagnoses delayed messages to one recipient from the state of the local home."""
 
-    def __init__(self, peer: Context, address: str) -> None:
+    def __init__(self, peer: LocalPeer, address: str) -> None:
         self._peer = peer
         self._address = address
         self._name = peer.short_name(address)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.send import publish_feed
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.governance import approval_requests, policy
@@ -23,7 +23,7 @@ from soma_registry.batch import get_batching
 
 
 def queue_publication(
-    peer: Context, body: Insight | Retraction, *, is_automatic: bool, re: str | None = None
+    peer: LocalPeer, body: Insight | Retraction, *, is_automatic: bool, re: str | None = None
 ) -> str:
     """Queue an item for all peers, or hold it for a steward's approval, and return its id.
 
@@ -57,7 +57,7 @@ def queue_publication(
     return item.id
 
 
-def withdraw_insight(peer: Context, insight_id: str, reason: str, *, is_automatic: bool) -> None:
+def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automatic: bool) -> None:
     """Retract one of the local peer's insights, or cancel it if it still awaits approval.
 
     An insight that is already retracted, cancelled, erased or denied is left alone.
@@ -79,7 +79,7 @@ def withdraw_insight(peer: Context, insight_id: str, reason: str, *, is_automati
         )
 
 
-def flush_feed(peer: Context) -> None:
+def flush_feed(peer: LocalPeer) -> None:
     """Write the queued items to the shared folder. If that fails, the next tick does it."""
     with suppress(ShareError, HumanNeededError), get_batching(peer.share).batch():
         if publish_feed(peer):

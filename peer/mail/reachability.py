@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery import key_state
 from peer.governance.authorization import get_known_paths
 from peer.storage.paths import find_local_steward_documents
@@ -13,7 +13,7 @@ from soma_protocol.errors import (
 from soma_registry import steward_documents
 
 
-def refresh_if_reachable(peer: Context, errors: list[ShareError] | None = None) -> bool:
+def refresh_if_reachable(peer: LocalPeer, errors: list[ShareError] | None = None) -> bool:
     """Refresh the steward documents and return whether the shared folder is available.
 
     A hung folder counts as unavailable, because a sender must not wait for it.
@@ -40,7 +40,7 @@ def refresh_if_reachable(peer: Context, errors: list[ShareError] | None = None) 
     return True
 
 
-def _are_documents_current(peer: Context) -> bool:
+def _are_documents_current(peer: LocalPeer) -> bool:
     """Return whether the home already has every steward document in the shared folder.
 
     Only file names are compared. Ticks check that the known files are intact.

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from peer.core.compatibility import describe_outdated, is_outdated
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization
 from peer.governance.squads import list_squad_members
 from peer.storage.mail.messages import StoredMessage
@@ -33,19 +33,22 @@ class Recipient:
     squad: str | None = None
 
 
-def is_own_address(peer: Context, text: str) -> bool:
+def is_own_address(peer: LocalPeer, text: str) -> bool:
     """Return whether `PEER` or `PEER/SESSION` refers to the local peer."""
     return peer.full_address(text.partition("/")[0]) == peer.address
 
 
-def format_recipient(peer: Context, recipient: Recipient) -> str:
+def format_recipient(peer: LocalPeer, recipient: Recipient) -> str:
     """Format a recipient as `PEER` or `PEER/SESSION`, without the local cluster."""
     name = peer.short_name(recipient.address)
     return f"{name}/{recipient.session}" if recipient.session else name
 
 
 def resolve_recipients(
-    peer: Context, authorization: Authorization, texts: Sequence[str], parent: StoredMessage | None
+    peer: LocalPeer,
+    authorization: Authorization,
+    texts: Sequence[str],
+    parent: StoredMessage | None,
 ) -> list[Recipient]:
     """Resolve names to distinct recipients, in the given order.
 
@@ -72,7 +75,7 @@ def resolve_recipients(
     return list(recipients.values())
 
 
-def list_other_squad_members(peer: Context, squad: str) -> list[str]:
+def list_other_squad_members(peer: LocalPeer, squad: str) -> list[str]:
     """Return the short names of the peers that a message to a squad goes to (SQUAD-6).
 
     Raises:
@@ -91,7 +94,7 @@ def list_other_squad_members(peer: Context, squad: str) -> list[str]:
     return [name for name in members if name != peer.name]
 
 
-def describe_unknown_sessions(peer: Context, recipients: Iterable[Recipient]) -> tuple[str, ...]:
+def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) -> tuple[str, ...]:
     """Return a warning for each session of another peer in the cluster that is not listed.
 
     This is no error, because heartbeats lag and a peer need not publish its sessions.
@@ -114,7 +117,7 @@ def describe_unknown_sessions(peer: Context, recipients: Iterable[Recipient]) ->
 
 
 def _resolve_text(
-    peer: Context, authorization: Authorization, text: str, parent: StoredMessage | None
+    peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
 ) -> Recipient:
     name, slash, session = text.partition("/")
     if slash:
@@ -152,7 +155,7 @@ def _validate_session_name(text: str) -> str:
     return name
 
 
-def _check_local_session(peer: Context, name: str) -> None:
+def _check_local_session(peer: LocalPeer, name: str) -> None:
     """Check that a live session of the local peer has this name and is not the sender."""
     from peer.sessions.registry import list_live_sessions
 
@@ -167,7 +170,7 @@ def _check_local_session(peer: Context, name: str) -> None:
         )
 
 
-def _check_internal_reply(peer: Context, parent: StoredMessage) -> None:
+def _check_internal_reply(peer: LocalPeer, parent: StoredMessage) -> None:
     """Check that a message that was sent within this home has another sender to reply to."""
     short_id = parent.id[:8]
     if parent.auto:
@@ -179,7 +182,7 @@ def _check_internal_reply(peer: Context, parent: StoredMessage) -> None:
         )
 
 
-def resolve_recipient(peer: Context, authorization: Authorization, name: str) -> str:
+def resolve_recipient(peer: LocalPeer, authorization: Authorization, name: str) -> str:
     """Resolve a recipient's name to its full address.
 
     Args:
@@ -219,7 +222,7 @@ def resolve_recipient(peer: Context, authorization: Authorization, name: str) ->
     raise NotFoundError(f"no peer named {name} in {local_cluster}; {_suggest_address(peer, name)}")
 
 
-def _suggest_address(peer: Context, name: str) -> str:
+def _suggest_address(peer: LocalPeer, name: str) -> str:
     """Return advice for an unknown peer name, which may be a session's name without its peer."""
     from peer.sessions.presence import list_cluster_sessions
 

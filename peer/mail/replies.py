@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
 from peer.core.decryption import decrypt_for_peer
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.validation import check_utf8, validate_text
 from peer.delivery.read_receipts import read_receipt
@@ -43,7 +43,7 @@ MAX_QUOTED_CHARS = 500  # For quoting a referred question.
 
 
 def send_reply(
-    peer: Context,
+    peer: LocalPeer,
     prefix: str,
     text: str,
     *,
@@ -118,7 +118,7 @@ def send_reply(
     return sent
 
 
-def _get_squad_address(peer: Context, message: StoredMessage) -> str:
+def _get_squad_address(peer: LocalPeer, message: StoredMessage) -> str:
     """Return the address of the squad to which a message was sent, or raise UsageError."""
     head = load_readable_head(peer, message)
     if head is None or head.to_squad not in list_own_squads(peer):
@@ -127,7 +127,7 @@ def _get_squad_address(peer: Context, message: StoredMessage) -> str:
 
 
 def _publish_answer(
-    peer: Context,
+    peer: LocalPeer,
     message: StoredMessage,
     text: str,
     *,
@@ -155,7 +155,7 @@ def _publish_answer(
     )
 
 
-def _resolve_reply_target(peer: Context, message: StoredMessage) -> tuple[list[str], str]:
+def _resolve_reply_target(peer: LocalPeer, message: StoredMessage) -> tuple[list[str], str]:
     """Return the recipients of a reply and the id of the item that it answers.
 
     The asker of a referred question knows only the original's id. If the referral was manual or
@@ -176,11 +176,11 @@ def _resolve_reply_target(peer: Context, message: StoredMessage) -> tuple[list[s
     return [asker, message.author], item.head.re
 
 
-def _is_stored_locally(peer: Context, item_id: str) -> bool:
+def _is_stored_locally(peer: LocalPeer, item_id: str) -> bool:
     return peer.home.knowledge.get(item_id) is not None
 
 
-def _contradicts_original(peer: Context, item_id: str, asker: str, referred: Question) -> bool:
+def _contradicts_original(peer: LocalPeer, item_id: str, asker: str, referred: Question) -> bool:
     """Return whether the stored original of a question differs from the referred copy."""
     node = peer.home.knowledge.get(item_id)
     if node is None:
@@ -188,7 +188,7 @@ def _contradicts_original(peer: Context, item_id: str, asker: str, referred: Que
     return node.author != asker or node.text != referred.text
 
 
-def _quote_question(peer: Context, message: StoredMessage) -> str:
+def _quote_question(peer: LocalPeer, message: StoredMessage) -> str:
     """Return a quotation of a referred question, so that the asker can detect a changed text."""
     item = load_stored_item(message.data, understood=True)
     assert isinstance(item.body, Question)
@@ -198,7 +198,7 @@ def _quote_question(peer: Context, message: StoredMessage) -> str:
     )
 
 
-def resolve_opinion_target(peer: Context, prefix: str) -> tuple[list[str], StoredMessage]:
+def resolve_opinion_target(peer: LocalPeer, prefix: str) -> tuple[list[str], StoredMessage]:
     """Find the item that a user endorses or disputes, and the recipients of that opinion.
 
     An opinion on a published item is published. An opinion on a direct answer goes only to its
@@ -221,12 +221,12 @@ def resolve_opinion_target(peer: Context, prefix: str) -> tuple[list[str], Store
     return [ALL], get_publication_by_other_peer(peer, prefix)
 
 
-def is_from_other_cluster(peer: Context, message: StoredMessage) -> bool:
+def is_from_other_cluster(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether a message's author is outside the peer's cluster."""
     return not message.author.endswith(f"@{peer.identity.cluster}")
 
 
-def get_publication_by_other_peer(peer: Context, prefix: str) -> StoredMessage:
+def get_publication_by_other_peer(peer: LocalPeer, prefix: str) -> StoredMessage:
     """Look up an item by id prefix and check that another peer published it.
 
     Raises:
@@ -245,7 +245,7 @@ def get_publication_by_other_peer(peer: Context, prefix: str) -> StoredMessage:
     return message
 
 
-def get_retractable_item(peer: Context, prefix: str) -> StoredMessage:
+def get_retractable_item(peer: LocalPeer, prefix: str) -> StoredMessage:
     """Look up an item by id prefix and check that the local peer may retract it.
 
     Raises:
@@ -268,7 +268,7 @@ def get_retractable_item(peer: Context, prefix: str) -> StoredMessage:
     return message
 
 
-def retract_item(peer: Context, prefix: str, reason: str) -> Sent | Cancelled:
+def retract_item(peer: LocalPeer, prefix: str, reason: str) -> Sent | Cancelled:
     """Publish a retraction of a locally written item, or cancel it if no peer can have seen it.
 
     An item is unseen while it awaits approval or is not in a page yet.
@@ -287,7 +287,7 @@ def retract_item(peer: Context, prefix: str, reason: str) -> Sent | Cancelled:
     return send_items(peer, [ALL], [body], re=message.id, thread=message.thread)
 
 
-def resolve_id_prefixes(peer: Context, prefixes: Iterable[str]) -> tuple[str, ...]:
+def resolve_id_prefixes(peer: LocalPeer, prefixes: Iterable[str]) -> tuple[str, ...]:
     """Expand id prefixes to the full ids of stored items, without duplicates.
 
     Raises:
@@ -299,7 +299,7 @@ def resolve_id_prefixes(peer: Context, prefixes: Iterable[str]) -> tuple[str, ..
     return tuple(dict.fromkeys(peer.home.messages.get(prefix).id for prefix in prefix_list))
 
 
-def resolve_alert(peer: Context, prefix: str, text: str) -> Sent:
+def resolve_alert(peer: LocalPeer, prefix: str, text: str) -> Sent:
     """Publish an all-clear for an alert that the local peer raised.
 
     Args:
@@ -329,7 +329,7 @@ def resolve_alert(peer: Context, prefix: str, text: str) -> Sent:
     )
 
 
-def clear_health_issue(peer: Context, alert_id: str) -> None:
+def clear_health_issue(peer: LocalPeer, alert_id: str) -> None:
     """Delete the health issue and user warning behind an alert, so that a new failure alerts."""
     for issue in peer.home.health_issues.list_all():
         if issue.alert == alert_id:
@@ -338,7 +338,7 @@ def clear_health_issue(peer: Context, alert_id: str) -> None:
 
 
 def wait_for_stage(
-    peer: Context,
+    peer: LocalPeer,
     ids: Sequence[str],
     stage: Stage,
     timeout_s: float,
@@ -385,14 +385,14 @@ def wait_for_stage(
             _poll_receipt(peer, recipient)
 
 
-def _poll_receipt(peer: Context, recipient: str) -> None:
+def _poll_receipt(peer: LocalPeer, recipient: str) -> None:
     try:
         read_receipt(peer, recipient)
     except ShareError:
         return  # The drive may become available again before the timeout.
 
 
-def _has_reached_stage(peer: Context, message: StoredMessage, stage: Stage) -> bool:
+def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) -> bool:
     if message.refused:
         raise SomaError(
             f"{peer.short_name(message.audience)} refused message {message.id[:8]} under rule "

@@ -13,7 +13,7 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 
 from peer.core.decryption import decrypt_for_peer
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.delivery.download import download_attachment
 from peer.platform.files import O_BINARY
@@ -51,7 +51,7 @@ class _AttachedFile:
 
 
 def save_attachments(
-    peer: Context, message: StoredMessage, folder: str, name: str | None = None
+    peer: LocalPeer, message: StoredMessage, folder: str, name: str | None = None
 ) -> list[Saved]:
     """Write a message's attachments to a folder, downloading published ones if necessary.
 
@@ -83,7 +83,7 @@ def save_attachments(
     return [_write_file(folder, file, _read_content(peer, file)) for file in files]
 
 
-def _list_attachments(peer: Context, message: StoredMessage) -> list[_AttachedFile]:
+def _list_attachments(peer: LocalPeer, message: StoredMessage) -> list[_AttachedFile]:
     item = load_stored_item(message.data, bool(message.understood))
     if not isinstance(item.body, Encrypted):
         return [
@@ -104,7 +104,7 @@ def _list_attachments(peer: Context, message: StoredMessage) -> list[_AttachedFi
     ]
 
 
-def _download_attachment(peer: Context, message: StoredMessage, file: _AttachedFile) -> None:
+def _download_attachment(peer: LocalPeer, message: StoredMessage, file: _AttachedFile) -> None:
     if message.is_local or message.audience != ALL:
         raise NotFoundError(
             f"attachment {file.name or file.sha256[:8]} is no longer stored, because its message "
@@ -119,7 +119,7 @@ def _download_attachment(peer: Context, message: StoredMessage, file: _AttachedF
         )
 
 
-def _read_content(peer: Context, file: _AttachedFile) -> Iterable[bytes]:
+def _read_content(peer: LocalPeer, file: _AttachedFile) -> Iterable[bytes]:
     chunks = peer.blobs.read_chunks(file.sha256)
     return chunks if file.key is None else decrypt_parts(file.key, chunks)
 

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import DEFAULT_STALL_HINT
 from peer.core.validation import (
     check_utf8,
@@ -289,7 +289,7 @@ class ComposedItem:
     thread: str | None = None
 
 
-def compose_item(peer: Context, body: Body, options: ItemOptions) -> ComposedItem:
+def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> ComposedItem:
     """Build an unencrypted outgoing item.
 
     Args:
@@ -308,7 +308,7 @@ def compose_item(peer: Context, body: Body, options: ItemOptions) -> ComposedIte
 
 
 def compose_encrypted_item(
-    peer: Context, body: Body, options: ItemOptions, recipient: str
+    peer: LocalPeer, body: Body, options: ItemOptions, recipient: str
 ) -> ComposedItem:
     """Build an outgoing item that only one recipient can decrypt.
 
@@ -339,7 +339,7 @@ def compose_encrypted_item(
 
 
 def _build_head(
-    peer: Context, body: Body, options: ItemOptions, attachments: tuple[Attachment, ...]
+    peer: LocalPeer, body: Body, options: ItemOptions, attachments: tuple[Attachment, ...]
 ) -> ItemHead:
     now_ms = peer.clock.wall_ms()
     return ItemHead(
@@ -403,7 +403,7 @@ class Sent:
 
 
 def send_items(
-    peer: Context,
+    peer: LocalPeer,
     to: Sequence[str],
     bodies: Sequence[Body],
     *,
@@ -481,7 +481,7 @@ def send_items(
 
 
 def _store_files(
-    peer: Context, files: Sequence[AttachmentSource], recipients: list[Recipient], encrypt: bool
+    peer: LocalPeer, files: Sequence[AttachmentSource], recipients: list[Recipient], encrypt: bool
 ) -> list[StoredAttachment]:
     if not files:
         return []
@@ -492,14 +492,14 @@ def _store_files(
     return store_attachments(peer, files, encrypted=encrypt)
 
 
-def _flush_approval_requests(peer: Context) -> None:
+def _flush_approval_requests(peer: LocalPeer) -> None:
     """Deliver approval requests to the stewards now; on failure the next tick retries."""
     for mailbox in get_authorization(peer).mailboxes:
         with suppress(ShareError):
             send_messages(peer, peer.full_address(mailbox))
 
 
-def check_may_send(peer: Context) -> Authorization:
+def check_may_send(peer: LocalPeer) -> Authorization:
     """Check that the local peer is allowed to send, and return its authorization.
 
     Raises:
@@ -524,7 +524,7 @@ def check_may_send(peer: Context) -> Authorization:
     return authorization
 
 
-def _prepare_to_send(peer: Context, to: Sequence[str], errors: list[ShareError]) -> bool:
+def _prepare_to_send(peer: LocalPeer, to: Sequence[str], errors: list[ShareError]) -> bool:
     """Load new steward documents, and return whether the shared folder is needed and available."""
     if not all(is_own_address(peer, name) for name in to):
         return refresh_if_reachable(peer, errors)
@@ -534,7 +534,7 @@ def _prepare_to_send(peer: Context, to: Sequence[str], errors: list[ShareError])
     return False
 
 
-def _find_parent(peer: Context, item_id: str | None) -> StoredMessage | None:
+def _find_parent(peer: LocalPeer, item_id: str | None) -> StoredMessage | None:
     """Return the message that is replied to, or None if there is none or it is not stored."""
     with suppress(NotFoundError):
         return None if item_id is None else peer.home.messages.get(item_id)
@@ -542,7 +542,7 @@ def _find_parent(peer: Context, item_id: str | None) -> StoredMessage | None:
 
 
 def _compose_all(
-    peer: Context,
+    peer: LocalPeer,
     recipients: list[Recipient],
     bodies: Sequence[Body],
     options: ItemOptions,
@@ -576,7 +576,7 @@ def _compose_all(
 
 
 def _send_composed(
-    peer: Context,
+    peer: LocalPeer,
     composed_by_recipient: dict[Recipient, list[ComposedItem]],
     options: ItemOptions,
     in_transaction: Callable[[], None] | None,
@@ -634,7 +634,7 @@ def _send_composed(
     )
 
 
-def _store_internal_items(peer: Context, composed: list[ComposedItem]) -> None:
+def _store_internal_items(peer: LocalPeer, composed: list[ComposedItem]) -> None:
     """Put items into the local peer's own inbox (SESS-11). Must be called inside a transaction."""
     for entry in composed:
         now_ms = peer.clock.wall_ms()
@@ -642,7 +642,7 @@ def _store_internal_items(peer: Context, composed: list[ComposedItem]) -> None:
     _register_files(peer, composed, is_outgoing=False)
 
 
-def _list_full_windows(peer: Context, recipients: list[str]) -> list[str]:
+def _list_full_windows(peer: LocalPeer, recipients: list[str]) -> list[str]:
     """Return the recipients whose send window has no space for another page."""
     epoch = peer.home.state.epoch
     return [
@@ -653,7 +653,7 @@ def _list_full_windows(peer: Context, recipients: list[str]) -> list[str]:
 
 
 def _check_remote_addresses(
-    peer: Context, recipients: list[str], *, refresh: bool
+    peer: LocalPeer, recipients: list[str], *, refresh: bool
 ) -> tuple[str, ...]:
     """Return a warning for each address in another cluster that may be mistyped."""
     remote = [address for address in recipients if "@" in peer.short_name(address)]
@@ -673,7 +673,7 @@ class _FolderScan:
 
 
 def _scan_before_signing(
-    peer: Context, audience: str, is_full: bool, errors: list[ShareError]
+    peer: LocalPeer, audience: str, is_full: bool, errors: list[ShareError]
 ) -> _FolderScan | None:
     """Check for a clone and read the recipient's state, unless that was done recently.
 
@@ -700,7 +700,7 @@ def _scan_before_signing(
 
 
 def _store_items(
-    peer: Context,
+    peer: LocalPeer,
     composed_by_audience: dict[str, list[ComposedItem]],
     scans: dict[str, _FolderScan | None],
     due_ms: int | None,
@@ -740,7 +740,7 @@ def _store_items(
 
 
 def _check_cross_cluster_size(
-    peer: Context, composed_by_audience: dict[str, list[ComposedItem]]
+    peer: LocalPeer, composed_by_audience: dict[str, list[ComposedItem]]
 ) -> None:
     """Raise `UsageError` if an item is too large to be forwarded to another cluster."""
     largest = max(
@@ -761,7 +761,7 @@ def _check_cross_cluster_size(
         )
 
 
-def _check_forbidden(peer: Context, composed_by_audience: dict[str, list[ComposedItem]]) -> None:
+def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[ComposedItem]]) -> None:
     """Count the attempt and raise `HumanNeededError` if policy forbids any of the items."""
     for audience, composed in composed_by_audience.items():
         for decision in policy.evaluate_policy_batch(
@@ -774,7 +774,7 @@ def _check_forbidden(peer: Context, composed_by_audience: dict[str, list[Compose
 
 
 def _hold_for_approval(
-    peer: Context, audience: str, composed: list[ComposedItem], due_ms: int | None
+    peer: LocalPeer, audience: str, composed: list[ComposedItem], due_ms: int | None
 ) -> list[str]:
     """Hold the items that need approval and return their ids; raise if a budget is exceeded."""
     decisions = policy.evaluate_policy_batch(peer, [entry.kinds for entry in composed], audience)
@@ -803,7 +803,7 @@ def _hold_for_approval(
 
 
 def _write_batch(
-    peer: Context,
+    peer: LocalPeer,
     scans: dict[str, _FolderScan | None],
     pages: dict[str, list[SentPage]],
     errors: list[ShareError],
@@ -829,7 +829,7 @@ def _write_batch(
 
 
 def _write_pages(
-    peer: Context,
+    peer: LocalPeer,
     audience: str,
     scan: _FolderScan | None,
     pages: list[SentPage],
@@ -854,7 +854,7 @@ def _write_pages(
     return True
 
 
-def _index_own_items(peer: Context, audience: str, items: list[Item]) -> None:
+def _index_own_items(peer: LocalPeer, audience: str, items: list[Item]) -> None:
     """Record outgoing knowledge and votes locally. Must be called inside a transaction."""
     for item in items:
         if not isinstance(item.body, Note):  # Notes are not knowledge.
@@ -869,7 +869,7 @@ def _index_own_items(peer: Context, audience: str, items: list[Item]) -> None:
 
 
 def _register_files(
-    peer: Context, composed: list[ComposedItem], *, is_outgoing: bool = True
+    peer: LocalPeer, composed: list[ComposedItem], *, is_outgoing: bool = True
 ) -> None:
     """Record attachments and plaintexts, in the transaction that stores the items."""
     if attached := [entry.item for entry in composed if entry.item.head.attachments]:

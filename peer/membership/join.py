@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
 from peer.core.git_remote.access import require_private
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.delivery import key_state
 from peer.delivery.card import CARD_VERSION, publish_card
@@ -483,7 +483,7 @@ class RekeyResult:
     already_requested: bool
 
 
-def request_new_key(peer: Context, *, is_compromised: bool = False) -> RekeyResult:
+def request_new_key(peer: LocalPeer, *, is_compromised: bool = False) -> RekeyResult:
     """Generate a new key and publish a signed request (card) for the stewards to admit it.
 
     The peer keeps using its current key until then. Calling this again republishes the same
@@ -531,7 +531,7 @@ def request_new_key(peer: Context, *, is_compromised: bool = False) -> RekeyResu
     return RekeyResult(peer.name, peer.fingerprint, fingerprint, already_requested)
 
 
-def _adopt_admitted_key(peer: Context) -> None:
+def _adopt_admitted_key(peer: LocalPeer) -> None:
     """Switch to the pending key if it has been admitted, so that its file can be replaced."""
     refresh_documents(peer)
     key_state.reload_signing_key(peer)
@@ -606,7 +606,7 @@ def _read_existing_identity(folder: str) -> Identity | None:
         return None
 
 
-def leave_network(peer: Context) -> int:
+def leave_network(peer: LocalPeer) -> int:
     """Announce in a final heartbeat that the peer has left, and return its sequence number.
 
     The home keeps all of its data.

@@ -6,7 +6,7 @@ data loss. A peer may therefore follow late, and the old location is needed only
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.delivery.card import publish_card
 from peer.delivery.key_state import load_pending_key
@@ -20,7 +20,7 @@ from soma_registry.batch import get_batching
 UNREACHABLE_NOTICE_KEY = "moved-away"  # Stored in existing databases.
 
 
-def follow_relocation(peer: Context) -> bool:
+def follow_relocation(peer: LocalPeer) -> bool:
     """Switch the peer to the shared folder that the roster names, if it has moved. Idempotent.
 
     If this machine cannot use the new location, the peer stays and a notice is opened.

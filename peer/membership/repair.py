@@ -19,7 +19,7 @@ from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
 from peer.core.git_remote.mirror import open_mirror
 from peer.core.git_remote.refs import restore_ref
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import open_share
 from peer.delivery.card import publish_card
 from peer.delivery.key_state import load_pending_key
@@ -181,7 +181,7 @@ def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy)
             raise HomeError(f"cannot repair {folder} ({error.strerror}); try again") from error
 
 
-def repair_remote(peer: Context) -> bool:
+def repair_remote(peer: LocalPeer) -> bool:
     """Restore the shared folder on a git remote whose ref is missing, emptied or unusable.
 
     The home is not changed. Other peers restore their own files at their next tick.
@@ -207,7 +207,7 @@ def repair_remote(peer: Context) -> bool:
     return is_restored
 
 
-def _restore_marker(peer: Context, *, may_replace_network: bool) -> None:
+def _restore_marker(peer: LocalPeer, *, may_replace_network: bool) -> None:
     """Rewrite a missing or invalid `NETWORK.json`; raise `WrongShareError` for another network."""
     try:
         data = peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)

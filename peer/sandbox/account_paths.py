@@ -9,7 +9,7 @@ import json
 import os
 from collections.abc import Mapping
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 
 # The path that each variable relocates, relative to the variable's value.
 ACCOUNT_PATH_VARIABLES = {
@@ -32,7 +32,7 @@ _RECORDED_KEY = "account-paths"
 _MAX_RECORDED_PATHS = 200
 
 
-def list_account_paths(peer: Context, environment: Mapping[str, str]) -> list[str]:
+def list_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> list[str]:
     """Return the recorded paths and those that an environment selects, which need not exist."""
     recorded = json.loads(peer.home.state.get_text(_RECORDED_KEY) or "[]")
     selected = [
@@ -43,7 +43,7 @@ def list_account_paths(peer: Context, environment: Mapping[str, str]) -> list[st
     return list(dict.fromkeys([*recorded, *selected]))
 
 
-def record_account_paths(peer: Context, environment: Mapping[str, str]) -> None:
+def record_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> None:
     """Add the paths that an environment selects to those that every sandbox hides."""
     if list_account_paths(peer, environment) != list_account_paths(peer, {}):
         with peer.home.transaction(durable=False):

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 
 PUBLIC_INDEX_HOSTS = (
     "pypi.org",
@@ -101,7 +101,7 @@ def configured_indexes(environment: Mapping[str, str]) -> dict[str, str]:
     return _select_public_values(values | dict(environment))
 
 
-def record_index_variables(peer: Context) -> None:
+def record_index_variables(peer: LocalPeer) -> None:
     """Remember the index variables of the user's shell, which a scheduled worker does not have."""
     encoded = json.dumps(_select_public_values(os.environ), sort_keys=True)
     if (peer.home.state.get_text(_RECORDED_KEY) or "{}") != encoded:
@@ -109,7 +109,7 @@ def record_index_variables(peer: Context) -> None:
             peer.home.state.put(_RECORDED_KEY, encoded)
 
 
-def load_index_variables(peer: Context) -> dict[str, str]:
+def load_index_variables(peer: LocalPeer) -> dict[str, str]:
     """Return the variables that `record_index_variables` has stored."""
     return dict(json.loads(peer.home.state.get_text(_RECORDED_KEY) or "{}"))
 

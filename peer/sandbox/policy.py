@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 
 from peer.core.config.providers import list_key_sources
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.shell import split_command
 from peer.platform.temporary import open_temporary_directory
 from peer.sandbox import indexes, toolchains
@@ -125,7 +125,7 @@ NO_ADDITIONS = SandboxAdditions()
 
 @contextmanager
 def open_sandbox(
-    peer: Context,
+    peer: LocalPeer,
     name: str,
     directory: str,
     *,
@@ -197,7 +197,7 @@ def open_sandbox(
 
 
 def _select_readable_paths(
-    peer: Context,
+    peer: LocalPeer,
     environment: Mapping[str, str],
     programs: Sequence[str],
     index_paths: Sequence[str],
@@ -239,7 +239,7 @@ def _select_readable_paths(
     return readable, hidden
 
 
-def _peer_paths(peer: Context) -> list[str]:
+def _peer_paths(peer: LocalPeer) -> list[str]:
     """Return the peer's home, the default home and the shared folders of all their identities."""
     homes = [get_home_root(peer.folder)] if peer.folder else []
     with suppress(UsageError):
@@ -254,7 +254,7 @@ def _peer_paths(peer: Context) -> list[str]:
     return _resolve_existing([*homes, *directories])
 
 
-def _credential_paths(peer: Context) -> list[str]:
+def _credential_paths(peer: LocalPeer) -> list[str]:
     paths = [os.path.expanduser(f"~/{name}") for name in _CREDENTIAL_PATHS]
     paths += list_account_paths(peer, os.environ)
     # Each of these settings holds either the name of a variable or the path of a file.

@@ -11,7 +11,7 @@ import os
 import subprocess
 import sys
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_command
@@ -62,7 +62,7 @@ class SandboxProblem:
     has_worked_before: bool = False
 
 
-def find_sandbox_problem(peer: Context) -> SandboxProblem | None:
+def find_sandbox_problem(peer: LocalPeer) -> SandboxProblem | None:
     """Return the first reason why the sandbox does not work, or None if it works.
 
     A successful probe is remembered for an hour, unless the programs or the settings change. That
@@ -82,7 +82,7 @@ def find_sandbox_problem(peer: Context) -> SandboxProblem | None:
     return None
 
 
-def update_sandbox_notice(peer: Context, *, is_restricting: bool) -> None:
+def update_sandbox_notice(peer: LocalPeer, *, is_restricting: bool) -> None:
     """Tell the owner that tasks are restricted for lack of a sandbox, or that this has ended."""
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
@@ -112,7 +112,7 @@ def find_missing_programs() -> list[SandboxProblem]:
     return problems
 
 
-def run_probe(peer: Context) -> SandboxProblem | None:
+def run_probe(peer: LocalPeer) -> SandboxProblem | None:
     """Run a command under the real policy. Return None if the policy was enforced."""
     try:
         with open_temporary_directory("probe-", peer.folder) as root:
@@ -132,7 +132,7 @@ def run_probe(peer: Context) -> SandboxProblem | None:
     return SandboxProblem(description, "see the requirements in docs/security.md")
 
 
-def _probe_in(peer: Context, root: str) -> str | None:
+def _probe_in(peer: LocalPeer, root: str) -> str | None:
     """Return why the probe failed, or None. `root` is an empty directory in the peer's home."""
     marker = os.path.join(root, "marker")
     directory = os.path.join(root, "work")
@@ -163,7 +163,7 @@ def _probe_in(peer: Context, root: str) -> str | None:
     return output or "the working directory is not writable"
 
 
-def _compute_fingerprint(peer: Context) -> str:
+def _compute_fingerprint(peer: LocalPeer) -> str:
     """Return a hash of the programs and settings on which the probe's result depends."""
     programs = [find_srt(), *map(find_program, ("node", *_LINUX_PACKAGES))]
     versions = [(path, os.stat(path).st_mtime_ns) for path in programs if path]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.sessions import EDIT_WINDOW_MS
 from peer.sessions.registry import list_live_sessions
 from peer.storage.neighbours import Neighbour
@@ -28,7 +28,7 @@ _DIGEST_KEY = "sessions_digest"
 _WRITTEN_AT_KEY = "sessions_written"
 
 
-def describe_local_sessions(peer: Context) -> list[AnnouncedSession]:
+def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
     """Return the live sessions for a heartbeat, before `fit_sessions` limits their size."""
     if peer.settings.sessions.publish != "yes":
         return []
@@ -87,7 +87,7 @@ def _measure_bytes(element: AnnouncedSession | AnnouncedEdit) -> int:
     return len(canonical.encode(wire.dump(element))) + len(",")
 
 
-def record_announcement(peer: Context, sessions: Sequence[AnnouncedSession]) -> None:
+def record_announcement(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> None:
     """Remember that a heartbeat with these sessions has reached the shared folder."""
     state = peer.home.state
     if sessions:
@@ -100,7 +100,7 @@ def record_announcement(peer: Context, sessions: Sequence[AnnouncedSession]) -> 
             state.delete(_WRITTEN_AT_KEY)
 
 
-def is_announcement_due(peer: Context) -> bool:
+def is_announcement_due(peer: LocalPeer) -> bool:
     """Return whether the sessions changed since the last heartbeat, or that needs a refresh."""
     state = peer.home.state
     sessions = describe_local_sessions(peer)
@@ -110,7 +110,7 @@ def is_announcement_due(peer: Context) -> bool:
     return not is_fresh or state.get_bytes(_DIGEST_KEY) != _compute_digest(peer, sessions)
 
 
-def _compute_digest(peer: Context, sessions: Sequence[AnnouncedSession]) -> bytes:
+def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> bytes:
     """Hash sessions without the ages, so that repeated edits of a file cause no heartbeats.
 
     If the shared folder is rate-limited, only the names count. States and edits then travel with
@@ -129,7 +129,7 @@ def _compute_digest(peer: Context, sessions: Sequence[AnnouncedSession]) -> byte
 
 
 def store_remote_sessions(
-    peer: Context, name: str, heartbeat: Heartbeat, previous: Neighbour | None
+    peer: LocalPeer, name: str, heartbeat: Heartbeat, previous: Neighbour | None
 ) -> None:
     """Replace a neighbour's stored sessions. Must be called inside a transaction.
 

@@ -6,7 +6,7 @@ that takes the task, and counts only while the local peer is still that task's w
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.sessions.registry import list_live_sessions
 from peer.storage.tasks.rows import Task
@@ -17,7 +17,7 @@ from soma_protocol.messages import ItemHead, Note, build_item
 _MAX_TITLE_CHARS = 200
 
 
-def record_claim(peer: Context, task: Task) -> None:
+def record_claim(peer: LocalPeer, task: Task) -> None:
     """Record the calling session as a task's holder. Must be called inside a transaction.
 
     A user who takes a task replaces any session as its holder.
@@ -40,7 +40,7 @@ def record_claim(peer: Context, task: Task) -> None:
         store.delete_claim(task.id)
 
 
-def list_orphaned_tasks(peer: Context) -> list[Task]:
+def list_orphaned_tasks(peer: LocalPeer) -> list[Task]:
     """Return the running tasks that are held by sessions that have ended."""
     home = peer.home
     claims = home.agent_sessions.list_claims()
@@ -54,7 +54,7 @@ def list_orphaned_tasks(peer: Context) -> list[Task]:
     ]
 
 
-def record_release(peer: Context, task: Task) -> None:
+def record_release(peer: LocalPeer, task: Task) -> None:
     """Delete the claim on an orphaned task, and leave a note for its holder's successor.
 
     Must be called inside the transaction that releases the task.
@@ -72,7 +72,7 @@ def record_release(peer: Context, task: Task) -> None:
     store.delete_claim(task.id)
 
 
-def _post_notification(peer: Context, session_id: int, text: str) -> None:
+def _post_notification(peer: LocalPeer, session_id: int, text: str) -> None:
     """Store a note that waits in the inbox for a session's successor, and never leaves the home."""
     now_ms = peer.clock.wall_ms()
     salt = canonical.encode_base32(peer.entropy.random_bytes(16))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_duration, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.muting import is_muted
@@ -27,7 +27,7 @@ _Collision = tuple[ClusterSession, FileEdit]
 
 
 def check_edits(
-    peer: Context, session_id: int, conversation: str, files: Sequence[tuple[str, str]]
+    peer: LocalPeer, session_id: int, conversation: str, files: Sequence[tuple[str, str]]
 ) -> str | None:
     """Record that an agent edits some files, and return a warning about any new collisions.
 
@@ -90,7 +90,7 @@ def _describe_edits(
 
 
 def _find_collisions(
-    peer: Context, session: AgentSession | None, edits: Sequence[FileEdit]
+    peer: LocalPeer, session: AgentSession | None, edits: Sequence[FileEdit]
 ) -> list[_Collision]:
     """Return the other sessions' edits of the same files, newest first."""
     own_address = f"{peer.name}/{session.name}" if session else None
@@ -107,7 +107,7 @@ def _find_collisions(
     return sorted(collisions, key=lambda collision: -collision[1].edited_at)
 
 
-def _redact_untrusted(peer: Context, editor: ClusterSession) -> ClusterSession:
+def _redact_untrusted(peer: LocalPeer, editor: ClusterSession) -> ClusterSession:
     """Remove the text that an untrusted peer chose, because a warning arrives unrequested."""
     if is_trusted_name(peer, editor.peer):
         return editor

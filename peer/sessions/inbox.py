@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterable
 
 from peer.core.caller import UNREGISTERED
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.muting import is_muted
 from peer.governance.trusted_peers import (
     is_asked_for_untrusted_peer,
@@ -37,7 +37,7 @@ def list_assigned_messages(home: Home, session_id: int) -> list[RoutedMessage]:
     ]
 
 
-def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
+def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage]:
     """Route new messages, and return those that a session may read now, oldest first.
 
     In a turn that no user started, messages from untrusted peers are left out unless the session
@@ -52,7 +52,7 @@ def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
 
 
 def _exclude_untrusted(
-    peer: Context, messages: list[RoutedMessage], session_id: int
+    peer: LocalPeer, messages: list[RoutedMessage], session_id: int
 ) -> list[RoutedMessage]:
     """Return the messages that a trusted peer sent or that the session asked for."""
     trusted_ids = find_trusted_ids(peer, messages)
@@ -63,7 +63,7 @@ def _exclude_untrusted(
     ]
 
 
-def find_hidden_ids(peer: Context) -> set[str]:
+def find_hidden_ids(peer: LocalPeer) -> set[str]:
     """Return the ids of the unread messages that a briefing must not show to the caller.
 
     For an agent, these are the messages of other sessions, and those that wait for a user's prompt.
@@ -77,7 +77,7 @@ def find_hidden_ids(peer: Context) -> set[str]:
     return {message.id for message in peer.home.agent_sessions.list_unread()} - visible_ids
 
 
-def find_trusted_ids(peer: Context, messages: Collection[RoutedMessage]) -> set[str]:
+def find_trusted_ids(peer: LocalPeer, messages: Collection[RoutedMessage]) -> set[str]:
     """Return the ids of the messages that were sent within this home or by a trusted peer."""
     signers = {(message.author, message.key) for message in messages}
     trusted_signers = {signer for signer in signers if is_trusted_peer(peer, *signer)}
@@ -89,7 +89,7 @@ def find_trusted_ids(peer: Context, messages: Collection[RoutedMessage]) -> set[
     }
 
 
-def is_requested_reply(peer: Context, message: RoutedMessage, session_id: int) -> bool:
+def is_requested_reply(peer: LocalPeer, message: RoutedMessage, session_id: int) -> bool:
     """Return whether a message is an addressee's first reply to a question of a session.
 
     The questions of its predecessors count too. The addressees of a published question are the
@@ -114,7 +114,9 @@ def is_requested_reply(peer: Context, message: RoutedMessage, session_id: int) -
     )
 
 
-def exclude_other_sessions(peer: Context, messages: Iterable[StoredMessage]) -> list[StoredMessage]:
+def exclude_other_sessions(
+    peer: LocalPeer, messages: Iterable[StoredMessage]
+) -> list[StoredMessage]:
     """Return the messages that the caller may mark as read.
 
     A user may mark any message, and an agent any that is not assigned to another live session.
@@ -132,7 +134,7 @@ def exclude_other_sessions(peer: Context, messages: Iterable[StoredMessage]) -> 
     ]
 
 
-def may_read(peer: Context, message: StoredMessage, parent_id: str | None) -> bool:
+def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> bool:
     """Return whether the calling agent may fetch an item by its id (SESS-12).
 
     A direct message belongs to the sessions that sent and received it, and to their successors. The
@@ -166,14 +168,14 @@ def may_read(peer: Context, message: StoredMessage, parent_id: str | None) -> bo
     return any((session.id if session else UNREGISTERED) == session_id for session in successors)
 
 
-def mark_shown(peer: Context, session_id: int, item_ids: Collection[str]) -> None:
+def mark_shown(peer: LocalPeer, session_id: int, item_ids: Collection[str]) -> None:
     """Record that a session was given the whole text of messages, which then cannot wake it."""
     if item_ids:
         with peer.home.db.atomic():
             peer.home.agent_sessions.mark_shown(item_ids, session_id)
 
 
-def mark_shown_as_read(peer: Context, session_id: int) -> None:
+def mark_shown_as_read(peer: LocalPeer, session_id: int) -> None:
     """Mark the messages that were shown to a session as read."""
     row_ids = [
         message.row_id
@@ -185,7 +187,7 @@ def mark_shown_as_read(peer: Context, session_id: int) -> None:
             peer.home.messages.mark_read(row_ids, peer.clock.wall_ms())
 
 
-def record_submitted_task(peer: Context, task_id: str) -> None:
+def record_submitted_task(peer: LocalPeer, task_id: str) -> None:
     """Have the calling session, if there is one, woken when a task ends."""
     session = peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED)
     if session is not None:
@@ -199,7 +201,7 @@ def list_finished_tasks(home: Home, session_id: int) -> list[FinishedTask]:
     return [task for task in tasks if task.session_id == session_id]
 
 
-def mark_tasks_seen(peer: Context, session_id: int, task_ids: Container[str]) -> None:
+def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) -> None:
     """Record that a session was shown the end of tasks. Unfinished or foreign ones are ignored."""
     tasks = [task for task in list_finished_tasks(peer.home, session_id) if task.id in task_ids]
     if tasks:

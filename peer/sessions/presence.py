@@ -11,7 +11,7 @@ import os
 from collections.abc import Collection
 from contextlib import closing, suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.announcements import SESSION_TIMEOUT_MS
@@ -50,7 +50,7 @@ class ClusterSession:
         return f"{self.peer}/{self.name}"
 
 
-def list_cluster_sessions(peer: Context, paths: Collection[str] = ()) -> list[ClusterSession]:
+def list_cluster_sessions(peer: LocalPeer, paths: Collection[str] = ()) -> list[ClusterSession]:
     """Return the live sessions of the local peer and of the other members, sorted by address.
 
     Args:
@@ -119,7 +119,7 @@ def _read_heartbeat_sessions(
     return sessions
 
 
-def _find_other_peers_in_home(peer: Context) -> dict[str, str]:
+def _find_other_peers_in_home(peer: LocalPeer) -> dict[str, str]:
     """Return the directories of the home's other peers in the same cluster, by name."""
     if peer.folder is None:
         return {}

@@ -23,7 +23,7 @@ from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
 
 MAX_ENDED_SESSIONS = 200  # Older ones are kept only while a message or task refers to them.
 _ACTIVITY_RESOLUTION_MS = 5_000  # Limits the writes of a session that calls many tools.
@@ -54,7 +54,7 @@ class SessionLock:
 
 
 def register_session(
-    peer: Context,
+    peer: LocalPeer,
     program: str,
     directory: str,
     instance: str,
@@ -138,7 +138,7 @@ def _choose_name(preferred_name: str, taken_names: Container[str]) -> str:
     return name
 
 
-def end_session(peer: Context, lock: SessionLock) -> None:
+def end_session(peer: LocalPeer, lock: SessionLock) -> None:
     """Release a session's lock and mark the session as ended."""
     lock.release()
     end_dead_sessions(peer)
@@ -149,7 +149,7 @@ def list_live_sessions(home: Home) -> list[AgentSession]:
     return [session for session in home.agent_sessions.list_open() if _is_alive(home, session)]
 
 
-def end_dead_sessions(peer: Context) -> list[AgentSession]:
+def end_dead_sessions(peer: LocalPeer) -> list[AgentSession]:
     """Mark the sessions whose lock was released as ended, and return the live ones, oldest first.
 
     This writes only if a session has died, and may be called inside a transaction.
@@ -189,12 +189,12 @@ def _get_lock_path(home: Home, lock_name: str) -> str:
     return os.path.join(os.path.dirname(home.db.path), os.path.basename(lock_name))
 
 
-def update_session(peer: Context, session_id: int, **changes: Unpack[SessionChanges]) -> None:
+def update_session(peer: LocalPeer, session_id: int, **changes: Unpack[SessionChanges]) -> None:
     """Change fields of a session. Nothing is written if they are unchanged or it is unknown."""
     _write_changes(peer.home, peer.home.agent_sessions.get(session_id), dict(changes))
 
 
-def record_activity(peer: Context, session_id: int, **changes: Unpack[SessionChanges]) -> None:
+def record_activity(peer: LocalPeer, session_id: int, **changes: Unpack[SessionChanges]) -> None:
     """Like `update_session`, but also refresh the session's last activity and its branch."""
     session = peer.home.agent_sessions.get(session_id)
     if session is None:
@@ -239,7 +239,7 @@ def _is_same_project(first: AgentSession, second: AgentSession) -> bool:
     return bool(first.repository) and first.repository.lower() == second.repository.lower()
 
 
-def prune_sessions(peer: Context) -> None:
+def prune_sessions(peer: LocalPeer) -> None:
     """Delete old sessions, wake-ups and stray lock files. Must be called inside a transaction."""
     home = peer.home
     locks_in_use = {session.lock for session in end_dead_sessions(peer)}

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import end_dead_sessions, find_successor, list_live_sessions
 from peer.storage import Home
 from peer.storage.mail.messages import StoredMessage
@@ -27,7 +27,7 @@ _INDEX_BATCH = 500  # Messages per transaction, so that other processes can writ
 _STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
 
 
-def route_messages(peer: Context) -> None:
+def route_messages(peer: LocalPeer) -> None:
     """End the sessions that have died, and assign the unread messages that have no live session.
 
     This writes only if something changes, so it can be called after every change to the home. It
@@ -43,7 +43,7 @@ def route_messages(peer: Context) -> None:
         home.agent_sessions.assign_tasks(tasks)
 
 
-def load_readable_head(peer: Context, message: StoredMessage) -> ItemHead | None:
+def load_readable_head(peer: LocalPeer, message: StoredMessage) -> ItemHead | None:
     """Return a message's head after decryption, or None if its content cannot be read."""
     if not (message.understood and message.has_content):
         return None
@@ -56,7 +56,7 @@ def load_readable_head(peer: Context, message: StoredMessage) -> ItemHead | None
     return decrypted.item.head if decrypted and decrypted.item.body else None
 
 
-def _index_new_messages(peer: Context) -> None:
+def _index_new_messages(peer: LocalPeer) -> None:
     """Store the routing fields of new messages, so that each is decrypted only once."""
     store = peer.home.agent_sessions
     while messages := peer.home.messages.get_by_row_ids(store.list_unindexed(_INDEX_BATCH)):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.sessions.repository import find_repository
 
 
@@ -16,7 +16,7 @@ class SenderFields(NamedTuple):
     wake_depth: int | None = None
 
 
-def describe_sender(peer: Context) -> SenderFields:
+def describe_sender(peer: LocalPeer) -> SenderFields:
     """Return the session, repository and wake depth of the caller's messages (SESS-3, SESS-9)."""
     caller = peer.caller
     if caller.task is not None:
@@ -30,7 +30,7 @@ def describe_sender(peer: Context) -> SenderFields:
     return SenderFields(repository=repository.name if repository else None)
 
 
-def record_sent(peer: Context, item_id: str, kind: str, sender: SenderFields) -> None:
+def record_sent(peer: LocalPeer, item_id: str, kind: str, sender: SenderFields) -> None:
     """Have replies to an item return to the calling agent, if any. Call inside a transaction.
 
     Args:

@@ -20,7 +20,7 @@ import re
 from typing import NamedTuple
 
 from peer.core.caller import UNREGISTERED
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count
 from peer.governance.authorization import get_authorization
 from peer.sessions.inbox import (
@@ -63,7 +63,7 @@ class _Plan(NamedTuple):
 
 
 def claim_wake(
-    peer: Context, session_id: int, mechanism: str, *, unattended: bool | None = None
+    peer: LocalPeer, session_id: int, mechanism: str, *, unattended: bool | None = None
 ) -> Wake | None:
     """Route new messages, and record a wake-up if the policy allows one.
 
@@ -99,7 +99,7 @@ def claim_wake(
     return Wake(wake_id, notice)
 
 
-def _plan_wake(peer: Context, session_id: int, mechanism: str, unattended: bool | None) -> _Plan:
+def _plan_wake(peer: LocalPeer, session_id: int, mechanism: str, unattended: bool | None) -> _Plan:
     """Apply the policy to a session's causes without writing anything."""
     home = peer.home
     session = home.agent_sessions.get(session_id)
@@ -132,7 +132,7 @@ def _plan_wake(peer: Context, session_id: int, mechanism: str, unattended: bool 
 
 
 def _list_causes(
-    peer: Context, session_id: int, mechanism: str, earlier_reasons: dict[str, str | None]
+    peer: LocalPeer, session_id: int, mechanism: str, earlier_reasons: dict[str, str | None]
 ) -> _Plan:
     """Return the undecided causes of a session, and the messages of untrusted senders."""
     home = peer.home
@@ -184,7 +184,7 @@ def _is_addressed_to_agent(message: RoutedMessage, session_id: int, mechanism: s
     return True
 
 
-def _find_obstacle(peer: Context, unattended: bool | None) -> Reason | None:
+def _find_obstacle(peer: LocalPeer, unattended: bool | None) -> Reason | None:
     """Return the reason why no cause may wake a session now, or None."""
     settings = peer.settings.sessions
     if settings.wake != "yes":
@@ -201,7 +201,7 @@ def _find_obstacle(peer: Context, unattended: bool | None) -> Reason | None:
     return None
 
 
-def _record_wake(peer: Context, session_id: int, mechanism: str, depths: dict[str, int]) -> int:
+def _record_wake(peer: LocalPeer, session_id: int, mechanism: str, depths: dict[str, int]) -> int:
     """Store a pending wake-up and the depth of its turn. Must be called inside a transaction."""
     home = peer.home
     depth = min(max(depths.values()) + 1, limits.int_abs_max)
@@ -215,7 +215,7 @@ def _record_wake(peer: Context, session_id: int, mechanism: str, depths: dict[st
     return wake_id
 
 
-def confirm_wakes(peer: Context, session_id: int) -> None:
+def confirm_wakes(peer: LocalPeer, session_id: int) -> None:
     """Record that a session's pending wake-ups, if it has any, began or continued a turn."""
     home = peer.home
     if not home.wakes.list_pending(session_id):
@@ -229,7 +229,7 @@ def confirm_wakes(peer: Context, session_id: int) -> None:
                 home.agent_sessions.update(session_id, {"wake_depth": wake.wake_depth})
 
 
-def fail_wake(peer: Context, wake_id: int) -> bool:
+def fail_wake(peer: LocalPeer, wake_id: int) -> bool:
     """Record that a wake-up began no turn, so that its causes can be claimed again.
 
     The attempt still counts towards the limits.
@@ -241,7 +241,7 @@ def fail_wake(peer: Context, wake_id: int) -> bool:
         return peer.home.wakes.settle(wake_id, "failed", peer.clock.wall_ms())
 
 
-def record_user_prompt(peer: Context, session_id: int) -> None:
+def record_user_prompt(peer: LocalPeer, session_id: int) -> None:
     """Reset a session's wake depth, because its user has submitted a prompt."""
     home = peer.home
     for wake in home.wakes.list_pending(session_id):
@@ -253,7 +253,7 @@ def record_user_prompt(peer: Context, session_id: int) -> None:
             home.agent_sessions.update(session_id, {"wake_depth": 0})
 
 
-def build_inbox_notice(peer: Context, session_id: int) -> str | None:
+def build_inbox_notice(peer: LocalPeer, session_id: int) -> str | None:
     """Return the fixed notice that counts a session's unread messages and finished tasks.
 
     Returns:

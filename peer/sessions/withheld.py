@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
     from peer.storage import Home
     from peer.storage.sessions.wakes import WakeDecision
 
@@ -46,7 +46,7 @@ _REMEDIES: dict[str, str] = {
 }
 
 
-def update_wake_notices(peer: Context) -> None:
+def update_wake_notices(peer: LocalPeer) -> None:
     """Open a notice for each reason that currently withholds a wake-up, and resolve the others."""
     notices = peer.home.notices
     reasons = {decision.withheld or "" for decision in _list_current_decisions(peer.home)}
@@ -67,7 +67,7 @@ def update_wake_notices(peer: Context) -> None:
             notices.open(NOTICE_KEY_PREFIX + reason, "warn", text, remedy, now_ms)
 
 
-def take_user_notice(peer: Context, session_id: int) -> str | None:
+def take_user_notice(peer: LocalPeer, session_id: int) -> str | None:
     """Return a text for a session's user about newly withheld wake-ups, at most once, or None."""
     reasons = {
         decision.withheld or ""

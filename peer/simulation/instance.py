@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
 from peer.core.config import settings
-from peer.core.local_peer import Context, HealthCheck
+from peer.core.local_peer import HealthCheck, LocalPeer
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_posix
@@ -155,7 +155,7 @@ class Instance:
     power_cut_scheduled: bool = False
     agents: list[ScriptedAgent] = field(default_factory=list)
     merge_step: Callable[[], object] | None = None
-    _process: Context | None = None
+    _process: LocalPeer | None = None
     _pending: list[str] = field(default_factory=list)
     _handlers: dict[str, Handler] = field(default_factory=dict)
     _neighbours: dict[str, NeighbourRow] = field(default_factory=dict)
@@ -231,7 +231,7 @@ class Instance:
         self.agents.clear()
         self.merge_step = None
 
-    def get_context(self) -> Context:
+    def get_context(self) -> LocalPeer:
         """Return the runtime state for the next operation; only a daemon reuses its old one."""
         if self._process is None or not self.is_daemon or self.running_processes > 1:
             context = self._create_context()
@@ -242,8 +242,8 @@ class Instance:
             self._process.linked[cluster] = other._create_context()
         return self._process
 
-    def _create_context(self) -> Context:
-        return Context(
+    def _create_context(self) -> LocalPeer:
+        return LocalPeer(
             identity=self.identity,
             home=self.home,
             share=BatchingView(self.view) if self.view.drive.defers_writes else self.view,

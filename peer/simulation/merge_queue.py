@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.simulation.instance import Instance
 from peer.simulation.repository import Edit, RepositoryModel, has_defect
 from peer.simulation.world import World
@@ -36,7 +36,7 @@ _FAILED_CHECK = {"status": 1, "said": "a test failed"}
 Verdict = Callable[[], object]  # Records the result of a step, inside a transaction.
 
 
-def save_work(world: World, peer: Context, task: Task, author: str) -> AttemptOutcome:
+def save_work(world: World, peer: LocalPeer, task: Task, author: str) -> AttemptOutcome:
     """Let an agent edit its checkout, store the files as a commit, and return the outcome.
 
     Args:
@@ -89,7 +89,7 @@ def unpack_results(instance: Instance) -> None:
             home.task_sync.update(row_id, made=merge_state.encode_metadata(metadata))
 
 
-def run_merge_queues(world: World, instance: Instance, peer: Context) -> None:
+def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
     """Run the steps of a peer's merge queues until none is ready or one takes longer."""
     user_address = world.instances[world.user_name].identity.address
     if peer.home.sent.count_open_pages(user_address) >= publish.THROTTLE_PAGES:
@@ -109,7 +109,7 @@ def run_merge_queues(world: World, instance: Instance, peer: Context) -> None:
             return
 
 
-def _start_step(world: World, peer: Context, task: Task) -> Verdict:
+def _start_step(world: World, peer: LocalPeer, task: Task) -> Verdict:
     queue = peer.home.merge_queues.get(task.code.queue)
     if merge_state.is_baseline_due(queue):
         is_broken = has_defect(world.repository.get_tree(queue.state.root))
@@ -124,7 +124,7 @@ def _start_step(world: World, peer: Context, task: Task) -> Verdict:
     return _start_landing(world, peer, queue, task)
 
 
-def _start_landing(world: World, peer: Context, queue: MergeQueue, task: Task) -> Verdict:
+def _start_landing(world: World, peer: LocalPeer, queue: MergeQueue, task: Task) -> Verdict:
     repository = world.repository
     tip = queue.state.tip
     saved = task.code.saved
@@ -148,7 +148,7 @@ def _start_landing(world: World, peer: Context, queue: MergeQueue, task: Task) -
     return partial(merge_state.record_landing, peer, queue, task, commit, metadata)
 
 
-def _is_merged_by_user(peer: Context, repository: RepositoryModel, task: Task, root: str) -> bool:
+def _is_merged_by_user(peer: LocalPeer, repository: RepositoryModel, task: Task, root: str) -> bool:
     if not task.code.is_withdrawn:
         is_possible = merge_state.may_have_landed_elsewhere(peer, task)
         return is_possible and repository.count_trailers("", root)[task.id] > 0

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.simulation.instance import Instance
 from peer.simulation.merge_queue import FILES
 from peer.simulation.repository import Edit, has_defect
@@ -45,7 +45,7 @@ _REPOSITORY_ID = "a" * 26
 _TARGET = "main"
 _CONFIG = RepositoryConfig(check="test")
 
-Action = Callable[[World, Context, SeededRng], None]
+Action = Callable[[World, LocalPeer, SeededRng], None]
 
 
 def plan_actions(world: World, instance: Instance) -> list[tuple[int, Callable[[], None]]]:
@@ -82,7 +82,7 @@ def _run_action(world: World, instance: Instance, action: Action, rng: SeededRng
     world.run_observed(instance, "command", run_command)
 
 
-def _describe_head(world: World, peer: Context, coordinator: str) -> MergeQueueState:
+def _describe_head(world: World, peer: LocalPeer, coordinator: str) -> MergeQueueState:
     """Return a merge queue that starts at the user's commit, as `prepare_submission` does."""
     return MergeQueueState(
         id=name_queue(peer.address, coordinator or peer.address, _REPOSITORY_ID, _TARGET),
@@ -94,7 +94,7 @@ def _describe_head(world: World, peer: Context, coordinator: str) -> MergeQueueS
     )
 
 
-def _submit_plan(world: World, peer: Context, rng: SeededRng) -> None:
+def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     """Submit some tasks that depend on each other, and sometimes on an earlier one."""
     workers = [name for name in sorted(world.instances) if name != peer.name]
     earlier = [task for task in _list_tasks(peer) if task.state not in ("failed", "cancelled")]
@@ -124,11 +124,11 @@ def _submit_plan(world: World, peer: Context, rng: SeededRng) -> None:
     submit.send_new_tasks(peer, added)
 
 
-def _list_tasks(peer: Context) -> list[Task]:
+def _list_tasks(peer: LocalPeer) -> list[Task]:
     return peer.home.tasks.list_own_remote()
 
 
-def _list_needed_commands(peer: Context) -> list[tuple[Task, str]]:
+def _list_needed_commands(peer: LocalPeer) -> list[tuple[Task, str]]:
     """Return the tasks that wait for the user, each with the command that lets it continue."""
     actions = {"needs_input": "answer", "review": "accept", "failed": "retry"}
     return [
@@ -143,14 +143,14 @@ def _list_needed_commands(peer: Context) -> list[tuple[Task, str]]:
     ]
 
 
-def _attend_to_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+def _attend_to_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     for task, action in _list_needed_commands(peer):
         with suppress(UsageError):
             commands.submit_command(peer, task, action, "continue")
 
 
 def _give_command(
-    action: str, states: Sequence[str], world: World, peer: Context, rng: SeededRng
+    action: str, states: Sequence[str], world: World, peer: LocalPeer, rng: SeededRng
 ) -> None:
     if tasks := [task for task in _list_tasks(peer) if task.state in states]:
         task = rng.choice(tasks)
@@ -159,14 +159,14 @@ def _give_command(
         commands.submit_command(peer, task, action, f"{action} in round {world.round}")
 
 
-def _move_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+def _move_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     if tasks := _list_tasks(peer):
         source = rng.choice(tasks).coordinator or peer.address
         takeover.move_tasks(peer, source, rng.choice(sorted(world.instances)))
         world.totals["moves"] += 1
 
 
-def _commit_change(world: World, peer: Context, rng: SeededRng) -> None:
+def _commit_change(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     """Commit an edit of the user's own, which may break the check, and perhaps rebase."""
     repository = world.repository
     _fix_branch(world)
@@ -186,7 +186,7 @@ def _fix_branch(world: World) -> None:
         repository.head = repository.create_commit(repository.head, fixed)
 
 
-def _rebase_queues(world: World, peer: Context, rng: SeededRng) -> None:
+def _rebase_queues(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     """Do what `merge.rebase_queues` does."""
     _refresh_queues(world, peer)
     for queue in unmerged.list_user_queues(peer):
@@ -205,7 +205,7 @@ def _count_merged_commits(world: World, queue: MergeQueue, task: Task) -> int:
     return world.repository.count_trailers(queue.state.root, world.repository.head)[task.id]
 
 
-def _refresh_queues(world: World, peer: Context) -> None:
+def _refresh_queues(world: World, peer: LocalPeer) -> None:
     """Record the tasks that the user's branch has, as `merge.refresh_queues` does."""
     for queue in unmerged.list_user_queues(peer):
         for task in unmerged.list_unmerged_tasks(peer, queue):
@@ -213,7 +213,7 @@ def _refresh_queues(world: World, peer: Context) -> None:
                 _record_merged(world, peer, [task])
 
 
-def _record_merged(world: World, peer: Context, tasks: Sequence[Task]) -> None:
+def _record_merged(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> None:
     ready = [task for task in tasks if merge.is_ready(task)]
     for task in ready:
         data = {"queue": wire.dump(_describe_head(world, peer, task.coordinator))}
@@ -222,7 +222,7 @@ def _record_merged(world: World, peer: Context, tasks: Sequence[Task]) -> None:
     assign.sync_tasks(peer, ready)
 
 
-def _merge_some_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+def _merge_some_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     _refresh_queues(world, peer)
     done = [task.id for task in _list_tasks(peer) if task.state == "done" and not task.is_merged]
     tasks, _ = merge.select_tasks(peer, rng.sample(done, min(len(done), rng.randrange(2))))
@@ -230,7 +230,7 @@ def _merge_some_tasks(world: World, peer: Context, rng: SeededRng) -> None:
         _rebase_queues(world, peer, rng)
 
 
-def _merge_tasks(world: World, peer: Context, tasks: Sequence[Task]) -> bool:
+def _merge_tasks(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> bool:
     """Do what `merge.merge_tasks` does, and return False after a conflict or a failed check."""
     repository = world.repository
     head = repository.head
@@ -253,7 +253,7 @@ def _merge_tasks(world: World, peer: Context, tasks: Sequence[Task]) -> bool:
     return True
 
 
-def _finish_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+def _finish_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     """Do the morning's work: repair the branch, let all tasks continue, and merge the done ones."""
     _fix_branch(world)
     if any(map(merge_state.is_paused_by_baseline, _list_tasks(peer))):

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from io import StringIO
 
 from peer.agents.selection import rate_limits
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.simulation import merge_queue
 from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.instance import ENGINE, Instance
@@ -78,7 +78,7 @@ def submit_task(world: World, instance: Instance, to: list[str], text: str) -> N
     )
 
 
-def _submit_task(world: World, peer: Context, text: str, options: TaskOptions) -> None:
+def _submit_task(world: World, peer: LocalPeer, text: str, options: TaskOptions) -> None:
     dispatched = [
         task
         for task in peer.home.tasks.list_dispatched()
@@ -156,7 +156,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
             _start_agent(world, instance, peer, task)
 
 
-def _start_agent(world: World, instance: Instance, peer: Context, task: Task) -> None:
+def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) -> None:
     if task.method == AGENT and isinstance(
         no_engine := select_engine(peer, task, "on"), AttemptOutcome
     ):
@@ -172,7 +172,7 @@ def _start_agent(world: World, instance: Instance, peer: Context, task: Task) ->
     instance.agents.append(ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, session))
 
 
-def _draw_outcome(world: World, peer: Context, task: Task) -> AttemptOutcome:
+def _draw_outcome(world: World, peer: LocalPeer, task: Task) -> AttemptOutcome:
     lease_id = task.lease_id
     if not world.quiet and world.make_rng("fails", lease_id, peer.name).roll_permille(
         FAILURE_PERMILLE
@@ -193,7 +193,7 @@ def _draw_outcome(world: World, peer: Context, task: Task) -> AttemptOutcome:
     return AttemptOutcome(result=result)
 
 
-def _finish_task(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
+def _finish_task(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None:
     loop.commit_outcome(peer, task, outcome)
     assign.sync_tasks(peer, [task])
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import orjson
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.mail.attachments import AttachmentSource
@@ -305,7 +305,7 @@ class World:
         """
         calls, read, written = self._read_io_counters(instance)
 
-        def tick_linked(context: Context) -> None:
+        def tick_linked(context: LocalPeer) -> None:
             nonlocal calls
             world = self.linked[context.identity.cluster]
             other = instance.remote_identities[context.identity.cluster]
@@ -610,7 +610,7 @@ _MAX_ATTACHMENT_BYTES = 600
 
 
 def send_with_random_options(
-    peer: Context, to: Sequence[str], body: Body, rng: SeededRng, may_encrypt: bool
+    peer: LocalPeer, to: Sequence[str], body: Body, rng: SeededRng, may_encrypt: bool
 ) -> Sent:
     """Send a message, occasionally encrypting it or adding a random attachment.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from operator import itemgetter
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
@@ -75,7 +75,7 @@ class DecisionResult:
     already_signed: bool
 
 
-def list_approval_requests(peer: Context) -> list[Row]:
+def list_approval_requests(peer: LocalPeer) -> list[Row]:
     """Return open and decided approval requests as JSON rows, oldest first.
 
     A steward's mailbox lists the requests that it has received. Any other peer lists those that it
@@ -89,7 +89,7 @@ def list_approval_requests(peer: Context) -> list[Row]:
     return [_format_outgoing_request(peer, approval) for approval in peer.home.approvals.list_all()]
 
 
-def list_incoming_request_notices(peer: Context) -> list[Notice]:
+def list_incoming_request_notices(peer: LocalPeer) -> list[Notice]:
     """Return a reminder (notice) for each approval request that awaits this steward's decision.
 
     The result is empty unless the peer is a mailbox, which receives a steward's messages.
@@ -101,7 +101,7 @@ def list_incoming_request_notices(peer: Context) -> list[Notice]:
     )
 
 
-def list_outgoing_request_notices(peer: Context) -> list[Notice]:
+def list_outgoing_request_notices(peer: LocalPeer) -> list[Notice]:
     """Return a reminder (notice) for each unanswered approval request that this peer has sent.
 
     The result is empty for a mailbox, the peer that receives a steward's messages.
@@ -113,7 +113,7 @@ def list_outgoing_request_notices(peer: Context) -> list[Notice]:
     )
 
 
-def _list_request_notices(peer: Context, remedy: str) -> list[Notice]:
+def _list_request_notices(peer: LocalPeer, remedy: str) -> list[Notice]:
     """Return a notice for each open request, with its short id inserted into `remedy`."""
     return [
         Notice(
@@ -140,7 +140,7 @@ def _summarize_request(row: Row) -> str:
     return f"{row['from']} requests approval to {row['effect']} {row['kind']} to {row['to']}"
 
 
-def _format_outgoing_request(peer: Context, approval: ApprovalRecord) -> Row:
+def _format_outgoing_request(peer: LocalPeer, approval: ApprovalRecord) -> Row:
     """Return the JSON row for a request that the local peer has made."""
     stored = peer.home.messages.get(approval.item, cancelled=True)
     if stored.has_content:
@@ -168,7 +168,7 @@ def _format_outgoing_request(peer: Context, approval: ApprovalRecord) -> Row:
 
 
 def _format_incoming_request(
-    peer: Context, message: Item, body: Request, request: ParsedRequest | RuleError
+    peer: LocalPeer, message: Item, body: Request, request: ParsedRequest | RuleError
 ) -> Row:
     """Return the JSON row for a request that a mailbox has received, even an invalid one."""
     row = {
@@ -219,7 +219,7 @@ def _describe_missing_content(kind: str, item: object) -> Row:
     return {"kind": kind, "text": "", "encrypted": False, "attachments": [], "item": item}
 
 
-def _get_request_state(peer: Context, request: ParsedRequest, body: Request) -> tuple[str, str]:
+def _get_request_state(peer: LocalPeer, request: ParsedRequest, body: Request) -> tuple[str, str]:
     """Return a received request's state and the steward's reason, if any."""
     decision = get_authorization(peer).get_decision(request.hash, request.author)
     now = peer.clock.wall_ms()
@@ -230,7 +230,9 @@ def _get_request_state(peer: Context, request: ParsedRequest, body: Request) -> 
     return ("open" if now < body.until else "expired"), ""
 
 
-def _load_mailbox_requests(peer: Context) -> list[tuple[Item, Request, ParsedRequest | RuleError]]:
+def _load_mailbox_requests(
+    peer: LocalPeer,
+) -> list[tuple[Item, Request, ParsedRequest | RuleError]]:
     """Return the message, the body and the parsed content or error of each request in a mailbox.
 
     The mailbox's own requests to run tasks come first; they are never sent as messages.
@@ -264,7 +266,7 @@ def _load_mailbox_requests(peer: Context) -> list[tuple[Item, Request, ParsedReq
     return requests
 
 
-def find_request(peer: Context, prefix: str) -> DecisionSubject | None:
+def find_request(peer: LocalPeer, prefix: str) -> DecisionSubject | None:
     """Find a received approval request by a prefix of its message id or item id.
 
     Returns:
@@ -302,7 +304,7 @@ def find_request(peer: Context, prefix: str) -> DecisionSubject | None:
     )
 
 
-def _describe_request(peer: Context, body: Request, request: ParsedRequest) -> tuple[str, ...]:
+def _describe_request(peer: LocalPeer, body: Request, request: ParsedRequest) -> tuple[str, ...]:
     """Return the generated lines that tell a steward exactly what a request would allow."""
     kind = request.item.head.kind
     encrypted = request.item.head.kind == Encrypted.kind
@@ -358,7 +360,7 @@ def _quote_item(item: Item) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def find_vetoable_proposal(peer: Context, prefix: str) -> DecisionSubject | None:
+def find_vetoable_proposal(peer: LocalPeer, prefix: str) -> DecisionSubject | None:
     """Return the proposal whose id starts with `prefix`, or None if no proposal matches."""
     try:
         proposal = find_proposal(peer, prefix)
@@ -374,7 +376,7 @@ def find_vetoable_proposal(peer: Context, prefix: str) -> DecisionSubject | None
     )
 
 
-def find_decision_subject(peer: Context, prefix: str) -> DecisionSubject:
+def find_decision_subject(peer: LocalPeer, prefix: str) -> DecisionSubject:
     """Find the approval request or proposal that a steward has received, by a prefix of its id.
 
     Raises:
@@ -394,7 +396,7 @@ def find_decision_subject(peer: Context, prefix: str) -> DecisionSubject:
 
 def sign_decision(
     signing: SigningSession,
-    peer: Context,
+    peer: LocalPeer,
     subject: DecisionSubject,
     *,
     approve: bool,

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.governance.authorization import (
     get_authorization,
@@ -87,7 +87,7 @@ class SignatureProof(JsonModel):
     chain: tuple[ChainLink, ...]
 
 
-def describe_signers(peer: Context, digest: str, display_id: str = "") -> str:
+def describe_signers(peer: LocalPeer, digest: str, display_id: str = "") -> str:
     """Return one line that names a stored document's signers and the command that verifies it.
 
     Args:
@@ -109,7 +109,7 @@ def describe_signers(peer: Context, digest: str, display_id: str = "") -> str:
     )
 
 
-def list_signed_goals(peer: Context) -> list[Row]:
+def list_signed_goals(peer: LocalPeer) -> list[Row]:
     """Return the local peer's active goals as JSON rows, with their signers under `signed`."""
     newest = get_effective_documents(peer).newest
     return [
@@ -118,7 +118,7 @@ def list_signed_goals(peer: Context) -> list[Row]:
     ]
 
 
-def list_signed_halts(peer: Context) -> list[Row]:
+def list_signed_halts(peer: LocalPeer) -> list[Row]:
     """Return the local peer's active halts as JSON rows, with their signers under `signed`."""
     auth = get_authorization(peer)
     return [
@@ -133,7 +133,7 @@ def format_halt_row(halt: Order) -> Row:
     return {"scope": halt.scope, "because": halt.because, "at": format_timestamp(halt.at)}
 
 
-def describe_decision_signers(peer: Context, request_hash: str, address: str) -> str | None:
+def describe_decision_signers(peer: LocalPeer, request_hash: str, address: str) -> str | None:
     """Return a line naming the stewards who decided a request, or None if it is undecided.
 
     Args:
@@ -147,7 +147,7 @@ def describe_decision_signers(peer: Context, request_hash: str, address: str) ->
     )
 
 
-def verify_by_id(peer: Context, subject_id: str) -> SignatureProof:
+def verify_by_id(peer: LocalPeer, subject_id: str) -> SignatureProof:
     """Check whether stewards signed the goal, document, approval or message with this id.
 
     Args:
@@ -203,7 +203,7 @@ def verify_by_id(peer: Context, subject_id: str) -> SignatureProof:
     )
 
 
-def _make_negative_proof(peer: Context, subject_id: str, reason: str) -> SignatureProof:
+def _make_negative_proof(peer: LocalPeer, subject_id: str, reason: str) -> SignatureProof:
     """Return a result that says why the subject is not proven."""
     return SignatureProof(
         subject_id, False, reason, format_root_fingerprint(get_authorization(peer).trust.digest), ()
@@ -211,7 +211,7 @@ def _make_negative_proof(peer: Context, subject_id: str, reason: str) -> Signatu
 
 
 def _build_proof(
-    peer: Context, subject_id: str, digest: str, summary: str | None = None, active: bool = True
+    peer: LocalPeer, subject_id: str, digest: str, summary: str | None = None, active: bool = True
 ) -> SignatureProof:
     """Verify a stored document's chain of signatures and summarize the result."""
     from peer.stewards.audit import describe_decision_subjects
@@ -264,7 +264,7 @@ def _make_chain_link(document: StewardDocument, names: dict[str, str]) -> ChainL
     return ChainLink(f"{title}{scope_suffix}", tuple(signers), document.digest)
 
 
-def _is_effective(peer: Context, document: StewardDocument) -> bool:
+def _is_effective(peer: LocalPeer, document: StewardDocument) -> bool:
     """Return whether a verified document is currently in effect."""
     body = document.body
     effective = get_effective_documents(peer)
@@ -282,7 +282,7 @@ def _is_effective(peer: Context, document: StewardDocument) -> bool:
     )
 
 
-def _verify_chain(peer: Context, digest: str) -> list[StewardDocument]:
+def _verify_chain(peer: LocalPeer, digest: str) -> list[StewardDocument]:
     """Verify and return the roots, the authorizing delegations and the document itself.
 
     Raises:
@@ -319,7 +319,7 @@ def _verify_chain(peer: Context, digest: str) -> list[StewardDocument]:
     return [*roots, *chain]
 
 
-def _verify_roots(peer: Context) -> Iterator[StewardDocument]:
+def _verify_roots(peer: LocalPeer) -> Iterator[StewardDocument]:
     """Verify and yield each root, starting from the pinned one."""
     from soma_protocol.governance.verify import verify_first_root, verify_next_root
 
@@ -369,7 +369,7 @@ def _find_authorizing_delegation(
     )
 
 
-def _find_decision_digest(peer: Context, decision: Decision) -> str:
+def _find_decision_digest(peer: LocalPeer, decision: Decision) -> str:
     """Return the digest of the stored document that contains a decision."""
     return next(
         stored.digest
@@ -394,7 +394,7 @@ def _as_root(body: StewardBody) -> Root:
     return body
 
 
-def _load_bytes(peer: Context, digest: str) -> bytes:
+def _load_bytes(peer: LocalPeer, digest: str) -> bytes:
     """Return the bytes of a stored document."""
     stored = peer.home.documents.get(digest)
     assert stored is not None

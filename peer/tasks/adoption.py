@@ -11,9 +11,9 @@ import json
 import os
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
-from peer.git.mirror import Mirror
+from peer.git.mirror import TaskMirror
 from peer.git.user_repository import UserRepository, name_branch
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
@@ -30,7 +30,7 @@ def lacks_merge_queue(task: Task) -> bool:
     return bool(task.options.repo) and task.code.queue is None
 
 
-def adopt_task(peer: Context, task: Task) -> Task:
+def adopt_task(peer: LocalPeer, task: Task) -> Task:
     """Add a task to the merge queue of the user's current branch, with its commits as saved work.
 
     Returns:
@@ -68,7 +68,7 @@ def describe_old_branch(task: Task) -> str | None:
     return f"version 0.2 put this task on the branch {name_branch(task.id)}; use git for it"
 
 
-def check_old_folder(peer: Context, task: Task) -> None:
+def check_old_folder(peer: LocalPeer, task: Task) -> None:
     """Raise UsageError if a task without a merge queue has a worktree, which may hold work."""
     directory = os.path.join(get_task_dir(peer, task.id), WORKSPACE)
     if os.path.lexists(directory):
@@ -78,7 +78,7 @@ def check_old_folder(peer: Context, task: Task) -> None:
         )
 
 
-def _move_old_worktree(peer: Context, task: Task) -> None:
+def _move_old_worktree(peer: LocalPeer, task: Task) -> None:
     """Make room for a clone. Only a session that ended normally had its work committed."""
     folder = get_task_dir(peer, task.id)
     sessions = peer.home.tasks.list_sessions(task)
@@ -88,7 +88,7 @@ def _move_old_worktree(peer: Context, task: Task) -> None:
     check_old_folder(peer, task)
 
 
-def _fetch_old_commits(task: Task, mirror: Mirror) -> tuple[str, str]:
+def _fetch_old_commits(task: Task, mirror: TaskMirror) -> tuple[str, str]:
     """Copy a task's commits into its new mirror, and return its base and tip, or empty strings."""
     repository = UserRepository(task.options.repo)
     tip = repository.resolve_branch(name_branch(task.id))

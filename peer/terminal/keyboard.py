@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.terminal.relay import Screen
 
 REMINDER = "Call the tool read_notes, then continue. When the task is done, call the tool finish."
@@ -34,7 +34,7 @@ class Keyboard:
         is_reminder_due: Set to have the reminder typed. It is cleared once that has been submitted.
     """
 
-    def __init__(self, peer: Context, screen: Screen, safe_dialog: str) -> None:
+    def __init__(self, peer: LocalPeer, screen: Screen, safe_dialog: str) -> None:
         self._peer = peer
         self._screen = screen
         self._dialog = "".join(safe_dialog.split())

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.lock import is_held
 from peer.core.task_paths import get_task_dir
 from peer.storage.tasks.rows import Task
@@ -22,12 +22,12 @@ PENDING_PROMPT = "pending-prompt.md"  # The prompt that the agent has not fetche
 TERMINAL_ENGINES = ("claude", "codex", "gemini", "opencode")
 
 
-def is_attached(peer: Context, task: Task) -> bool:
+def is_attached(peer: LocalPeer, task: Task) -> bool:
     """Return whether `peer task attach` is running for a task."""
     return peer.folder is not None and is_held(get_task_dir(peer, task.id), ATTACH_LOCK)
 
 
-def has_interface(peer: Context, engine: str) -> bool:
+def has_interface(peer: LocalPeer, engine: str) -> bool:
     """Return whether an engine has an interactive interface. A configured command has none."""
     is_configured = engine in peer.settings.engines or engine in peer.settings.acp
     return engine in TERMINAL_ENGINES and not is_configured

@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.send import deliver_pending
@@ -35,7 +35,7 @@ _HAS_HANDLERS_KEY = "link-handlers"  # Whether the last tick ran an application'
 
 
 def complete_bridge_tick(
-    peer: Context, report: TickReport, tick_linked: Callable[[Context], TickReport | None]
+    peer: LocalPeer, report: TickReport, tick_linked: Callable[[LocalPeer], TickReport | None]
 ) -> None:
     """Tick a bridge's linked identities, then forward their news into the peer's cluster.
 
@@ -61,7 +61,7 @@ def complete_bridge_tick(
         _forward_and_deliver(peer, report)
 
 
-def _limit_duration(remote: Context, peer: Context) -> Context:
+def _limit_duration(remote: LocalPeer, peer: LocalPeer) -> LocalPeer:
     """Return a linked identity that gives up if its folder hangs or `peer` is asked to stop."""
     if remote.folder is None:
         return remote
@@ -73,7 +73,7 @@ def _limit_duration(remote: Context, peer: Context) -> Context:
 
 
 def _sync_linked_identity(
-    remote: Context, report: TickReport, tick_linked: Callable[[Context], TickReport | None]
+    remote: LocalPeer, report: TickReport, tick_linked: Callable[[LocalPeer], TickReport | None]
 ) -> None:
     """Tick a linked identity, or only let it forward if its ticks belong to another program."""
     key_state.require_not_paused(remote)
@@ -98,7 +98,7 @@ def _sync_linked_identity(
         sleep_ms(_LOCK_RETRY_MS)
 
 
-def _controls_own_ticks(peer: Context) -> bool:
+def _controls_own_ticks(peer: LocalPeer) -> bool:
     return bool(
         peer.settings.schedule.active_hours
         or peer.home.state.get_int(_HAS_HANDLERS_KEY)
@@ -106,7 +106,7 @@ def _controls_own_ticks(peer: Context) -> bool:
     )
 
 
-def _forward_and_deliver(peer: Context, report: TickReport) -> None:
+def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:
     """Forward into the peer's cluster and write the result. The caller holds the tick lock."""
     authorization = get_authorization(peer)
     if authorization.member is None or authorization.withheld_orders:

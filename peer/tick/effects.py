@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests, policy
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import (
@@ -66,7 +66,7 @@ MAX_AUTO_QUESTIONS = 16  # per peer and thread
 
 
 def apply_effects(
-    peer: Context, effects: list[Effect], received: Received, *, encrypted: bool = False
+    peer: LocalPeer, effects: list[Effect], received: Received, *, encrypted: bool = False
 ) -> list[str]:
     """Check and perform the actions (effects), such as replies, that an item's handler requested.
 
@@ -111,7 +111,7 @@ def apply_effects(
     return problems
 
 
-def _check_local_policy(peer: Context, effect: Effect) -> str | None:
+def _check_local_policy(peer: LocalPeer, effect: Effect) -> str | None:
     """Return the policy rule that forbids storing an item, or None."""
     if not isinstance(effect, StoreKnowledge | RecordEvidence):
         return None
@@ -122,7 +122,7 @@ def _check_local_policy(peer: Context, effect: Effect) -> str | None:
 
 
 def _queue_reply(
-    peer: Context, effect: Send | Publish, received: Received, *, encrypted: bool
+    peer: LocalPeer, effect: Send | Publish, received: Received, *, encrypted: bool
 ) -> tuple[bool, list[str]]:
     """Queue the item that a handler wants to send, subject to policy.
 
@@ -172,7 +172,7 @@ def _queue_reply(
 
 
 def _compose_reply(
-    peer: Context, effect: Send | Publish, item: Item, *, encrypted: bool
+    peer: LocalPeer, effect: Send | Publish, item: Item, *, encrypted: bool
 ) -> tuple[Item, bytes | None]:
     """Build the reply item, and also return its plaintext if it is encrypted."""
     head = _build_reply_head(peer, effect.body, item)
@@ -185,7 +185,7 @@ def _compose_reply(
     return encrypt_item(head, effect.body, (), peer.identity.network, effect.to, key, seed)
 
 
-def _validate_effect(peer: Context, effect: Effect, received: Received) -> str | None:
+def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
     """Return the reason why a vote or reply is invalid, or None."""
     if isinstance(effect, CountVote):
         return votes.find_vote_error(peer, received.item)
@@ -234,7 +234,7 @@ def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
     )
 
 
-def _check_rate_limits(peer: Context, effect: Effect, received: Received) -> str | None:
+def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
     """Return the limit on automatic messages that an effect would exceed, and open a notice."""
     if not isinstance(effect, Send | Publish):
         return None
@@ -275,7 +275,7 @@ def _is_mentoring_response(effect: Send | Publish, item: Item) -> bool:
     )
 
 
-def _check_confidentiality(peer: Context, effect: Effect, item: Item) -> str | None:
+def _check_confidentiality(peer: LocalPeer, effect: Effect, item: Item) -> str | None:
     """Return the reason why an effect would leak the content of an encrypted item, or None."""
     if isinstance(effect, Publish | StoreKnowledge | RecordEvidence | CountVote | DelegateAnswer):
         return "the content of an encrypted message cannot be published, stored or delegated"
@@ -297,7 +297,7 @@ def _check_confidentiality(peer: Context, effect: Effect, item: Item) -> str | N
 
 
 def _apply_local_effect(
-    peer: Context, effect: Effect, item: Item, audience: str, *, encrypted: bool
+    peer: LocalPeer, effect: Effect, item: Item, audience: str, *, encrypted: bool
 ) -> str | None:
     """Apply an effect that sends no item. Return the reason if it was refused."""
     home = peer.home
@@ -341,7 +341,7 @@ def _apply_local_effect(
     return None
 
 
-def _find_original_item(peer: Context, author: str, item_id: str) -> str | None:
+def _find_original_item(peer: LocalPeer, author: str, item_id: str) -> str | None:
     """Return the id that an alert refers to, or None if that item has a different author.
 
     An unknown id is accepted, because the author's all-clear will refer to the same id.
@@ -350,7 +350,7 @@ def _find_original_item(peer: Context, author: str, item_id: str) -> str | None:
     return item_id if stored_author in (None, author) else None
 
 
-def _build_reply_head(peer: Context, body: Body, item: Item) -> ItemHead:
+def _build_reply_head(peer: LocalPeer, body: Body, item: Item) -> ItemHead:
     return ItemHead(
         author=peer.address,
         kind=body.kind,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.knowledge.visibility import is_external
@@ -32,7 +32,7 @@ _STATE_PHRASES = {
 }
 
 
-def publish_announcements(peer: Context) -> None:
+def publish_announcements(peer: LocalPeer) -> None:
     """Write a heartbeat now if the local peer's announced tasks have changed."""
     if _has_other_members(peer):
         record_announcements(peer)
@@ -40,7 +40,9 @@ def publish_announcements(peer: Context) -> None:
 
 
 def find_overlaps_before_submission(
-    peer: Context, requests: Mapping[str, tuple[str, str, TaskOptions]], parent: Task | None = None
+    peer: LocalPeer,
+    requests: Mapping[str, tuple[str, str, TaskOptions]],
+    parent: Task | None = None,
 ) -> dict[str, list[AnnouncedWork]]:
     """Return the overlapping work for each new agent task that has any.
 
@@ -77,7 +79,7 @@ def find_overlaps_before_submission(
     return overlaps
 
 
-def announce_start(peer: Context, task: Task) -> list[AnnouncedWork]:
+def announce_start(peer: LocalPeer, task: Task) -> list[AnnouncedWork]:
     """Announce a task whose agent is about to start, and return the work that it overlaps."""
     is_duplicable = not (task.method == THINK or task.options.is_reply or task.options.review_of)
     if not is_duplicable or not _has_other_members(peer):
@@ -91,7 +93,7 @@ def announce_start(peer: Context, task: Task) -> list[AnnouncedWork]:
 
 
 def _select_for_agent(
-    peer: Context, task: Task, matches: Sequence[AnnouncedWork]
+    peer: LocalPeer, task: Task, matches: Sequence[AnnouncedWork]
 ) -> list[AnnouncedWork]:
     """Return the overlapping work that a task's agent is told about.
 
@@ -111,5 +113,5 @@ def describe_overlaps(matches: Sequence[AnnouncedWork]) -> Iterator[str]:
         yield quote_untrusted(work.text)
 
 
-def _has_other_members(peer: Context) -> bool:
+def _has_other_members(peer: LocalPeer) -> bool:
     return bool(get_authorization(peer).active_members - {peer.name})

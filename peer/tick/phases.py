@@ -22,7 +22,7 @@ from functools import partial
 
 from peer.core import lock
 from peer.core.autonomy import is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.card import upgrade_card
@@ -71,14 +71,14 @@ from soma_registry.layout import PageName
 
 LOST_KEY_NOTICE = "lost-key"
 
-LinkedTick = Callable[[Context], TickReport | None]
+LinkedTick = Callable[[LocalPeer], TickReport | None]
 
 
-def _run_tick_alone(peer: Context) -> TickReport:
+def _run_tick_alone(peer: LocalPeer) -> TickReport:
     return run_tick(peer, tick_linked=None)
 
 
-def run_tick(peer: Context, *, tick_linked: LinkedTick | None = _run_tick_alone) -> TickReport:
+def run_tick(peer: LocalPeer, *, tick_linked: LinkedTick | None = _run_tick_alone) -> TickReport:
     """Run one tick: receive, process and send items, then publish a heartbeat.
 
     Args:
@@ -101,7 +101,7 @@ def run_tick(peer: Context, *, tick_linked: LinkedTick | None = _run_tick_alone)
     return report
 
 
-def run_locked_tick(peer: Context, report: TickReport, tick_linked: LinkedTick | None) -> None:
+def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick | None) -> None:
     """Run one tick while the caller holds the tick lock.
 
     If an exception is raised, `report` still records the work done before it.
@@ -120,7 +120,7 @@ def run_locked_tick(peer: Context, report: TickReport, tick_linked: LinkedTick |
     _save_report(peer, report)
 
 
-def receive_only(peer: Context) -> bool:
+def receive_only(peer: LocalPeer) -> bool:
     """Receive new pages and receipts without processing items or sending receipts.
 
     Processing is left to the next tick, which may belong to a program with its own handlers.
@@ -133,7 +133,7 @@ def receive_only(peer: Context) -> bool:
         return acquired and receive_while_locked(peer)
 
 
-def receive_while_locked(peer: Context) -> bool:
+def receive_while_locked(peer: LocalPeer) -> bool:
     """Do the work of `receive_only` while the caller holds the tick lock."""
     try:
         key_state.require_not_paused(peer)
@@ -153,7 +153,7 @@ def receive_while_locked(peer: Context) -> bool:
     return peer.should_continue()
 
 
-def process_only(peer: Context) -> None:
+def process_only(peer: LocalPeer) -> None:
     """Process the received items unless a tick is running. The next tick sends any replies."""
     with lock.try_acquire_briefly(peer.folder) as acquired, suppress(HumanNeededError):
         if acquired and get_authorization(peer).may_act:
@@ -164,7 +164,7 @@ def process_only(peer: Context) -> None:
 
 
 def _receive_items(
-    peer: Context, report: TickReport, *, will_process: bool = False
+    peer: LocalPeer, report: TickReport, *, will_process: bool = False
 ) -> tuple[Authorization, list[PageName]]:
     """Read heartbeats and pages; return the current authorization and the pages to delete.
 
@@ -178,14 +178,14 @@ def _receive_items(
     return authorization, receive_pages(peer, authorization, report, updated_peers, is_ignored)
 
 
-def _is_unhandled_note(peer: Context, kind: str) -> bool:
+def _is_unhandled_note(peer: LocalPeer, kind: str) -> bool:
     """Return whether `kind` is a note and no custom handler is registered for notes."""
     from peer.tick.routing import get_handlers
 
     return kind == Note.kind and kind not in get_handlers(peer)
 
 
-def _run_phases(peer: Context, report: TickReport, *, is_alone: bool) -> None:
+def _run_phases(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
     _start_tick(peer, report)
     _run_preflight_checks(peer, report)
     authorization, received_pages = _receive_items(peer, report, will_process=True)
@@ -237,7 +237,7 @@ def _run_phases(peer: Context, report: TickReport, *, is_alone: bool) -> None:
     embed_new_items(peer, report)
 
 
-def _start_tick(peer: Context, report: TickReport) -> None:
+def _start_tick(peer: LocalPeer, report: TickReport) -> None:
     # Both keys are set if the peer paused itself because its invitation was used twice.
     if len(peer.home.state.get_many("code", "paused")) == 2:
         refresh.refresh_documents(peer)
@@ -255,7 +255,7 @@ def _start_tick(peer: Context, report: TickReport) -> None:
         state.put_all({"tick": report.tick, "tick_began": now_ms})
 
 
-def _run_preflight_checks(peer: Context, report: TickReport) -> None:
+def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
     peer.last_polled_ms.clear()
     report.problems += refresh.refresh_documents(peer)
     if _follow_relocation(peer):
@@ -289,7 +289,7 @@ def _run_preflight_checks(peer: Context, report: TickReport) -> None:
         )
 
 
-def _follow_relocation(peer: Context) -> bool:
+def _follow_relocation(peer: LocalPeer) -> bool:
     """Switch to a new shared folder if the stewards moved it; return whether that happened."""
     roster = get_authorization(peer).roster
     if roster is None or roster.share in (None, peer.identity.followed):
@@ -299,7 +299,7 @@ def _follow_relocation(peer: Context) -> bool:
     return follow_relocation(peer)
 
 
-def _explain_non_membership(peer: Context) -> str:
+def _explain_non_membership(peer: LocalPeer) -> str:
     revocation = key_state.describe_revoked_key(peer)
     if revocation is not None:
         return f"{revocation[0]}: {revocation[1]}"
@@ -309,7 +309,7 @@ def _explain_non_membership(peer: Context) -> str:
     )
 
 
-def _update_lost_key_notice(peer: Context) -> None:
+def _update_lost_key_notice(peer: LocalPeer) -> None:
     """Open a notice while the peer's key is revoked, and resolve it once a key is valid again."""
     revocation = key_state.describe_revoked_key(peer)
     now_ms = peer.clock.wall_ms()
@@ -321,7 +321,7 @@ def _update_lost_key_notice(peer: Context) -> None:
             peer.home.notices.resolve(LOST_KEY_NOTICE, now_ms)
 
 
-def _restore_folders(peer: Context, report: TickReport) -> None:
+def _restore_folders(peer: LocalPeer, report: TickReport) -> None:
     """Recreate the peer's folders in the shared folder, removing any file in their place."""
     if not peer_folder.has_required_folders(peer.share, peer.name):
         with get_batching(peer.share).batch():
@@ -331,7 +331,7 @@ def _restore_folders(peer: Context, report: TickReport) -> None:
         )
 
 
-def _queue_receipts_for_new_epoch(peer: Context, authorization: Authorization) -> None:
+def _queue_receipts_for_new_epoch(peer: LocalPeer, authorization: Authorization) -> None:
     """Schedule a receipt to every member in a new epoch, so that they resend missing pages."""
     if not peer.home.state.get_int("greet") or authorization.roster is None:
         return
@@ -347,7 +347,7 @@ def _queue_receipts_for_new_epoch(peer: Context, authorization: Authorization) -
 class _HaltWatcher:
     """Re-reads the halt orders during a long tick, at most once a second."""
 
-    def __init__(self, peer: Context, authorization: Authorization) -> None:
+    def __init__(self, peer: LocalPeer, authorization: Authorization) -> None:
         self._peer = peer
         self.authorization = authorization
 
@@ -357,7 +357,7 @@ class _HaltWatcher:
         return self.authorization.may_act
 
 
-def _review_cluster_budgets(peer: Context, authorization: Authorization) -> None:
+def _review_cluster_budgets(peer: LocalPeer, authorization: Authorization) -> None:
     """Review the cluster's budgets if there are any, or if one may have left something behind."""
     notice_keys = (notice.key for notice in peer.home.notices.list_open())
     if (
@@ -370,7 +370,7 @@ def _review_cluster_budgets(peer: Context, authorization: Authorization) -> None
         review_cluster_budgets(peer)
 
 
-def _sync_remote_tasks(peer: Context, authorization: Authorization, report: TickReport) -> None:
+def _sync_remote_tasks(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
     """Record task capacity for the heartbeat, requeue abandoned tasks and assign ready ones."""
     member = authorization.member
     in_squad = member is not None and any(
@@ -401,7 +401,7 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
         _advertise_engines(peer, may_act=authorization.may_act)
 
 
-def _advertise_engines(peer: Context, *, may_act: bool) -> None:
+def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
     """Record the capacity of a peer without tasks, so that it can get one that names an engine.
 
     The search for programs is too slow for every idle tick, so it is repeated hourly, and after a
@@ -420,7 +420,7 @@ def _advertise_engines(peer: Context, *, may_act: bool) -> None:
         peer.home.state.put(ENGINES_CHECKED_KEY, stamp)
 
 
-def _follow_up_questions(peer: Context) -> list[str]:
+def _follow_up_questions(peer: LocalPeer) -> list[str]:
     if not is_follow_up_due(peer):
         return []
     from peer.tick.questions import follow_up_questions
@@ -429,7 +429,7 @@ def _follow_up_questions(peer: Context) -> list[str]:
         return follow_up_questions(peer)
 
 
-def _count_votes(peer: Context) -> list[str]:
+def _count_votes(peer: LocalPeer) -> list[str]:
     if not statistics.has_any_vote(peer.home.db):
         return []
     from peer.voting.tally import tally_votes
@@ -442,7 +442,7 @@ def _count_votes(peer: Context) -> list[str]:
 
 
 def _gossip(
-    peer: Context, authorization: Authorization, report: TickReport, *, is_alone: bool
+    peer: LocalPeer, authorization: Authorization, report: TickReport, *, is_alone: bool
 ) -> None:
     """Forward over the peer's links, unless its linked identities are about to tick."""
     if authorization.linked_clusters:
@@ -455,7 +455,7 @@ def _gossip(
         forward_knowledge(peer, report)
 
 
-def _sync_regions(peer: Context, authorization: Authorization, *, is_alone: bool) -> list[str]:
+def _sync_regions(peer: LocalPeer, authorization: Authorization, *, is_alone: bool) -> list[str]:
     """Exchange summaries with other clusters and count regional votes; return any problems."""
     state = peer.home.state
     problems = []
@@ -473,7 +473,10 @@ def _sync_regions(peer: Context, authorization: Authorization, *, is_alone: bool
 
 
 def _write_results(
-    peer: Context, authorization: Authorization, report: TickReport, received_pages: list[PageName]
+    peer: LocalPeer,
+    authorization: Authorization,
+    report: TickReport,
+    received_pages: list[PageName],
 ) -> None:
     report.problems += [f"halted: {line}" for line in describe_halts(authorization.halts)]
     if authorization.withheld_orders:
@@ -508,7 +511,10 @@ def _write_results(
 
 
 def _write_files(
-    peer: Context, authorization: Authorization, report: TickReport, received_pages: list[PageName]
+    peer: LocalPeer,
+    authorization: Authorization,
+    report: TickReport,
+    received_pages: list[PageName],
 ) -> int:
     """Write pages, receipts and the heartbeat, and return the latest heartbeat's number."""
     batching = get_batching(peer.share)
@@ -527,7 +533,7 @@ def _write_files(
     return peer.home.state.get_int("beat_seq")
 
 
-def _save_report(peer: Context, report: TickReport) -> None:
+def _save_report(peer: LocalPeer, report: TickReport) -> None:
     with peer.home.transaction(durable=False):
         if peer.home.quarantine.needs_trim:
             peer.home.quarantine.trim(peer.home.state.get_int("tick"))

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.local_peer import Context, load_announced_interval_ms
+from peer.core.local_peer import LocalPeer, load_announced_interval_ms
 from peer.delivery import key_state
 from peer.delivery.announced_tasks import has_unpublished_tasks
 from peer.delivery.spending import has_unpublished_spending
@@ -42,7 +42,7 @@ class PresenceSync:
     def __init__(self) -> None:
         self._next_exchange_ms = 0
 
-    def step(self, peer: Context) -> int:
+    def step(self, peer: LocalPeer) -> int:
         """Write and read heartbeats if that is due. Call this also after each change in the home.
 
         Returns:
@@ -70,7 +70,7 @@ class PresenceSync:
         return wait_ms
 
 
-def _has_busy_session(peer: Context) -> bool:
+def _has_busy_session(peer: LocalPeer) -> bool:
     now_ms = peer.clock.wall_ms()
     return any(
         session.state == "busy" and abs(now_ms - session.active_at) < _BUSY_STATE_TIMEOUT_MS
@@ -78,7 +78,7 @@ def _has_busy_session(peer: Context) -> bool:
     )
 
 
-def publish_presence(peer: Context) -> bool:
+def publish_presence(peer: LocalPeer) -> bool:
     """Write a heartbeat now if the sessions, tasks or spending in the last one are out of date.
 
     The checks that keep a tick from writing a heartbeat apply here too (SESS-21).
@@ -97,7 +97,7 @@ def publish_presence(peer: Context) -> bool:
         return False  # The next tick reports the error.
 
 
-def _publish_if_permitted(peer: Context) -> bool:
+def _publish_if_permitted(peer: LocalPeer) -> bool:
     key_state.require_not_paused(peer)
     refresh.verify_marker(peer)
     refresh.refresh_documents(peer)
@@ -112,7 +112,7 @@ def _publish_if_permitted(peer: Context) -> bool:
     return True
 
 
-def fetch_presence(peer: Context) -> bool:
+def fetch_presence(peer: LocalPeer) -> bool:
     """Read the latest heartbeats within `SHARE_TIMEOUT_MS`, and return whether that succeeded.
 
     Waiting messages are received too, because a heartbeat may announce them.
@@ -120,14 +120,14 @@ def fetch_presence(peer: Context) -> bool:
     return _run_with_tick_lock(peer, receive_while_locked)
 
 
-def fetch_spending(peer: Context) -> None:
+def fetch_spending(peer: LocalPeer) -> None:
     """Read the other members' latest spending if the cluster has a budget that depends on it."""
     if get_authorization(peer).policy.list_cluster_budgets():
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
             fetch_presence(peer)
 
 
-def _run_with_tick_lock(peer: Context, action: Callable[[Context], bool]) -> bool:
+def _run_with_tick_lock(peer: LocalPeer, action: Callable[[LocalPeer], bool]) -> bool:
     """Wait for a running tick and run an action, all within `SHARE_TIMEOUT_MS`."""
     bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
     for _ in range(SHARE_TIMEOUT_MS // _LOCK_RETRY_MS):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
 from peer.core.decryption import decrypt_for_peer
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.core.tick_report import TickReport
 from peer.governance import approval_requests, policy
@@ -50,7 +50,7 @@ Failures = list[tuple[UnprocessedItem, Exception]]
 class HomeView:
     """A handler's view of the home, limited to the items that the sender may see."""
 
-    def __init__(self, peer: Context, received: Received) -> None:
+    def __init__(self, peer: LocalPeer, received: Received) -> None:
         self._peer = peer
         self._sender = received.item.head.author
         self._readers = list_reply_readers(received.item)
@@ -155,7 +155,7 @@ class HomeView:
         }
 
 
-def process_items(peer: Context, report: TickReport, may_continue: Callable[[], bool]) -> None:
+def process_items(peer: LocalPeer, report: TickReport, may_continue: Callable[[], bool]) -> None:
     """Run handlers on the pending received items, up to `MAX_ITEMS_PER_TICK`.
 
     Args:
@@ -189,7 +189,7 @@ def process_items(peer: Context, report: TickReport, may_continue: Callable[[], 
 
 
 def _process_batch(
-    peer: Context, batch: list[UnprocessedItem], report: TickReport
+    peer: LocalPeer, batch: list[UnprocessedItem], report: TickReport
 ) -> tuple[Failures, list[UnprocessedItem]]:
     """Process a batch in one transaction; return the failures and the unprocessed remainder.
 
@@ -224,7 +224,7 @@ def _process_batch(
     return failed, batch[len(done) + len(failed) :]
 
 
-def _process_item(peer: Context, pending: UnprocessedItem) -> list[str]:
+def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     """Apply all effects of one item atomically and return the problems to report."""
     if pending.understood and pending.kind == Encrypted.kind:
         return _process_encrypted(peer, pending)
@@ -239,7 +239,7 @@ def _process_item(peer: Context, pending: UnprocessedItem) -> list[str]:
         return effects.apply_effects(peer, handler(received, HomeView(peer, received)), received)
 
 
-def _find_original_question(peer: Context, item: Item) -> Item | None:
+def _find_original_question(peer: LocalPeer, item: Item) -> Item | None:
     """Return the question that caused the automatic question which this item answers, if any."""
     if not isinstance(item.body, Answer) or item.head.re is None:
         return None
@@ -251,7 +251,7 @@ def _find_original_question(peer: Context, item: Item) -> Item | None:
     return None if data is None else load_stored_item(data, understood=True)
 
 
-def _process_relay(peer: Context, pending: UnprocessedItem) -> list[str]:
+def _process_relay(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     """Apply the effects of all items in a gossip relay atomically."""
     if pending.audience != ALL:
         return []  # Direct mail was unpacked on arrival, or the linked identity will route it.
@@ -281,7 +281,7 @@ def _process_relay(peer: Context, pending: UnprocessedItem) -> list[str]:
     return problems
 
 
-def _process_encrypted(peer: Context, pending: UnprocessedItem) -> list[str]:
+def _process_encrypted(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     decrypted = decrypt_for_peer(
         peer, load_stored_item(pending.data, understood=True), pending.audience
     )
@@ -299,7 +299,7 @@ def _process_encrypted(peer: Context, pending: UnprocessedItem) -> list[str]:
 
 
 def _record_failure(
-    peer: Context, pending: UnprocessedItem, error: Exception, report: TickReport
+    peer: LocalPeer, pending: UnprocessedItem, error: Exception, report: TickReport
 ) -> None:
     # Replace surrogates, which SQLite and JSON reject, so that an error text cannot end the tick.
     description = (

@@ -9,7 +9,7 @@ from __future__ import annotations
 from hashlib import sha256
 
 from peer.core.autonomy import get_enabled_at_ms
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage import statistics
 from soma_protocol import limits
 
@@ -17,7 +17,7 @@ _STATE_KEY = "questions_followed_up"  # The last follow-up's inputs, time and wa
 _INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
 
 
-def is_follow_up_due(peer: Context) -> bool:
+def is_follow_up_due(peer: LocalPeer) -> bool:
     """Return whether there is a recent question for which a step may have become possible."""
     first_day = peer.home.state.age_days - limits.question_open_days
     if not statistics.has_question_since(peer.home.db, first_day):
@@ -27,7 +27,7 @@ def is_follow_up_due(peer: Context) -> bool:
     return not is_waiting or inputs != summarize_inputs(peer)
 
 
-def summarize_inputs(peer: Context) -> str:
+def summarize_inputs(peer: LocalPeer) -> str:
     """Return a hash of everything but the time on which the next steps depend."""
     db = peer.home.db
     inputs = (
@@ -44,7 +44,7 @@ def summarize_inputs(peer: Context) -> str:
     return sha256(repr(inputs).encode()).hexdigest()[:32]
 
 
-def record_follow_up(peer: Context, inputs: str, wait_ms: int) -> None:
+def record_follow_up(peer: LocalPeer, inputs: str, wait_ms: int) -> None:
     """Record a complete follow-up. Must be called inside a transaction.
 
     Args:

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Collection
 
 from peer.autonomy import answers as auto_answer
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.governance import policy
 from peer.governance.answering import has_answering_agent
@@ -49,7 +49,7 @@ _SEARCHED_KEY = "questions_searched"  # The newest knowledge that open questions
 _UNKNOWN_TEXT = "My agent does not know the answer. `peer ask` tries the other peers."
 
 
-def follow_up_questions(peer: Context) -> list[str]:
+def follow_up_questions(peer: LocalPeer) -> list[str]:
     """Take the next step for each recent question, and return the problems to report."""
     inputs = question_schedule.summarize_inputs(peer)
     knowledge = peer.home.knowledge
@@ -74,7 +74,7 @@ def follow_up_questions(peer: Context) -> list[str]:
 class _FollowUp:
     """One pass over the questions in a home."""
 
-    def __init__(self, peer: Context, *, has_news: bool) -> None:
+    def __init__(self, peer: LocalPeer, *, has_news: bool) -> None:
         self._peer = peer
         self._has_news = has_news
         self._has_agent = has_answering_agent(peer)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.summaries import REVISION_KEY, fetch_summaries
 from peer.governance.authorization import get_authorization
 from peer.storage import statistics
@@ -11,7 +11,7 @@ from peer.storage.key_value import REGIONAL_VOTES_KEY
 _COUNTED_KEY = "regional_votes_counted"
 
 
-def follow_regional_votes(peer: Context) -> None:
+def follow_regional_votes(peer: LocalPeer) -> None:
     """Store the ballots in new summaries, and record the results of the local region's votes."""
     fetch_summaries(peer)
     state = peer.home.state

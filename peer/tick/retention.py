@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.send import publish_feed
 from peer.governance.authorization import get_authorization
@@ -50,7 +50,7 @@ ORPHAN_BLOB_DAYS = 3  # For blobs that no message refers to.
 NOTICE_DAYS = 90  # For resolved notices, and for alerts without an all-clear.
 
 
-def apply_retention(peer: Context, report: TickReport) -> None:
+def apply_retention(peer: LocalPeer, report: TickReport) -> None:
     """Expire overdue messages and, once a day, delete old pages, items and blobs.
 
     The peer's published pages (its feed) are pruned at once if there are too many. The insights
@@ -85,7 +85,7 @@ def apply_retention(peer: Context, report: TickReport) -> None:
         report.problems.append(f"deleted {unread} messages that were still unread after a year")
 
 
-def _prune_home(peer: Context, retention: RetentionStore, day: int) -> int:
+def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
     """Delete old rows and blobs from the home; return the number of unread messages deleted."""
     # Deferred, because only one tick a day needs these modules.
     from peer.delivery.download import delete_orphaned_blobs
@@ -115,7 +115,7 @@ def _prune_home(peer: Context, retention: RetentionStore, day: int) -> int:
     return unread
 
 
-def _report_lost_attachments(peer: Context, stored_digests: Container[str]) -> None:
+def _report_lost_attachments(peer: LocalPeer, stored_digests: Container[str]) -> None:
     """Open or resolve the notice about missing attachments. Must be called in a transaction."""
     notices = peer.home.notices
     now_ms = peer.clock.wall_ms()
@@ -134,7 +134,7 @@ def _report_lost_attachments(peer: Context, stored_digests: Container[str]) -> N
 
 
 def _expire_old_messages(
-    peer: Context, retention: RetentionStore, day: int, report: TickReport
+    peer: LocalPeer, retention: RetentionStore, day: int, report: TickReport
 ) -> None:
     ttl_cutoff = retention.get_cutoff(day - DEFAULT_TTL_DAYS)
     page_cutoff = retention.get_cutoff(day - RECEIVED_PAGE_DAYS)
@@ -148,7 +148,7 @@ def _expire_old_messages(
         _delete_pages(peer, retention, overdue)
 
 
-def _expire_by_ttl(peer: Context, report: TickReport) -> None:
+def _expire_by_ttl(peer: LocalPeer, report: TickReport) -> None:
     """Expire the messages whose own time to live has ended. Runs in every tick."""
     expiry = peer.home.expiry
     age_ms = peer.age_ms
@@ -168,14 +168,14 @@ def _expire_by_ttl(peer: Context, report: TickReport) -> None:
         _delete_pages(peer, peer.home.retention, overdue)
 
 
-def _delete_pages(peer: Context, retention: RetentionStore, overdue: list[PageRef]) -> None:
+def _delete_pages(peer: LocalPeer, retention: RetentionStore, overdue: list[PageRef]) -> None:
     """Delete withdrawn pages and raise the floor, so that recipients stop waiting for them."""
     if overdue:
         retention.delete_pages([page.row_id for page in overdue])
         retention.skip_pages(overdue, peer.home.state.epoch)
 
 
-def _report_expired(peer: Context, expired: dict[str, int], report: TickReport) -> None:
+def _report_expired(peer: LocalPeer, expired: dict[str, int], report: TickReport) -> None:
     """Notify the user once about expired messages. Must be called inside a transaction."""
     for audience, count in sorted(expired.items()):
         recipient = peer.short_name(audience)
@@ -195,7 +195,7 @@ def _report_expired(peer: Context, expired: dict[str, int], report: TickReport) 
         peer.home.notices.resolve(f"unheard:{audience}", peer.clock.wall_ms())
 
 
-def _report_undelivered(peer: Context, cutoff: AgeCutoff) -> None:
+def _report_undelivered(peer: LocalPeer, cutoff: AgeCutoff) -> None:
     """Keep a notice open for each recipient with messages unacknowledged for a week."""
     notices = peer.home.notices
     now_ms = peer.clock.wall_ms()
@@ -223,7 +223,7 @@ def _format_message_count(count: int, recipient: str) -> str:
     return f"{count} {'message' if count == 1 else 'messages'} to {recipient}"
 
 
-def _prune_feed(peer: Context, retention: RetentionStore, day: int, report: TickReport) -> None:
+def _prune_feed(peer: LocalPeer, retention: RetentionStore, day: int, report: TickReport) -> None:
     """Remove old and surplus feed pages, after their lasting items are in new ones (KEEP-1)."""
     from peer.delivery import renewal  # Deferred, because most ticks do not need it.
 
@@ -249,7 +249,7 @@ def _prune_feed(peer: Context, retention: RetentionStore, day: int, report: Tick
             retention.delete_pages([page.row_id for page in old])
 
 
-def withdraw_compromised_pages(peer: Context, report: TickReport) -> None:
+def withdraw_compromised_pages(peer: LocalPeer, report: TickReport) -> None:
     """Remove the published pages that this peer signed with a key that is now compromised.
 
     No reader accepts them, and their items were published again when the key changed (REKEY-2).
@@ -276,7 +276,7 @@ def withdraw_compromised_pages(peer: Context, report: TickReport) -> None:
             retention.delete_pages([page.row_id for page in withdrawn])
 
 
-def _prune_lost_epochs(peer: Context, day: int, report: TickReport) -> None:
+def _prune_lost_epochs(peer: LocalPeer, day: int, report: TickReport) -> None:
     """Remove the old feed pages of epochs that this home no longer has records of.
 
     Delivery recorded the day on which it first saw each page. No reader waits for them, because
@@ -297,7 +297,7 @@ def _prune_lost_epochs(peer: Context, day: int, report: TickReport) -> None:
             outbox.remove_page(peer.share, None, name)
 
 
-def _withdraw_pages(peer: Context, pages: list[PageRef], report: TickReport) -> list[PageRef]:
+def _withdraw_pages(peer: LocalPeer, pages: list[PageRef], report: TickReport) -> list[PageRef]:
     """Remove pages from the shared folder and return those removed, skipping failures.
 
     The removals are flushed, because the home is about to forget the pages and could not retry.
@@ -324,7 +324,7 @@ def _report_file_errors(report: TickReport) -> Iterator[None]:
         report.problems.append(f"cannot delete an old page: {error}")
 
 
-def _withdraw_page(peer: Context, page: PageRef) -> None:
+def _withdraw_page(peer: LocalPeer, page: PageRef) -> None:
     """Remove a page from the outbox and, if permitted, from the recipient's inbox."""
     name = PageName(peer.name, page.epoch[:8], page.seq)
     if page.audience == ALL:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.handlers import (
     count_vote,
     flag_announcement_without_goal,
@@ -50,6 +50,6 @@ HANDLERS: dict[str, Handler] = {
 }
 
 
-def get_handlers(peer: Context) -> Mapping[str, Handler]:
+def get_handlers(peer: LocalPeer) -> Mapping[str, Handler]:
     """Return the handlers by item kind: the peer's custom table if set, or else the defaults."""
     return HANDLERS if peer.handlers is None else peer.handlers

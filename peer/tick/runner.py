@@ -23,7 +23,7 @@ from peer.core import lock
 from peer.core.clock import Clock
 from peer.core.config.settings import Settings
 from peer.core.config.settings_recovery import load_settings_leniently
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import is_scan_due
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
@@ -44,7 +44,7 @@ COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published
 
 
 def run_monitored_tick(
-    peer: Context, *, wait: bool = True, is_retry: bool = False, is_alone: bool = False
+    peer: LocalPeer, *, wait: bool = True, is_retry: bool = False, is_alone: bool = False
 ) -> TickReport:
     """Run one tick and record its outcome in the log, the metrics and the monitoring pings.
 
@@ -74,14 +74,14 @@ def run_monitored_tick(
     return report
 
 
-def _run_linked_tick(peer: Context, *, wait: bool) -> TickReport:
+def _run_linked_tick(peer: LocalPeer, *, wait: bool) -> TickReport:
     """Tick a bridge's other identity as its own scheduled job would."""
     enable_builtin_checks(peer)
     announce_next_tick(peer)
     return run_monitored_tick(peer, wait=wait, is_alone=True)
 
 
-def _start_worker(peer: Context) -> None:
+def _start_worker(peer: LocalPeer) -> None:
     """Start the worker process if there is work. It does not need the shared folder."""
     with suppress(HomeError):
         has_work = peer.settings.telegram.chat or statistics.has_task_work(peer.home.db)
@@ -91,7 +91,7 @@ def _start_worker(peer: Context) -> None:
             start_worker(peer)
 
 
-def record_outage(peer: Context, text: str) -> None:
+def record_outage(peer: LocalPeer, text: str) -> None:
     """Record that the shared folder failed between ticks, for the log and `peer status`."""
     recorder = _make_recorder(peer)
     recorder.monitors.log.write("warning", "away", text=_escape_surrogates(text))
@@ -99,7 +99,7 @@ def record_outage(peer: Context, text: str) -> None:
     recorder.write_textfile(locked=False)
 
 
-def record_failed_tick(peer: Context, error_type: str, text: str, **log_fields: object) -> None:
+def record_failed_tick(peer: LocalPeer, error_type: str, text: str, **log_fields: object) -> None:
     """Record a tick that could not start because the shared folder was unavailable.
 
     The failure ping continues in the background.
@@ -116,9 +116,9 @@ def record_failed_tick(peer: Context, error_type: str, text: str, **log_fields: 
 
 
 def record_hang(
-    peer: Context,
+    peer: LocalPeer,
     text: str,
-    should_report: Callable[[Context], bool],
+    should_report: Callable[[LocalPeer], bool],
     monitors: Monitors | None = None,
 ) -> None:
     """Report a hung shared folder from the watchdog thread, just before the process exits.
@@ -146,26 +146,26 @@ def record_hang(
     active_monitors.wait()
 
 
-def _open_second_connection(peer: Context) -> Home:
+def _open_second_connection(peer: LocalPeer) -> Home:
     """Open the home for the current thread; raise `HomeError` if it is in memory."""
     if peer.folder is None:
         raise HomeError("cannot open a second connection to an in-memory home")
     return open_home(os.path.join(peer.folder, DATABASE_FILE))
 
 
-def _make_recorder(peer: Context, monitors: Monitors | None = None) -> _TickRecorder:
+def _make_recorder(peer: LocalPeer, monitors: Monitors | None = None) -> _TickRecorder:
     """Create a recorder for an event outside a tick."""
     monitors = monitors or Monitors(peer.folder, peer.name, peer.settings, peer.clock)
     return _TickRecorder(peer, TickReport(peer.name), monitors)
 
 
-def _begin_outage(peer: Context, text: str, *, reported: bool) -> None:
+def _begin_outage(peer: LocalPeer, text: str, *, reported: bool) -> None:
     outages.record_outage(
         peer.home.state, peer.clock.wall_ms(), _escape_surrogates(text), reported=reported
     )
 
 
-def announce_next_tick(peer: Context) -> None:
+def announce_next_tick(peer: LocalPeer) -> None:
     """Set the interval to the next tick that the peer's heartbeats announce, from its schedule.
 
     Does nothing while a daemon is running, because the daemon announces its own interval.
@@ -241,7 +241,7 @@ class _TickRecorder:
     """A context manager that reports the start and the outcome of a tick to the monitors."""
 
     def __init__(
-        self, peer: Context, report: TickReport, monitors: Monitors, *, is_retry: bool = False
+        self, peer: LocalPeer, report: TickReport, monitors: Monitors, *, is_retry: bool = False
     ) -> None:
         self.peer = peer
         self._report = report

@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.summaries import fetch_summaries
 from peer.tick.presence import fetch_presence
 from soma_protocol.errors import HomeError, ShareError
 
 
-def refresh_summaries(peer: Context) -> bool:
+def refresh_summaries(peer: LocalPeer) -> bool:
     """Read the latest heartbeats and summaries between ticks, and return whether that succeeded."""
     # An agent's sandbox can read the home, but not write to it.
     with suppress(HomeError, ShareError):

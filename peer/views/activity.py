@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.sections import Entry
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
@@ -64,7 +64,7 @@ RankedEntries = Iterator[tuple[int, int, ActivityEntry]]  # (importance, time in
 
 
 def summarize_activity(
-    peer: Context, since_ms: int, *, omit_current: bool = False
+    peer: LocalPeer, since_ms: int, *, omit_current: bool = False
 ) -> list[ActivityEntry]:
     """Return the most important recent events, at most `MAX_ENTRIES`, oldest first.
 
@@ -116,7 +116,7 @@ def _summarize_dead_peers(notices: NoticeHistory) -> RankedEntries:
         )
 
 
-def _summarize_health_issues(peer: Context, notices: NoticeHistory) -> RankedEntries:
+def _summarize_health_issues(peer: LocalPeer, notices: NoticeHistory) -> RankedEntries:
     """Yield entries for the local peer's notices and for other peers' alerts."""
     for notice, resolved_ms in notices:
         if notice.key.startswith("dead:"):
@@ -145,14 +145,14 @@ def _summarize_health_issues(peer: Context, notices: NoticeHistory) -> RankedEnt
         )
 
 
-def _summarize_halts(peer: Context, since_ms: int) -> RankedEntries:
+def _summarize_halts(peer: LocalPeer, since_ms: int) -> RankedEntries:
     for halt in get_authorization(peer).all_halts.values():
         if halt.at >= since_ms:
             target = "all peers" if halt.scope == "*" else peer.short_name(halt.scope)
             yield 8, halt.at, _make_entry(halt.at, f"a steward halted {target}", halt.because)
 
 
-def _summarize_tasks(peer: Context, since_ms: int) -> RankedEntries:
+def _summarize_tasks(peer: LocalPeer, since_ms: int) -> RankedEntries:
     """Yield one entry for the completed tasks and one for each failure reason."""
     finished = [
         task
@@ -187,7 +187,7 @@ def _get_outcome_key(task: Task) -> GroupKey:
     return task.state, task.reason if task.state == "failed" else ""
 
 
-def _summarize_publications(peer: Context, since_ms: int) -> RankedEntries:
+def _summarize_publications(peer: LocalPeer, since_ms: int) -> RankedEntries:
     """Yield one entry per peer for its published insights, and one for its questions."""
     mailbox = Mailbox(peer.home, peer.identity)
     stored = peer.home.messages

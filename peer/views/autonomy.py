@@ -10,7 +10,7 @@ from peer.agents.selection.status import list_installed_engines
 from peer.autonomy import brain
 from peer.autonomy.votes import parse_vote
 from peer.core.autonomy import get_autonomy_repository, get_daily_budget, is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.git.user_repository import UserRepository
 from peer.governance.authorization import get_authorization
@@ -100,7 +100,7 @@ class AutonomyStatus(JsonModel):
     runs: tuple[AutonomousRun, ...]
 
 
-def describe_autonomy(peer: Context, period_ms: int = DAY_MS) -> AutonomyStatus:
+def describe_autonomy(peer: LocalPeer, period_ms: int = DAY_MS) -> AutonomyStatus:
     """Return the state of a peer's autonomy, with the tasks of the last `period_ms`."""
     spending = daily.compute_spending(peer)
     return AutonomyStatus(
@@ -118,7 +118,7 @@ def describe_autonomy(peer: Context, period_ms: int = DAY_MS) -> AutonomyStatus:
     )
 
 
-def _list_runs(peer: Context, since_ms: int) -> Iterator[AutonomousRun]:
+def _list_runs(peer: LocalPeer, since_ms: int) -> Iterator[AutonomousRun]:
     store = peer.home.tasks
     costs = daily.sum_costs(peer, since_ms)
     for task in reversed(store.list_by_state((*transitions.OPEN_STATES, *FINISHED_STATES))):
@@ -151,7 +151,7 @@ def _classify_task(task: Task) -> str:
     return "plan" if task.method == THINK else "goal"
 
 
-def _list_missing_permissions(peer: Context) -> Iterator[MissingRequirement]:
+def _list_missing_permissions(peer: LocalPeer) -> Iterator[MissingRequirement]:
     """Yield the obstacles that come from the peer's role or from the stewards."""
     authorization = get_authorization(peer)
     if authorization.member is None:
@@ -181,7 +181,7 @@ def _list_missing_permissions(peer: Context) -> Iterator[MissingRequirement]:
         )
 
 
-def _list_missing_resources(peer: Context) -> Iterator[MissingRequirement]:
+def _list_missing_resources(peer: LocalPeer) -> Iterator[MissingRequirement]:
     """Yield the obstacles that the user can remove."""
     candidates = parse_candidates(peer.settings.work.normal)
     installed = list_installed_engines(peer, [name for name, _ in candidates])

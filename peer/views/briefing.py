@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from peer.core.caller import UNREGISTERED
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
@@ -184,7 +184,7 @@ SizeFunction = Callable[[Briefing], int]  # Measures a briefing in bytes.
 
 
 def build_briefing(
-    peer: Context,
+    peer: LocalPeer,
     budget: int = 2000,
     since: str | None = None,
     size: SizeFunction = measure_text_bytes,
@@ -247,7 +247,7 @@ def build_briefing(
 
 
 def _restrict_to_agent(
-    peer: Context, entries_by_section: Mapping[str, list[BriefingEntry]]
+    peer: LocalPeer, entries_by_section: Mapping[str, list[BriefingEntry]]
 ) -> dict[str, list[BriefingEntry]]:
     """Remove the mail of others, and the quotations of untrusted peers (SESS-7, SESS-12).
 
@@ -276,7 +276,7 @@ def _restrict_to_agent(
 
 
 def _withhold_insights(
-    peer: Context, entries_by_section: Mapping[str, list[BriefingEntry]], *, quotes_any: bool
+    peer: LocalPeer, entries_by_section: Mapping[str, list[BriefingEntry]], *, quotes_any: bool
 ) -> dict[str, list[BriefingEntry]]:
     """Remove the quotations of insights that may not enter an agent's prompt (INJECT-1).
 
@@ -353,7 +353,7 @@ def _fill_sections(
 class _EntryCollector:
     """Collector of all candidate briefing entries, before the budget is applied."""
 
-    def __init__(self, peer: Context, after_row_id: int, last_row_id: int) -> None:
+    def __init__(self, peer: LocalPeer, after_row_id: int, last_row_id: int) -> None:
         self._peer = peer
         self._home = peer.home
         self._range = after_row_id, last_row_id

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.summaries import ClusterDirectory, is_stale, iter_rejections
 from peer.gossip.summarize import build_summary, list_cluster_orders
@@ -99,7 +99,7 @@ class ClusterReport(JsonModel):
     orders: tuple[OrderStatus, ...]
 
 
-def build_cluster_report(peer: Context) -> ClusterReport:
+def build_cluster_report(peer: LocalPeer) -> ClusterReport:
     """Build the report from the summaries stored in the home. It is empty without a roster."""
     if get_authorization(peer).roster is None:
         return ClusterReport((), ())
@@ -133,7 +133,7 @@ def build_cluster_report(peer: Context) -> ClusterReport:
     return ClusterReport(tuple(statuses), tuple(orders))
 
 
-def find_routes(peer: Context, directory: ClusterDirectory) -> dict[str, tuple[str, ...]]:
+def find_routes(peer: LocalPeer, directory: ClusterDirectory) -> dict[str, tuple[str, ...]]:
     """Return each cluster that verified rosters lead to, with the clusters in between."""
     local = peer.identity.cluster
     routes: dict[str, tuple[str, ...]] = {local: ()}
@@ -147,14 +147,14 @@ def find_routes(peer: Context, directory: ClusterDirectory) -> dict[str, tuple[s
     return routes
 
 
-def list_network_clusters(peer: Context) -> list[str]:
+def list_network_clusters(peer: LocalPeer) -> list[str]:
     """Return the reachable clusters, except those that are known to have another root."""
     directory = ClusterDirectory(peer)
     routes = find_routes(peer, directory)
     return [name for name in routes if not _is_independent(peer, directory, name)]
 
 
-def _is_independent(peer: Context, directory: ClusterDirectory, cluster: str) -> bool:
+def _is_independent(peer: LocalPeer, directory: ClusterDirectory, cluster: str) -> bool:
     roster = directory.get_roster(cluster)
     return roster is not None and roster.network != peer.identity.network
 
@@ -184,7 +184,7 @@ def _describe_totals(totals: Totals) -> Row:
 
 
 def _iter_orders(
-    peer: Context, directory: ClusterDirectory, names: list[str], summaries: dict[str, Summary]
+    peer: LocalPeer, directory: ClusterDirectory, names: list[str], summaries: dict[str, Summary]
 ) -> Iterator[OrderStatus]:
     """Yield the active halts and the resumes that are recent or have not reached every cluster.
 
@@ -215,7 +215,7 @@ def _iter_orders(
             yield OrderStatus(digest, order.order, order.scope, order.because, signed_at, clusters)
 
 
-def _list_affected_scopes(peer: Context, digest: str, orders: dict[str, Order]) -> list[str]:
+def _list_affected_scopes(peer: LocalPeer, digest: str, orders: dict[str, Order]) -> list[str]:
     """Return the scope of an active halt, or those of the halts that a resume has lifted."""
     if digest in get_authorization(peer).all_halts:
         return [orders[digest].scope]

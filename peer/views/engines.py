@@ -14,7 +14,7 @@ from peer.agents.selection.status import (
     read_cooldown,
 )
 from peer.agents.selection.usage_windows import list_windows, release_reserves
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.governance.coordinators import find_squad_coordinator
@@ -26,7 +26,7 @@ from peer.tasks.dispatch.select_engine import is_engine_available
 from soma_protocol.tasks import LEVELS
 
 
-def clear_cooldowns(peer: Context) -> None:
+def clear_cooldowns(peer: LocalPeer) -> None:
     """Retry all agent programs now, even those paused after a rate limit or a logout.
 
     This also releases the reserve of windows that have reached it, cancels the delays of waiting
@@ -40,7 +40,7 @@ def clear_cooldowns(peer: Context) -> None:
     start_worker(peer)
 
 
-def describe_engines(peer: Context) -> list[dict[str, Any]]:
+def describe_engines(peer: LocalPeer) -> list[dict[str, Any]]:
     """Return a JSON row for each agent program: whether it is installed, and any pause."""
     rows = list[dict[str, Any]]()
     for name in select_engine.list_engine_names(peer):
@@ -64,7 +64,7 @@ def describe_engines(peer: Context) -> list[dict[str, Any]]:
     return rows
 
 
-def _describe_windows(peer: Context, engine: str) -> list[dict[str, Any]]:
+def _describe_windows(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
     return [
         {
             "name": window.name,
@@ -76,7 +76,7 @@ def _describe_windows(peer: Context, engine: str) -> list[dict[str, Any]]:
     ]
 
 
-def _describe_paused_models(peer: Context, engine: str) -> list[dict[str, Any]]:
+def _describe_paused_models(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
     return [
         {"model": model, "rests_until": format_timestamp(cooldown[0]), "why": cooldown[1]}
         for model in [*peer.home.state.list_suffixes(f"{COOLDOWN_KEY_PREFIX}{engine}:")]
@@ -84,7 +84,7 @@ def _describe_paused_models(peer: Context, engine: str) -> list[dict[str, Any]]:
     ]
 
 
-def select_engines_by_level(peer: Context) -> dict[str, Any]:
+def select_engines_by_level(peer: LocalPeer) -> dict[str, Any]:
     """Map each task difficulty level to the agent program and model to use now, or to None."""
     return {
         level: next(
@@ -99,7 +99,7 @@ def select_engines_by_level(peer: Context) -> dict[str, Any]:
     }
 
 
-def describe_squad_readiness(peer: Context) -> dict[str, Any] | None:
+def describe_squad_readiness(peer: LocalPeer) -> dict[str, Any] | None:
     """Describe whether this machine can run its squads' tasks, or return None without a squad.
 
     Returns:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import Row
 from peer.tasks.dispatch.engine_offers import list_peer_engines
 from peer.tasks.dispatch.team_work import AnnouncedWork
@@ -12,7 +12,7 @@ from peer.views.models import Neighbour
 
 
 def build_peer_rows(
-    peer: Context, neighbours: Sequence[Neighbour], work: Sequence[AnnouncedWork]
+    peer: LocalPeer, neighbours: Sequence[Neighbour], work: Sequence[AnnouncedWork]
 ) -> list[Row]:
     """Return each member's JSON object, with its announced `work` and its offered `engines`.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer.core.decryption import decrypt_for_peer
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notice import Notice
 from peer.core.text import format_timestamp, one_line
 from peer.governance.authorization import get_authorization
@@ -33,7 +33,7 @@ def is_awaiting_user(task: Task) -> bool:
     return not task.submitter and actions <= {"tell"}
 
 
-def list_task_questions(peer: Context) -> list[Notice]:
+def list_task_questions(peer: LocalPeer) -> list[Notice]:
     """Return a notice for each task that is waiting for an answer, oldest task first."""
     notices = []
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
@@ -56,7 +56,7 @@ def list_task_questions(peer: Context) -> list[Notice]:
     return notices
 
 
-def list_direct_questions(peer: Context, *, summarize: bool = True) -> list[Notice]:
+def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
     """Return a notice for each unanswered question that was sent to the user, newest first."""
     if not get_authorization(peer).is_mailbox:
         return []
@@ -93,7 +93,7 @@ def _describe_question(asker: str, question: str) -> str:
     return f'{asker}{_SEPARATOR}"{one_line(question, _MAX_QUOTE_CHARS)}"'
 
 
-def _describe_direct_question(peer: Context, message: StoredMessage, question: str) -> str:
+def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question: str) -> str:
     sender = peer.short_name(message.author)
     # Notices leave the machine in notifications and reports, so they have no encrypted content.
     if message.kind == Encrypted.kind:
@@ -101,7 +101,7 @@ def _describe_direct_question(peer: Context, message: StoredMessage, question: s
     return _describe_question(sender, question)
 
 
-def _find_unanswered_questions(peer: Context) -> Iterator[tuple[StoredMessage, str]]:
+def _find_unanswered_questions(peer: LocalPeer) -> Iterator[tuple[StoredMessage, str]]:
     """Yield each direct question that was neither answered nor retracted, with its text."""
     read_since_ms = peer.clock.wall_ms() - _READ_QUESTION_LIFETIME_MS
     messages = peer.home.messages.list_unanswered(read_since_ms, _MAX_EXAMINED_MESSAGES)

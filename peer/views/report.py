@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.notice import Notice
 from peer.core.sections import Entry, Section, format_entries
 from peer.core.text import (
@@ -175,7 +175,7 @@ def _describe_ready_task(task: Row) -> Entry:
     return Entry(f"{task['id'][:8]}  {one_line(task['text'], 66)}", " · ".join(facts))
 
 
-def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:
+def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
     branches: dict[str, UserBranch] = {}
     for task in filter(is_awaiting_user, list_tasks_to_merge(peer)):
         check = get_check_result(task)
@@ -220,7 +220,7 @@ def _make_notice_section(title: str, notices: Sequence[Notice], bullet: str) -> 
     return Section(title, entries, len(notices) - len(entries), "peer attention")
 
 
-def list_pending_actions(peer: Context, *, summarize: bool = True) -> list[Notice]:
+def list_pending_actions(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
     """Return the open problems that need the user, including unanswered approval requests.
 
     Args:
@@ -230,7 +230,7 @@ def list_pending_actions(peer: Context, *, summarize: bool = True) -> list[Notic
     return [*list_outgoing_request_notices(peer), *list_attention_items(peer, summarize=summarize)]
 
 
-def build_report(peer: Context, hours: float, *, with_changes: bool = False) -> WorkReport:
+def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -> WorkReport:
     """Build a report of tasks, events, cost and unresolved problems.
 
     Args:
@@ -274,7 +274,7 @@ def _describe_budget(budget: Row) -> str:
     return f"The cluster has spent {ClusterBudget(**budget).describe_use()}."
 
 
-def _open_local_peers(peer: Context) -> Iterator[Context]:
+def _open_local_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
     """For a steward's mailbox, yield the other peers of its cluster in the same home."""
     auth = get_authorization(peer)
     own_identity = peer.identity
@@ -295,7 +295,7 @@ def _open_local_peers(peer: Context) -> Iterator[Context]:
 
 
 def _list_task_rows(
-    peer: Context, since_ms: int, *, include_received: bool = True
+    peer: LocalPeer, since_ms: int, *, include_received: bool = True
 ) -> Iterator[Row]:
     # A task that failed with its dependency has no notice of its own.
     blocked = [

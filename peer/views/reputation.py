@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8
 from peer.governance.authorization import Authorization, get_authorization
@@ -107,7 +107,7 @@ class Expert(JsonModel):
     state: str
 
 
-def load_beliefs(peer: Context) -> Beliefs:
+def load_beliefs(peer: LocalPeer) -> Beliefs:
     """Open a view of the claims that a peer has stored and how certain it is of them now.
 
     Nothing is hidden from this view.
@@ -115,7 +115,7 @@ def load_beliefs(peer: Context) -> Beliefs:
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
 
-def list_reputations(peer: Context) -> list[ReputationSummary]:
+def list_reputations(peer: LocalPeer) -> list[ReputationSummary]:
     """Return the reputations of other members and of other peers with evidence, highest first."""
     scorer = load_beliefs(peer).evidence
     reputations = scorer.list_reputations()
@@ -129,7 +129,7 @@ def list_reputations(peer: Context) -> list[ReputationSummary]:
     return sorted(rows, key=lambda row: (-row.reputation, row.name))
 
 
-def describe_reputation(peer: Context, name: str) -> ReputationSummary:
+def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
     """Return one peer's reputation with all of the evidence behind it.
 
     Raises:
@@ -152,7 +152,7 @@ def describe_reputation(peer: Context, name: str) -> ReputationSummary:
     return replace(_summarize_reputation(peer, scorer, address), evidence=summaries)
 
 
-def _find_active_member(peer: Context, address: str) -> Member | None:
+def _find_active_member(peer: LocalPeer, address: str) -> Member | None:
     """Return the roster entry for a full address if that member has an active key."""
     authorization = get_authorization(peer)
     return (
@@ -163,7 +163,7 @@ def _find_active_member(peer: Context, address: str) -> Member | None:
 
 
 def _summarize_reputation(
-    peer: Context, scorer: ReputationScorer, address: str
+    peer: LocalPeer, scorer: ReputationScorer, address: str
 ) -> ReputationSummary:
     reputation = scorer.get_reputation(address)
     member = _find_active_member(peer, address)
@@ -180,7 +180,7 @@ def _summarize_reputation(
     )
 
 
-def _summarize_evidence(peer: Context, entry: Evidence) -> EvidenceSummary:
+def _summarize_evidence(peer: LocalPeer, entry: Evidence) -> EvidenceSummary:
     return EvidenceSummary(
         kind=entry.kind,
         good=entry.good,
@@ -194,7 +194,7 @@ def _summarize_evidence(peer: Context, entry: Evidence) -> EvidenceSummary:
     )
 
 
-def list_experts(peer: Context, topics: Sequence[str]) -> list[Expert]:
+def list_experts(peer: LocalPeer, topics: Sequence[str]) -> list[Expert]:
     """Return the contributors to the topics, ordered by score and then by latest contribution."""
     beliefs = load_beliefs(peer)
     home = peer.home
@@ -222,7 +222,7 @@ def list_experts(peer: Context, topics: Sequence[str]) -> list[Expert]:
     return sorted(experts, key=lambda expert: -expert.score)
 
 
-def _count_contributions(peer: Context, topics: Sequence[str]) -> dict[str, Counter[str]]:
+def _count_contributions(peer: LocalPeer, topics: Sequence[str]) -> dict[str, Counter[str]]:
     """Count contributions and opinions by author. `newest` is the row id of the latest insight."""
     by_author: dict[str, Counter[str]] = {}
     knowledge = peer.home.knowledge
@@ -247,7 +247,7 @@ def _count_contributions(peer: Context, topics: Sequence[str]) -> dict[str, Coun
     return by_author
 
 
-def _get_liveness_states(peer: Context, authorization: Authorization) -> dict[str, str]:
+def _get_liveness_states(peer: LocalPeer, authorization: Authorization) -> dict[str, str]:
     rows = liveness.build_liveness_table(peer, authorization)
     return {peer.full_address(row["name"]): row["state"] for row in rows} | {
         peer.address: LOCAL_PEER_STATE

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.health.doctor.findings import Findings, finding_warn
@@ -22,13 +22,13 @@ from soma_protocol.errors import SomaError
 _MAX_PROBLEM_CHARS = 1_000
 
 
-def describe_skills(peer: Context) -> list[Row]:
+def describe_skills(peer: LocalPeer) -> list[Row]:
     """Return one row for each of the peer's skills, usable or not, sorted by name."""
     sources = sorted(list_skill_sources(peer), key=lambda source: source.name)
     return [_describe_skill(peer, source) for source in sources]
 
 
-def _describe_skill(peer: Context, source: SkillSource) -> Row:
+def _describe_skill(peer: LocalPeer, source: SkillSource) -> Row:
     row: Row = {
         "name": _make_printable(source.name),
         "source": "squad" if source.squad else "own",
@@ -53,7 +53,7 @@ def _make_printable(path: str) -> str:
     return path.encode(errors="replace").decode()
 
 
-def list_skill_notices(peer: Context) -> list[Notice]:
+def list_skill_notices(peer: LocalPeer) -> list[Notice]:
     """Return a notice for each skill that cannot be used."""
     since = format_timestamp(peer.clock.wall_ms())
     return [

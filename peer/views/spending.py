@@ -16,7 +16,7 @@ from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 from peer.core.labels import DIMENSIONS, format_label, select_dimension
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import Row, format_timestamp
 from peer.delivery import spending
 from peer.governance.authorization import get_authorization
@@ -48,7 +48,7 @@ class MemberUsage(NamedTuple):
     entries: Sequence[Usage]
 
 
-def collect_usage(peer: Context, since_ms: int) -> list[MemberUsage]:
+def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     """Return the usage since a time of each member, and of other workers of the user's tasks."""
     now_ms = peer.clock.wall_ms()
     own_usage = [
@@ -71,7 +71,7 @@ def collect_usage(peer: Context, since_ms: int) -> list[MemberUsage]:
     ]
 
 
-def _read_local_peers(peer: Context, since_ms: int) -> Iterator[MemberUsage]:
+def _read_local_peers(peer: LocalPeer, since_ms: int) -> Iterator[MemberUsage]:
     """Yield the usage of the other members in the same home, whose heartbeats may be older."""
     if peer.folder is None:
         return
@@ -94,7 +94,7 @@ def _read_local_peers(peer: Context, since_ms: int) -> Iterator[MemberUsage]:
 
 
 def _read_neighbour(
-    peer: Context, address: str, since_ms: int, delegated: Sequence[Usage]
+    peer: LocalPeer, address: str, since_ms: int, delegated: Sequence[Usage]
 ) -> MemberUsage:
     """Return another peer's report, or else `delegated`, the usage of the user's tasks there."""
     name = peer.short_name(address)
@@ -115,7 +115,7 @@ def _read_neighbour(
     return MemberUsage(address, state, reported_ms, entries)
 
 
-def summarize_spending(peer: Context, members: Sequence[MemberUsage], by: str) -> Row:
+def summarize_spending(peer: LocalPeer, members: Sequence[MemberUsage], by: str) -> Row:
     """Group the members' usage, with the most expensive group first.
 
     Args:

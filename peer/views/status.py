@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 
 from peer.core.compatibility import UPGRADE_NOTICE_KEY, describe_upgrade_need, list_outdated_members
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notice import Notice
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import Row, format_timestamp
@@ -69,7 +69,7 @@ from soma_registry.interface import Share
 SIGNATURES_NOTICE_KEY = "signatures"
 
 
-def build_status(peer: Context) -> Status:
+def build_status(peer: LocalPeer) -> Status:
     """Build a peer's status from its home, and check that the shared folder is available."""
     read_local_documents(peer)
     home = peer.home
@@ -128,7 +128,7 @@ def build_status(peer: Context) -> Status:
     )
 
 
-def _describe_unconfirmed_halts(peer: Context) -> list[str]:
+def _describe_unconfirmed_halts(peer: LocalPeer) -> list[str]:
     """For a steward's mailbox, describe each halt that some peers have not confirmed."""
     auth = get_authorization(peer)
     if not auth.is_mailbox or not auth.all_halts or auth.roster is None:
@@ -154,7 +154,7 @@ def _describe_unconfirmed_halts(peer: Context) -> list[str]:
     ]
 
 
-def _count_pending_votes(peer: Context) -> int:
+def _count_pending_votes(peer: LocalPeer) -> int:
     """Count the open proposals that await this peer's vote, or all of them for a steward."""
     open_proposals = [proposal for proposal in list_proposals(peer) if proposal.state == "open"]
     return len(
@@ -166,7 +166,7 @@ def _count_pending_votes(peer: Context) -> int:
     )
 
 
-def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
+def _get_last_tick_outcome(peer: LocalPeer, ended_ms: int | None) -> Row:
     """Return the last tick's result and error. "unfinished" means running or killed."""
     state = peer.home.state
     error = None
@@ -182,12 +182,12 @@ def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
     return {"last_tick_result": result, "last_tick_error": error}
 
 
-def list_neighbours(peer: Context) -> list[Neighbour]:
+def list_neighbours(peer: LocalPeer) -> list[Neighbour]:
     """Return the other members and their liveness as of the last tick."""
     return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, _check_outage(peer))]
 
 
-def list_sessions(peer: Context) -> list[Session]:
+def list_sessions(peer: LocalPeer) -> list[Session]:
     """Return the cluster's live agent sessions, as of the last heartbeats that were read."""
     return [
         Session(
@@ -201,14 +201,14 @@ def list_sessions(peer: Context) -> list[Session]:
     ]
 
 
-def _list_neighbour_rows(peer: Context, outage: Row) -> list[Row]:
+def _list_neighbour_rows(peer: LocalPeer, outage: Row) -> list[Row]:
     rows = liveness.build_liveness_table(peer, get_authorization(peer))
     if outage["outage_since"]:  # Without the shared folder, no peer is known to be alive.
         return [row | {"state": "unknown"} if row["state"] == "alive" else row for row in rows]
     return rows
 
 
-def _check_outage(peer: Context) -> Row:
+def _check_outage(peer: LocalPeer) -> Row:
     """Return the start and cause of a shared-folder outage, from the home or a quick check."""
     outage = outages.get_outage(peer.home.state)
     since_ms, message = (outage.since_ms, outage.error) if outage else (None, None)
@@ -224,7 +224,7 @@ def _check_outage(peer: Context) -> Row:
     }
 
 
-def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notice]:
+def list_attention_items(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
     """Return all that needs the user, such as approvals, questions, tasks and problems."""
     read_local_documents(peer)
     now_ms = peer.clock.wall_ms()
@@ -245,7 +245,7 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
     ]
 
 
-def _list_upgrade_notices(peer: Context) -> list[Notice]:
+def _list_upgrade_notices(peer: LocalPeer) -> list[Notice]:
     """Return a notice that names the members with version 0.2, if there are any."""
     if not (names := list_outdated_members(peer.home, get_authorization(peer).roster)):
         return []
@@ -311,7 +311,7 @@ def list_signature_notices(
     return [Notice(SIGNATURES_NOTICE_KEY, level, text, remedy, since, steward.name)]
 
 
-def _find_local_stewards(peer: Context) -> list[tuple[str, Identity]]:
+def _find_local_stewards(peer: LocalPeer) -> list[tuple[str, Identity]]:
     """Return the directory and identity of the local steward that owns this mailbox, if any."""
     if peer.folder is None or not get_authorization(peer).is_mailbox:
         return []
@@ -324,7 +324,7 @@ def _find_local_stewards(peer: Context) -> list[tuple[str, Identity]]:
     ]
 
 
-def _list_admission_notices(peer: Context) -> list[Notice]:
+def _list_admission_notices(peer: LocalPeer) -> list[Notice]:
     """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own notice."""
     auth = get_authorization(peer)
     has_other_notice = peer.home.state.get_many(
@@ -363,7 +363,7 @@ def _list_admission_notices(peer: Context) -> list[Notice]:
     return applicant_notices + notices
 
 
-def _make_applicant_notice(peer: Context, applicant: Applicant) -> Notice:
+def _make_applicant_notice(peer: LocalPeer, applicant: Applicant) -> Notice:
     text = f"an applicant claims to be {applicant.name} with the new key {applicant.fingerprint}"
     remedy = f"if its owner confirms the fingerprint, run `{applicant.command}`"
     if not applicant.member:
@@ -373,7 +373,7 @@ def _make_applicant_notice(peer: Context, applicant: Applicant) -> Notice:
 
 
 def _find_pending_admissions(
-    peer: Context, roster: Roster, stewards: list[tuple[str, Identity]]
+    peer: LocalPeer, roster: Roster, stewards: list[tuple[str, Identity]]
 ) -> tuple[list[Applicant], list[InvitationReminder]]:
     """Return the applicants, and the invitations that a local steward still has to sign for."""
     now_ms = peer.clock.wall_ms()
@@ -385,7 +385,7 @@ def _find_pending_admissions(
 
 
 def _make_admission_notice(
-    peer: Context, name: str, text: str, remedy: str, since_ms: int, level: str = "human"
+    peer: LocalPeer, name: str, text: str, remedy: str, since_ms: int, level: str = "human"
 ) -> Notice:
     since = format_timestamp(since_ms or peer.clock.wall_ms())
     return Notice(
@@ -398,7 +398,7 @@ def _make_admission_notice(
     )
 
 
-def list_notices(peer: Context) -> list[Notice]:
+def list_notices(peer: LocalPeer) -> list[Notice]:
     """Return the notices (unresolved problems to show to the user) of a peer.
 
     For a steward's own peer, they include the problems that other peers have escalated to it.
@@ -423,11 +423,11 @@ def list_notices(peer: Context) -> list[Notice]:
     )
 
 
-def _get_reporter_name(peer: Context, author: str | None) -> str:
+def _get_reporter_name(peer: LocalPeer, author: str | None) -> str:
     return peer.name if author is None else to_short_name(author, peer.identity.cluster)
 
 
-def _list_escalation_notices(peer: Context) -> list[Notice]:
+def _list_escalation_notices(peer: LocalPeer) -> list[Notice]:
     """Return the unresolved escalations to a steward's mailbox, attributed to their authors."""
     notices = []
     for topic in peer.home.escalations.list_topics(Escalation.kind):
@@ -451,7 +451,7 @@ def _list_escalation_notices(peer: Context) -> list[Notice]:
     return notices
 
 
-def describe_network_for_peer(peer: Context) -> Row:
+def describe_network_for_peer(peer: LocalPeer) -> Row:
     """Describe the network's stewards, members, goals and halts as of a peer's last tick."""
     auth = get_authorization(peer)
     charters = load_effective_charters(peer.home, peer.identity.network)

@@ -5,7 +5,7 @@ The prompt and the MCP tool `read_notes` both use this, so a note is always quot
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.storage.tasks.rows import Task, TaskNote
 
@@ -14,7 +14,7 @@ LIMITS_REMINDER = (
 )
 
 
-def is_from_submitter(peer: Context, task: Task, note: TaskNote) -> bool:
+def is_from_submitter(peer: LocalPeer, task: Task, note: TaskNote) -> bool:
     """Return whether a note comes from the user, or from a peer or task that ordered the work."""
     if note.sender in ("", task.submitter, task.coordinator, peer.address):
         return True
@@ -22,7 +22,7 @@ def is_from_submitter(peer: Context, task: Task, note: TaskNote) -> bool:
     return any(ancestor.id.startswith(note.sender) for ancestor in ancestors)
 
 
-def format_note(peer: Context, task: Task, note: TaskNote) -> str:
+def format_note(peer: LocalPeer, task: Task, note: TaskNote) -> str:
     """Format a note that was sent to a task's agent, as that agent will see it.
 
     A note without a sender comes from the user.

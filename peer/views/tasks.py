@@ -8,7 +8,7 @@ from typing import get_args
 
 from peer.agents.selection.ranking import Candidate, get_session_engine
 from peer.core.labels import format_label, parse_label
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.lock import is_held
 from peer.core.notice import Notice
 from peer.core.task_environment import slot_lock_name
@@ -17,7 +17,7 @@ from peer.core.text import Row, format_timestamp, one_line
 from peer.git.user_repository import name_integration_branch
 from peer.storage import statistics
 from peer.storage.tasks.options import decode_options
-from peer.storage.tasks.rows import Session, Task, TaskAttempt
+from peer.storage.tasks.rows import AgentRun, Task, TaskAttempt
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.dispatch.engine_offers import MISSING_WORKER_REASONS
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
@@ -42,7 +42,7 @@ _RENAMED_OPTIONS = {
 }
 
 
-def summarize_task(peer: Context, task: Task, details: Row | None = None) -> models.Task:
+def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> models.Task:
     """Convert a stored task to its API model.
 
     Args:
@@ -102,11 +102,11 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
     )
 
 
-def _find_last_engine(sessions: list[Session]) -> Candidate | None:
+def _find_last_engine(sessions: list[AgentRun]) -> Candidate | None:
     return get_session_engine(sessions[-1]) if sessions else None
 
 
-def describe_agent(peer: Context, task: Task) -> str | None:
+def describe_agent(peer: LocalPeer, task: Task) -> str | None:
     """Return the engine and model that last ran a task, and their peer if it is another one."""
     sessions = peer.home.tasks.list_sessions(task)
     if (ran := _find_last_engine(sessions)) is None:
@@ -115,12 +115,12 @@ def describe_agent(peer: Context, task: Task) -> str | None:
     return f"{ran} on {peer.short_name(worker)}" if "@" in worker else str(ran)
 
 
-def _name_peer(peer: Context, address: str) -> str:
+def _name_peer(peer: LocalPeer, address: str) -> str:
     """Return the short name of a peer, given its address or "" for the local peer."""
     return peer.short_name(address or peer.address)
 
 
-def list_tasks(peer: Context, everything: bool, label: str, limit: int) -> list[Task]:
+def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> list[Task]:
     """Return the unfinished, failed and unmerged tasks, newest first.
 
     Args:
@@ -136,7 +136,7 @@ def list_tasks(peer: Context, everything: bool, label: str, limit: int) -> list[
     return sorted(tasks, key=lambda task: -task.row_id)[:limit]
 
 
-def list_tasks_to_merge(peer: Context, label: str = "") -> list[Task]:
+def list_tasks_to_merge(peer: LocalPeer, label: str = "") -> list[Task]:
     """Return the user's done tasks whose commits are not merged, optionally only with a label."""
     return [
         task
@@ -148,7 +148,7 @@ def list_tasks_to_merge(peer: Context, label: str = "") -> list[Task]:
     ]
 
 
-def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
+def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
     """Return the state to show for a task, and the reason for it.
 
     An assigned task is stored as running, but it waits while its worker holds it for approval.
@@ -169,7 +169,7 @@ def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
     return task.state, task.reason
 
 
-def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> Lifecycle | None:
+def _get_agent_lifecycle(peer: LocalPeer, task: Task, sessions: list[AgentRun]) -> Lifecycle | None:
     """Return the state of a task's latest local agent; `dead` if its slot lock is free."""
     # An address means another peer or a user, not a local agent.
     if not sessions or task.is_finished or "@" in sessions[-1].engine:
@@ -188,7 +188,7 @@ def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> 
     )
 
 
-def _describe_runner(peer: Context, task: Task) -> str:
+def _describe_runner(peer: LocalPeer, task: Task) -> str:
     """Return a short label for the peer, user or engine that runs, will run or last ran a task."""
     options = task.options
     if task.assignee == peer.address:
@@ -208,7 +208,7 @@ def _describe_runner(peer: Context, task: Task) -> str:
     return LOCAL_USER if engine == peer.address else peer.short_name(engine)
 
 
-def _get_last_renewal(peer: Context, task: Task) -> str | None:
+def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
     """Return when the remote worker's heartbeat last renewed a task's lease, if it has."""
     if task.state != "running" or task.assignee in (None, "", peer.address):
         return None
@@ -220,7 +220,7 @@ def _get_last_renewal(peer: Context, task: Task) -> str | None:
     )
 
 
-def get_task_details(peer: Context, task: Task) -> Row:
+def get_task_details(peer: LocalPeer, task: Task) -> Row:
     """Return a task's non-default options, attempts, check, notes and result metadata."""
     options = decode_options(task.options_json)
     metadata = canonical.decode(task.metadata_json.encode())
@@ -269,7 +269,7 @@ def _is_delegated(task: Task) -> bool:
     return bool(task.coordinator) and not task.submitter
 
 
-def _summarize_attempts(peer: Context, task: Task) -> list[Row]:
+def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
     sessions = peer.home.tasks.list_sessions(task)
     # The attempts of a task from an older version are known only by their sessions.
     attempts = {
@@ -290,7 +290,7 @@ def _summarize_attempts(peer: Context, task: Task) -> list[Row]:
     ]
 
 
-def _summarize_sessions(sessions: list[Session]) -> Row:
+def _summarize_sessions(sessions: list[AgentRun]) -> Row:
     """Return the agent, times and total usage of an attempt, which may have had no agent."""
     usage = {
         "tokens": sum(session.tokens for session in sessions),
@@ -310,7 +310,7 @@ def _summarize_sessions(sessions: list[Session]) -> Row:
     }
 
 
-def summarize_last_day(peer: Context) -> Row:
+def summarize_last_day(peer: LocalPeer) -> Row:
     """Return the task outcomes and usage of the last day, assignments and the user's work."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     finished = peer.home.tasks.count_finished_since(since_ms)
@@ -332,7 +332,7 @@ def summarize_last_day(peer: Context) -> Row:
     }
 
 
-def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notice]:
+def list_attention_items(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
     """Return the task notices: questions, failures, reviews and unresponsive workers.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
@@ -377,7 +377,7 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
     ]
 
 
-def _list_failed_baselines(peer: Context) -> Iterator[Notice]:
+def _list_failed_baselines(peer: LocalPeer) -> Iterator[Notice]:
     """Yield one notice for each merge queue whose tasks wait because its baseline failed."""
     tasks_by_queue: dict[str | None, list[Task]] = {}
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
@@ -394,7 +394,7 @@ def _list_failed_baselines(peer: Context) -> Iterator[Notice]:
         yield _build_attention_item(peer, f"{short_id}:baseline", text, remedy, first.since_ms)
 
 
-def _list_blocked_checks(peer: Context) -> Iterator[Notice]:
+def _list_blocked_checks(peer: LocalPeer) -> Iterator[Notice]:
     """Yield one notice for each reason why another coordinator cannot check the user's tasks."""
     tasks_by_reason = {
         task.reason: task
@@ -412,7 +412,7 @@ def _list_blocked_checks(peer: Context) -> Iterator[Notice]:
         yield _build_attention_item(peer, f"{short_id}:blocked", text, remedy, task.since_ms)
 
 
-def _list_expired_leases(peer: Context) -> Iterator[Notice]:
+def _list_expired_leases(peer: LocalPeer) -> Iterator[Notice]:
     """Yield a warning for each lease that expired in the last day, with its task's state."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     progress = {"done": "has finished it", "running": "is running it"}
@@ -438,7 +438,7 @@ def _list_expired_leases(peer: Context) -> Iterator[Notice]:
 
 
 def _build_attention_item(
-    peer: Context, key: str, text: str, remedy: str, since_ms: int, level: str = "human"
+    peer: LocalPeer, key: str, text: str, remedy: str, since_ms: int, level: str = "human"
 ) -> Notice:
     return Notice(
         key=f"task:{key}",

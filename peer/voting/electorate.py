@@ -6,7 +6,7 @@ module only reads the documents stored in the home. Ballots are counted in `peer
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization, parse_stored_body
 from soma_protocol.governance.documents import (
     CHARTER,
@@ -41,12 +41,12 @@ class VotableKey:
     is_regional: bool = False
 
 
-def get_votable_keys(peer: Context) -> dict[str, VotableKey]:
+def get_votable_keys(peer: LocalPeer) -> dict[str, VotableKey]:
     """Return the settings that the effective charter opens to voting, by name."""
     return peer.home.documents.get_derived("votable_keys", lambda: _load_votable_keys(peer))
 
 
-def _load_votable_keys(peer: Context) -> dict[str, VotableKey]:
+def _load_votable_keys(peer: LocalPeer) -> dict[str, VotableKey]:
     """Compute the result of `get_votable_keys` without using the cache."""
     cluster = peer.identity.cluster
     policy = get_authorization(peer).policy
@@ -70,14 +70,14 @@ def _load_votable_keys(peer: Context) -> dict[str, VotableKey]:
     return by_name
 
 
-def get_electors(peer: Context, version: int) -> Electorate | None:
+def get_electors(peer: LocalPeer, version: int) -> Electorate | None:
     """Return the eligible voters under a roster version, or None if that roster is not stored."""
     return peer.home.documents.get_derived(
         f"electors {version}", lambda: _load_electors(peer, version)
     )
 
 
-def _load_electors(peer: Context, version: int) -> Electorate | None:
+def _load_electors(peer: LocalPeer, version: int) -> Electorate | None:
     """Build the electorate, preferring a roster with authorized signers, then the lowest digest."""
     cluster = peer.identity.cluster
     trust = get_authorization(peer).trust
@@ -95,7 +95,7 @@ def _load_electors(peer: Context, version: int) -> Electorate | None:
     return None if best is None else build_electorate(best[0], best[1].digest)
 
 
-def get_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
+def get_compromised_keys(peer: LocalPeer, electors: Electorate) -> frozenset[str]:
     """Return the voter keys whose ballots no longer count because they are compromised or revoked.
 
     This reflects local knowledge only. A peer that has not received a revocation still counts the
@@ -106,7 +106,7 @@ def get_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
     )
 
 
-def _find_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
+def _find_compromised_keys(peer: LocalPeer, electors: Electorate) -> frozenset[str]:
     """Compute the result of `get_compromised_keys` without using the cache."""
     auth = get_authorization(peer)
     members = auth.roster.members if auth.roster else ()
@@ -120,12 +120,12 @@ def _find_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str
     )
 
 
-def get_vetoed_hashes(peer: Context) -> frozenset[str]:
+def get_vetoed_hashes(peer: LocalPeer) -> frozenset[str]:
     """Return the hashes of the proposals that stewards have vetoed for the whole cluster."""
     return peer.home.documents.get_derived("vetoed", lambda: _load_vetoed_hashes(peer))
 
 
-def _load_vetoed_hashes(peer: Context) -> frozenset[str]:
+def _load_vetoed_hashes(peer: LocalPeer) -> frozenset[str]:
     """Compute the result of `get_vetoed_hashes` without using the cache."""
     decisions = [
         parse_stored_body(Decision, stored.data)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import NOT_A_DOCUMENT_ERRORS
 from peer.mail.send import Sent, check_may_send, send_items
@@ -111,7 +111,7 @@ class ProposalSummary(NamedTuple):
     quoted: tuple[str, ...]
 
 
-def find_proposal(peer: Context, prefix: str) -> ProposalSummary:
+def find_proposal(peer: LocalPeer, prefix: str) -> ProposalSummary:
     """Look up a proposal by id prefix and summarize it for a steward.
 
     Raises:
@@ -131,7 +131,7 @@ def find_proposal(peer: Context, prefix: str) -> ProposalSummary:
 
 
 def publish_proposal(
-    peer: Context, key: str, value: str, reason: str = "", *, auto: bool = False
+    peer: LocalPeer, key: str, value: str, reason: str = "", *, auto: bool = False
 ) -> Sent:
     """Broadcast a proposal to set a votable key to a value.
 
@@ -165,7 +165,7 @@ def publish_proposal(
     return send_items(peer, [ALL], [body], depth=int(auto))
 
 
-def cast_vote(peer: Context, prefix: str, yes: bool, *, auto: bool = False) -> Sent:
+def cast_vote(peer: LocalPeer, prefix: str, yes: bool, *, auto: bool = False) -> Sent:
     """Sign and broadcast a ballot on a proposal. Repeating the same vote sends nothing.
 
     Args:
@@ -206,7 +206,7 @@ def cast_vote(peer: Context, prefix: str, yes: bool, *, auto: bool = False) -> S
 
 
 def list_proposals(
-    peer: Context, *, include_closed: bool = False, include_regional: bool = True
+    peer: LocalPeer, *, include_closed: bool = False, include_regional: bool = True
 ) -> list[ProposalStatus]:
     """Return the open, agreed and rejected proposals with their votes.
 
@@ -233,7 +233,7 @@ def list_proposals(
     return statuses
 
 
-def _iter_regional_statuses(peer: Context, include_closed: bool) -> Iterator[ProposalStatus]:
+def _iter_regional_statuses(peer: LocalPeer, include_closed: bool) -> Iterator[ProposalStatus]:
     votes = RegionalVotes(peer)
     for vote in votes.list_own():
         state = get_proposal_state(peer, vote.proposal, get_votable_keys(peer)[vote.proposal.key])
@@ -254,7 +254,7 @@ def _iter_regional_statuses(peer: Context, include_closed: bool) -> Iterator[Pro
 
 
 def _build_status(
-    peer: Context, proposal: StoredProposal, state: ProposalState, electors: Electorate | None
+    peer: LocalPeer, proposal: StoredProposal, state: ProposalState, electors: Electorate | None
 ) -> ProposalStatus:
     return ProposalStatus(
         id=proposal.id,
@@ -270,7 +270,7 @@ def _build_status(
     )
 
 
-def _find_open_vote(peer: Context, prefix: str) -> tuple[StoredProposal, Electorate]:
+def _find_open_vote(peer: LocalPeer, prefix: str) -> tuple[StoredProposal, Electorate]:
     """Return a local or regional proposal on which the peer may vote, and the local voters."""
     try:
         proposal = _load_proposal(peer, prefix)
@@ -292,7 +292,7 @@ def _find_open_vote(peer: Context, prefix: str) -> tuple[StoredProposal, Elector
     return proposal, _require_eligible_voter(peer, votable)
 
 
-def _make_regional_voter_error(peer: Context) -> HumanNeededError:
+def _make_regional_voter_error(peer: LocalPeer) -> HumanNeededError:
     return HumanNeededError(
         f"{peer.address} has no ballot in this regional vote; stewards' mailboxes and members "
         "of the region's own cluster do not vote, so select another peer with --as"
@@ -319,7 +319,7 @@ def find_round_blocker(proposals: Sequence[ProposalStatus]) -> ProposalStatus | 
     return None
 
 
-def _load_proposal(peer: Context, prefix: str) -> StoredProposal:
+def _load_proposal(peer: LocalPeer, prefix: str) -> StoredProposal:
     """Return the stored proposal whose id starts with `prefix`."""
     message = peer.home.messages.get(prefix)
     proposal = peer.home.votes.get_proposal(message.id)
@@ -338,7 +338,7 @@ def _load_proposal(peer: Context, prefix: str) -> StoredProposal:
     return proposal
 
 
-def _get_votable_key(peer: Context, key: str) -> VotableKey:
+def _get_votable_key(peer: LocalPeer, key: str) -> VotableKey:
     """Return a votable key, or raise UsageError if the charter does not list it."""
     votable = get_votable_keys(peer)
     if key not in votable:
@@ -352,7 +352,7 @@ def _get_votable_key(peer: Context, key: str) -> VotableKey:
     return votable[key]
 
 
-def _require_eligible_voter(peer: Context, votable: VotableKey) -> Electorate:
+def _require_eligible_voter(peer: LocalPeer, votable: VotableKey) -> Electorate:
     """Return the electorate, or raise HumanNeededError if the local key is not part of it."""
     if votable.electors is None:
         raise HumanNeededError(
@@ -366,7 +366,7 @@ def _require_eligible_voter(peer: Context, votable: VotableKey) -> Electorate:
     return votable.electors
 
 
-def _check_open(peer: Context, proposal: StoredProposal, votable: VotableKey) -> None:
+def _check_open(peer: LocalPeer, proposal: StoredProposal, votable: VotableKey) -> None:
     """Raise SomaError unless the proposal is open for voting."""
     state = get_proposal_state(peer, proposal, votable)
     if state == "open":
@@ -383,7 +383,9 @@ def _check_open(peer: Context, proposal: StoredProposal, votable: VotableKey) ->
     )
 
 
-def _check_no_conflicting_ballot(peer: Context, electors: Electorate, ballot: SignedBallot) -> None:
+def _check_no_conflicting_ballot(
+    peer: LocalPeer, electors: Electorate, ballot: SignedBallot
+) -> None:
     """Raise SomaError if the local peer has already cast a ballot that conflicts with this one."""
     for other in peer.home.votes.list_ballots(ballot.slot):
         if electors.name_by_key.get(other.voter) == peer.name and ballots_conflict(ballot, other):
@@ -395,7 +397,7 @@ def _check_no_conflicting_ballot(peer: Context, electors: Electorate, ballot: Si
             )
 
 
-def _recover_earlier_ballots(peer: Context) -> None:
+def _recover_earlier_ballots(peer: LocalPeer) -> None:
     """Read this peer's ballots from earlier epochs back from the shared folder, once per epoch."""
     state = peer.home.state
     if not state.earlier_epochs or state.get_text("votes_recalled") == state.epoch:
@@ -410,7 +412,7 @@ def _recover_earlier_ballots(peer: Context) -> None:
         state.put("votes_recalled", state.epoch)
 
 
-def _extract_ballots(page: bytes, peer: Context) -> list[tuple[Item, SignedBallot]]:
+def _extract_ballots(page: bytes, peer: LocalPeer) -> list[tuple[Item, SignedBallot]]:
     """Return the ballots in a page, each with the item that carries it."""
     network = peer.identity.network
     items = [
@@ -424,7 +426,7 @@ def _extract_ballots(page: bytes, peer: Context) -> list[tuple[Item, SignedBallo
 
 
 def get_proposal_state(
-    peer: Context, proposal: StoredProposal, votable: VotableKey | None
+    peer: LocalPeer, proposal: StoredProposal, votable: VotableKey | None
 ) -> ProposalState:
     """Determine a proposal's state from the stored certificates and vetoes.
 
@@ -453,7 +455,7 @@ def get_proposal_state(
     return "early" if proposal.version > open_version else "outdated"
 
 
-def _count_ballots(peer: Context, proposal: StoredProposal, electors: Electorate | None) -> Row:
+def _count_ballots(peer: LocalPeer, proposal: StoredProposal, electors: Electorate | None) -> Row:
     """Return the vote-count fields of `ProposalStatus`, based on the ballots received so far."""
     if electors is None:
         return {}

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.delivery.summaries import ClusterDirectory
 from peer.storage.governance.votes import StoredProposal, to_stored_proposal
@@ -94,7 +94,7 @@ class RegionalVote(NamedTuple):
 class RegionalVotes:
     """Finds and counts regional votes. An instance must not outlive one query."""
 
-    def __init__(self, peer: Context) -> None:
+    def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._directory = ClusterDirectory(peer)
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from functools import cache, partial
 from itertools import islice
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.remote_members import count_cluster_resets
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import get_proposal_state, list_proposals
@@ -22,7 +22,7 @@ _RESETS_PREFIX = "regional_resets:"  # Followed by a proposal's id: the resets k
 _ANNOUNCED_STATES = ("open", "agreed", "early", "rejected")  # In order of priority.
 
 
-def tally_regional_votes(peer: Context) -> bool:
+def tally_regional_votes(peer: LocalPeer) -> bool:
     """Store the received ballots, and record each regional proposal that has passed.
 
     A recorded result stays when the rosters change later, except through a reset (REGION-4).
@@ -57,7 +57,7 @@ def _list_clusters(tally: ClusterTally) -> list[str]:
     return [tally.cluster, *(name for part in parts for name in _list_clusters(part))]
 
 
-def _reopen_after_resets(peer: Context) -> None:
+def _reopen_after_resets(peer: LocalPeer) -> None:
     """Forget the results that were counted before a reset, because a thief may have voted."""
     state = peer.home.state
     count_resets = cache(partial(count_cluster_resets, peer))
@@ -69,7 +69,7 @@ def _reopen_after_resets(peer: Context) -> None:
                 state.delete(_RESETS_PREFIX + proposal_id)
 
 
-def add_votes(peer: Context, summary: Summary) -> Summary:
+def add_votes(peer: LocalPeer, summary: Summary) -> Summary:
     """Return the summary with as many proposals and ballots as its limits allow."""
     return replace(
         summary,
@@ -78,7 +78,7 @@ def add_votes(peer: Context, summary: Summary) -> Summary:
     )
 
 
-def _iter_proposals(peer: Context) -> Iterator[RegionalProposal]:
+def _iter_proposals(peer: LocalPeer) -> Iterator[RegionalProposal]:
     """Yield the region's current proposals, serving their authors round-robin."""
     statuses = [
         status
@@ -101,7 +101,7 @@ def _iter_proposals(peer: Context) -> Iterator[RegionalProposal]:
             yield RegionalProposal(item=message.data.decode(), agreed=status.state == "agreed")
 
 
-def _iter_ballots(peer: Context) -> Iterator[ClusterBallots]:
+def _iter_ballots(peer: LocalPeer) -> Iterator[ClusterBallots]:
     """Yield the local members' ballots by proposal, those on undecided proposals first."""
     votes = RegionalVotes(peer)
     free_count = limits.summary_ballots_max

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.storage import statistics
@@ -76,13 +76,13 @@ class AgreedValue(NamedTuple):
         return self._asdict() | {"proposal": id_of_hash(self.proposal)}
 
 
-def get_decided_slots(peer: Context) -> dict[Slot, Choice | None]:
+def get_decided_slots(peer: LocalPeer) -> dict[Slot, Choice | None]:
     """Return the winning choice of each decided voting round, or None for a round that is void."""
     certified = [(stored.slot, stored.choice) for stored in peer.home.votes.list_certificates()]
     return resolve_decisions(certified, get_vetoed_hashes(peer))
 
 
-def get_agreed_values(peer: Context) -> dict[str, AgreedValue]:
+def get_agreed_values(peer: LocalPeer) -> dict[str, AgreedValue]:
     """Return the currently agreed value of each votable key that has one."""
     if not statistics.has_any_vote(peer.home.db):
         return {}
@@ -101,13 +101,13 @@ def get_agreed_values(peer: Context) -> dict[str, AgreedValue]:
     return agreed
 
 
-def _has_current_electors(peer: Context, votable: VotableKey, slot: Slot) -> bool:
+def _has_current_electors(peer: LocalPeer, votable: VotableKey, slot: Slot) -> bool:
     """Return whether a slot's voters match the roster that now has that version number."""
     electors = votable.electors if votable.is_regional else get_electors(peer, slot.roster)
     return electors is not None and electors.digest == slot.members
 
 
-def get_open_version(peer: Context, votable: VotableKey) -> int:
+def get_open_version(peer: LocalPeer, votable: VotableKey) -> int:
     """Return the number of a key's open voting round, or 1 if the voters are unknown."""
     if votable.electors is None:
         return 1
@@ -116,7 +116,7 @@ def get_open_version(peer: Context, votable: VotableKey) -> int:
     )
 
 
-def get_vetoed_versions(peer: Context, votable: VotableKey) -> frozenset[int]:
+def get_vetoed_versions(peer: LocalPeer, votable: VotableKey) -> frozenset[int]:
     """Return the numbers of a key's voting rounds in which a steward vetoed a proposal."""
     vetoed = get_vetoed_hashes(peer)
     return frozenset(
@@ -127,7 +127,7 @@ def get_vetoed_versions(peer: Context, votable: VotableKey) -> frozenset[int]:
     )
 
 
-def tally_votes(peer: Context) -> list[str]:
+def tally_votes(peer: LocalPeer) -> list[str]:
     """Verify received proofs of vote results, and publish one for each vote that has been won.
 
     Such a proof (certificate) holds a quorum of signed yes votes.
@@ -151,7 +151,7 @@ def tally_votes(peer: Context) -> list[str]:
     return problems
 
 
-def _adopt_certificates(peer: Context, votable: VotableKey) -> list[str]:
+def _adopt_certificates(peer: LocalPeer, votable: VotableKey) -> list[str]:
     """Verify received certificates, skipping those whose roster has not arrived yet."""
     problems = []
     for item_id, version in peer.home.votes.list_unverified_certificates(
@@ -168,7 +168,7 @@ def _adopt_certificates(peer: Context, votable: VotableKey) -> list[str]:
     return problems
 
 
-def _adopt_certificate(peer: Context, item_id: str, electors: Electorate) -> str | None:
+def _adopt_certificate(peer: LocalPeer, item_id: str, electors: Electorate) -> str | None:
     """Verify and store one certificate, and return the reason if it is rejected."""
     if peer.home.erasures.get_item_hash(item_id) is None:
         return "the message that carried the certificate no longer exists"
@@ -187,7 +187,7 @@ def _adopt_certificate(peer: Context, item_id: str, electors: Electorate) -> str
 
 
 def _store_certificate(
-    peer: Context, item_id: str, certificate: Certificate, ballots: Iterable[SignedBallot]
+    peer: LocalPeer, item_id: str, certificate: Certificate, ballots: Iterable[SignedBallot]
 ) -> None:
     """Store an accepted certificate and the ballots in it."""
     votes = peer.home.votes
@@ -198,7 +198,7 @@ def _store_certificate(
     votes.add_ballots(ballots, item_id)
 
 
-def _certify_decided_slots(peer: Context, votable: VotableKey, electors: Electorate) -> None:
+def _certify_decided_slots(peer: LocalPeer, votable: VotableKey, electors: Electorate) -> None:
     """Publish one certificate for each open slot that has enough ballots."""
     votes = peer.home.votes
     vetoed_versions = get_vetoed_versions(peer, votable)
@@ -215,13 +215,13 @@ def _certify_decided_slots(peer: Context, votable: VotableKey, electors: Elector
                 _store_certificate(peer, _publish_certificate(peer, certificate), certificate, ())
 
 
-def _may_publish(peer: Context) -> bool:
+def _may_publish(peer: LocalPeer) -> bool:
     """Return whether the hourly rate limit allows another automatic broadcast."""
     since_ms = peer.clock.wall_ms() - HOUR_MS
     return peer.home.sent.count_automatic(ALL, since_ms) < MAX_AUTO_SENDS_PER_HOUR
 
 
-def _publish_certificate(peer: Context, certificate: Certificate) -> str:
+def _publish_certificate(peer: LocalPeer, certificate: Certificate) -> str:
     """Queue a certificate for broadcast and return its item id. Needs an open transaction."""
     proposal_id = id_of_hash(certificate.proposal)
     head = ItemHead(
@@ -239,7 +239,7 @@ def _publish_certificate(peer: Context, certificate: Certificate) -> str:
     return item.id
 
 
-def _republish_certificate(peer: Context, votable: VotableKey) -> None:
+def _republish_certificate(peer: LocalPeer, votable: VotableKey) -> None:
     """Republish the effective certificate when it is due, so that newcomers find it in a feed."""
     agreed = get_agreed_values(peer).get(votable.key)
     if agreed is None:
@@ -261,7 +261,7 @@ def _republish_certificate(peer: Context, votable: VotableKey) -> None:
                 peer.home.votes.mark_republished(stored.item, peer.home.state.age_days)
 
 
-def _get_republish_days(peer: Context, certified: StoredCertificate) -> int:
+def _get_republish_days(peer: LocalPeer, certified: StoredCertificate) -> int:
     """Return this peer's jittered republishing delay, which any peer's republication resets."""
     digest = sha256(f"{peer.address} {certified.item}".encode()).digest()
     return MIN_REPUBLISH_DAYS + int.from_bytes(digest[:2], "big") % REPUBLISH_SPREAD_DAYS
@@ -273,7 +273,7 @@ def get_evidence_key(ballot: SignedBallot) -> str:
     return f"{ballot.voter} {slot.key} {slot.roster} {slot.version}"
 
 
-def _report_double_votes(peer: Context, votable: VotableKey, electors: Electorate) -> list[str]:
+def _report_double_votes(peer: LocalPeer, votable: VotableKey, electors: Electorate) -> list[str]:
     """Report every new double vote on a key, and return the descriptions."""
     problems = []
     for version in peer.home.votes.list_versions(votable.key, electors.roster, electors.digest):
@@ -285,7 +285,7 @@ def _report_double_votes(peer: Context, votable: VotableKey, electors: Electorat
     return problems
 
 
-def _report_double_vote(peer: Context, name: str, pair: list[SignedBallot]) -> str | None:
+def _report_double_vote(peer: LocalPeer, name: str, pair: list[SignedBallot]) -> str | None:
     """Store the evidence of a double vote and open a notice, unless it is already known."""
     address = peer.full_address(name)
     evidence_key = get_evidence_key(pair[0])
@@ -309,7 +309,7 @@ def _report_double_vote(peer: Context, name: str, pair: list[SignedBallot]) -> s
     return text
 
 
-def _report_conflicting_certificates(peer: Context) -> list[str]:
+def _report_conflicting_certificates(peer: LocalPeer) -> list[str]:
     """Open a notice for each slot that has two certificates, naming the members who signed both."""
     by_slot: dict[Slot, list[StoredCertificate]] = {}
     for stored in peer.home.votes.list_certificates():
@@ -338,7 +338,7 @@ def _report_conflicting_certificates(peer: Context) -> list[str]:
 
 
 def _find_double_signers(
-    peer: Context, slot: Slot, conflicting: list[StoredCertificate]
+    peer: LocalPeer, slot: Slot, conflicting: list[StoredCertificate]
 ) -> list[str]:
     """Return the names of the members whose ballots appear in more than one certificate."""
     electors = get_electors(peer, slot.roster)
@@ -354,7 +354,7 @@ def _find_double_signers(
     return sorted(name for name, times in count_by_name.items() if times > 1)
 
 
-def _resolve_double_vote_notices(peer: Context) -> None:
+def _resolve_double_vote_notices(peer: LocalPeer) -> None:
     """Resolve the double-vote notices of keys that are no longer active."""
     roster = get_authorization(peer).roster
     active_keys = {

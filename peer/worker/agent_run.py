@@ -28,7 +28,7 @@ from peer.agents.selection.status import ALL_PAUSED_REASON, format_cooldown_name
 from peer.agents.selection.usage_windows import get_reserve_pause
 from peer.autonomy import brain_schema
 from peer.core.config.providers import list_key_sources
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import AGENT_STATE
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
@@ -100,7 +100,7 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
             return interruption
 
 
-def check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
+def check_budget(peer: LocalPeer, task: Task) -> AttemptOutcome | None:
     """Return an outcome if a budget is exhausted. It is a failure if the budget never refills."""
     budget = limits.find_exhausted_budget(peer, task)
     if budget is None:

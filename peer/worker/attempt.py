@@ -12,7 +12,7 @@ from typing import IO
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
 from peer.core.task_paths import FILES, LOG, get_task_dir
 from peer.git.snapshot import Confine, run_unconfined
@@ -66,7 +66,7 @@ class Attempt:
         remarks: Sections for the agent's next prompt about the state of its working directory.
     """
 
-    def __init__(self, peer: Context, task: Task, lock_fd: int | None, log: IO[str]) -> None:
+    def __init__(self, peer: LocalPeer, task: Task, lock_fd: int | None, log: IO[str]) -> None:
         self.peer = peer
         self.task = task
         self.lock_fd = lock_fd
@@ -369,7 +369,7 @@ class Attempt:
         return start_process(self.peer, launch, self.name, self.lock_fd, on_stderr)
 
 
-def find_work_blocker(peer: Context) -> str:
+def find_work_blocker(peer: LocalPeer) -> str:
     """Return why the peer may not run tasks now (such as a halt), or "" if it may."""
     read_local_documents(peer)
     if get_authorization(peer).halted:
@@ -381,12 +381,12 @@ def find_work_blocker(peer: Context) -> str:
     return "moved to another machine" if peer.home.state.get_text("moved") else ""
 
 
-def format_attempt_id(peer: Context, task: Task) -> str:
+def format_attempt_id(peer: LocalPeer, task: Task) -> str:
     """Return the ID of a task's current attempt, as `ADDRESS/TASK:ATTEMPT`."""
     return f"{peer.address}/{task.id}:{task.attempt}"
 
 
-def resolve_sender_address(peer: Context, engine: str = "") -> str:
+def resolve_sender_address(peer: LocalPeer, engine: str = "") -> str:
     """Return the address that a task's processes send messages as, or "" if they cannot send.
 
     A user's mailbox (the peer that represents a person) is never impersonated. Its tasks send as
@@ -416,7 +416,7 @@ def _wait_for_previous_attempt(folder: str) -> Iterator[None]:
 
 
 @contextmanager
-def open_attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
+def open_attempt(peer: LocalPeer, slot: int, task: Task) -> Iterator[Attempt]:
     """Create a task's directory, open its log and take its locks for the duration of an attempt.
 
     Args:

@@ -6,12 +6,12 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.health.log import MAX_VALUE_CHARS, PeerLog
 
 
 @contextmanager
-def log_crash(peer: Context, component: str) -> Iterator[None]:
+def log_crash(peer: LocalPeer, component: str) -> Iterator[None]:
     """Write an exception that leaves the block to the peer's log, and raise it again."""
     try:
         yield

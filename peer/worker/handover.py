@@ -11,7 +11,7 @@ from itertools import takewhile
 from peer.agents.base.transcript import TranscriptEntry, read_transcript, summarize_call
 from peer.core.text import truncate
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.storage.tasks.rows import Session
+from peer.storage.tasks.rows import AgentRun
 from peer.worker.attempt import Attempt
 from peer.worker.prompt import INTERRUPTED, build_prompt, join_sections
 
@@ -25,7 +25,7 @@ _MAX_MESSAGE_CHARS = 1_000
 
 
 def build_opening_prompt(
-    attempt: Attempt, earlier: list[Session], resumed: Session | None, *, has_tools: bool
+    attempt: Attempt, earlier: list[AgentRun], resumed: AgentRun | None, *, has_tools: bool
 ) -> str:
     """Return the first prompt of a session. Call it before the session enters the transcript.
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from peer.autonomy import answers, switch, votes
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.local_peer import Context, stat_identity_files
+from peer.core.local_peer import LocalPeer, stat_identity_files
 from peer.core.notification_scan import has_targets, is_scan_due
 from peer.core.task_environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.governance.authorization import get_authorization
@@ -47,14 +47,14 @@ from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.open_attempts import clean_up_attempts
 
-TaskRunner = Callable[[Context, Task], AttemptOutcome]
+TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
 _WAIT_INTERVAL_MS = 1_000
 _EXTRA_SLOTS = range(10_000, 10_100)  # Far above the setting `work.slots`.
 
 
 def run_worker(
-    peer: Context, make_runner: Callable[[int], TaskRunner], attached_task_id: str = ""
+    peer: LocalPeer, make_runner: Callable[[int], TaskRunner], attached_task_id: str = ""
 ) -> int:
     """Run tasks until none can start within the next hour, and return the number of attempts.
 
@@ -72,7 +72,7 @@ def run_worker(
     def make_awake_runner(slot: int) -> TaskRunner:
         runner = make_runner(slot)
 
-        def run_awake(peer: Context, task: Task) -> AttemptOutcome:
+        def run_awake(peer: LocalPeer, task: Task) -> AttemptOutcome:
             awake.update_inhibitor(peer, inhibitor)
             merge_thread.wake()  # The previous attempt's result lands while this one runs.
             if task.options.repo:
@@ -89,13 +89,13 @@ def run_worker(
         inhibitor.release()
 
 
-def _dispatch_tasks(peer: Context) -> None:
+def _dispatch_tasks(peer: LocalPeer) -> None:
     updates.flush_outbox(peer, assign.dispatch_pending(peer))
     lessons.publish_lessons_now(peer)
 
 
 def _run_until_idle(
-    peer: Context,
+    peer: LocalPeer,
     make_runner: Callable[[int], TaskRunner],
     inhibitor: SleepInhibitor,
     merge_thread: MergeQueueThread,
@@ -134,7 +134,7 @@ def _run_until_idle(
             return total
 
 
-def _run_in_free_slot(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int | None:
+def _run_in_free_slot(peer: LocalPeer, make_runner: Callable[[int], TaskRunner]) -> int | None:
     for slot in list_worker_slots(peer):
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_locked:
             if is_locked:
@@ -143,7 +143,7 @@ def _run_in_free_slot(peer: Context, make_runner: Callable[[int], TaskRunner]) -
 
 
 def _run_attached_task(
-    peer: Context, make_runner: Callable[[int], TaskRunner], task_id: str
+    peer: LocalPeer, make_runner: Callable[[int], TaskRunner], task_id: str
 ) -> int:
     for slot in _EXTRA_SLOTS if task_id else ():
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_locked:
@@ -153,7 +153,7 @@ def _run_attached_task(
     return 0
 
 
-def run_slot(peer: Context, slot: int, runner: TaskRunner, task_id: str = "") -> int:
+def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") -> int:
     """Claim and run tasks until none is ready, and return the number of attempts.
 
     A slot is one of the numbered places for running tasks in parallel; it runs one at a time.
@@ -201,14 +201,14 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner, task_id: str = "") ->
         count += 1
 
 
-def _notify_user(peer: Context, *, force: bool = False) -> None:
+def _notify_user(peer: LocalPeer, *, force: bool = False) -> None:
     """Poll Telegram and send notifications if any may be due, or in any case with `force`."""
     if (force and has_targets(peer)) or is_scan_due(peer):
         reload_settings(peer)  # A target that the user has removed must not be used again.
         sync_notifications(peer)
 
 
-def recover_orphaned_tasks(peer: Context) -> None:
+def recover_orphaned_tasks(peer: LocalPeer) -> None:
     """Kill the leftover processes of dead workers, and finish or requeue their tasks.
 
     The workers of all slots (places for parallel tasks) are checked, because no other worker may
@@ -226,7 +226,7 @@ def recover_orphaned_tasks(peer: Context) -> None:
                 recover_task(peer, peer.home.tasks.get_by_row_id(task.row_id))
 
 
-def recover_task(peer: Context, task: Task) -> None:
+def recover_task(peer: LocalPeer, task: Task) -> None:
     """Apply a dead worker's question, or a result that needs no more work; else requeue."""
     feedback.publish_verdicts(peer, task)
     if task.result is not None and not task.options.needs_postprocessing:
@@ -238,7 +238,7 @@ def recover_task(peer: Context, task: Task) -> None:
         transitions.interrupt_attempt(peer, task, "interrupted")
 
 
-def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
+def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None:
     """Requeue, fail, pause or finish a task according to an attempt's outcome.
 
     Args:
@@ -264,7 +264,7 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
 
 
 def _wait_for_due_task(
-    peer: Context, inhibitor: SleepInhibitor, is_outdated: Callable[[], bool]
+    peer: LocalPeer, inhibitor: SleepInhibitor, is_outdated: Callable[[], bool]
 ) -> bool:
     """Wait until a task can start.
 

@@ -19,12 +19,12 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import LOG, RESULT_DIR, get_task_dir
 from peer.git import saved_work
 from peer.git.command import infer_object_format
 from peer.git.merge_trees import list_leftover_markers
-from peer.git.mirror import Mirror, open_staging_repository
+from peer.git.mirror import TaskMirror, open_staging_repository
 from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.git.user_repository import name_integration_branch
 from peer.platform.deletion import delete_tree
@@ -58,7 +58,7 @@ _HALT_CHECK_INTERVAL_MS = 5_000
 
 
 def run_merge_queues(
-    peer: Context,
+    peer: LocalPeer,
     after_step: Callable[[], None] = lambda: None,
     should_stop: Callable[[], bool] = lambda: False,
 ) -> None:
@@ -84,7 +84,7 @@ def run_merge_queues(
                     _delete_task_lock(peer, queue_id)
 
 
-def _delete_task_lock(peer: Context, task_id: str) -> None:
+def _delete_task_lock(peer: LocalPeer, task_id: str) -> None:
     """Delete the lock file of a task without a repository, unless the task is still waiting."""
     is_queue = peer.home.merge_queues.find(task_id) is not None  # Another peer chose the ID.
     if peer.home.tasks.get(task_id).is_finished and not is_queue:
@@ -92,7 +92,7 @@ def _delete_task_lock(peer: Context, task_id: str) -> None:
             os.unlink(os.path.join(peer.folder or "", name_merge_lock(task_id)))
 
 
-def _run_next_step(peer: Context, queue_id: str, should_stop: Callable[[], bool]) -> None:
+def _run_next_step(peer: LocalPeer, queue_id: str, should_stop: Callable[[], bool]) -> None:
     ready = merge_state.list_ready_tasks(peer)
     task = next((task for task in ready if (task.code.queue or task.id) == queue_id), None)
     if task is None:
@@ -112,7 +112,7 @@ def _run_next_step(peer: Context, queue_id: str, should_stop: Callable[[], bool]
             merge_state.postpone_task(peer, step.task, reason, is_error=not is_waiting)
 
 
-def _publish_changes(peer: Context, queue_id: str) -> None:
+def _publish_changes(peer: LocalPeer, queue_id: str) -> None:
     """Set the user's branch to a queue's recorded tip, and delete the checkouts of merged tasks."""
     changes = peer.home.merge_queues.list_changed().get(queue_id)
     if changes is None:
@@ -127,7 +127,7 @@ def _publish_changes(peer: Context, queue_id: str) -> None:
         peer.home.merge_queues.clear_changes(queue_id, changes)
 
 
-def _delete_merged_workspaces(peer: Context, queue: MergeQueue) -> None:
+def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
     home = peer.home
     merged = [
         task
@@ -145,7 +145,7 @@ def _delete_merged_workspaces(peer: Context, queue: MergeQueue) -> None:
 class _Step:
     """One baseline, check or landing, with the task and the queue as they were at its start."""
 
-    def __init__(self, peer: Context, task: Task, should_stop: Callable[[], bool]) -> None:
+    def __init__(self, peer: LocalPeer, task: Task, should_stop: Callable[[], bool]) -> None:
         self.task = task
         self._peer = peer
         self._queue: MergeQueue | None = None
@@ -289,7 +289,7 @@ class _Step:
                 peer, queue, self.task, failure, _describe_check(result)
             )
 
-    def _land(self, queue: MergeQueue, mirror: Mirror) -> None:
+    def _land(self, queue: MergeQueue, mirror: TaskMirror) -> None:
         peer = self._peer
         task = self.task
         tip = queue.state.tip
@@ -318,7 +318,7 @@ class _Step:
             }
         self._record_verdict(result, commit, metadata)
 
-    def _merge_result(self, queue: MergeQueue, mirror: Mirror) -> str | None:
+    def _merge_result(self, queue: MergeQueue, mirror: TaskMirror) -> str | None:
         """Return the tip's tree with the task's work, or None after recording why there is none."""
         peer = self._peer
         task = self.task
@@ -359,7 +359,7 @@ class _Step:
             return None
         return result.tree
 
-    def _check_read_only_paths(self, queue: MergeQueue, mirror: Mirror, tree: str) -> None:
+    def _check_read_only_paths(self, queue: MergeQueue, mirror: TaskMirror, tree: str) -> None:
         """Check a merged tree again, because a newer commit can have added a git filter."""
         folder = get_task_dir(self._peer, self.task.id)
         rules = mirror.read_rules()

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from threading import Condition
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.tasks.dispatch.launcher import list_free_merge_queues, start_parallel_worker
 from peer.worker.crash_log import log_crash
 from peer.worker.merge_queue import run_merge_queues
@@ -18,7 +18,7 @@ class MergeQueueThread:
     Only the thread that created it may call its methods.
     """
 
-    def __init__(self, peer: Context, after_step: Callable[[Context], None]) -> None:
+    def __init__(self, peer: LocalPeer, after_step: Callable[[LocalPeer], None]) -> None:
         """Prepare the thread, which starts only when there is work for it.
 
         Args:
@@ -99,7 +99,7 @@ class MergeQueueThread:
             self._is_running = not self._is_stopping
             return self._is_running
 
-    def _end_step(self, peer: Context) -> None:
+    def _end_step(self, peer: LocalPeer) -> None:
         with self._condition:
             self._has_progressed = True
             is_slot_idle = self._is_slot_idle

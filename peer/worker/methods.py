@@ -16,7 +16,7 @@ from peer.agents.base.event_fields import clean_text
 from peer.autonomy import brain_actions
 from peer.core.clock import sleep_ms
 from peer.core.config.settings import load_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE
@@ -51,7 +51,7 @@ _REPORT_HOURS = 24
 
 def make_task_runner(
     slot: int, run_engine: Work = run_agent
-) -> Callable[[Context, Task], AttemptOutcome]:
+) -> Callable[[LocalPeer, Task], AttemptOutcome]:
     """Return the function that runs one attempt of any task.
 
     Args:
@@ -60,7 +60,7 @@ def make_task_runner(
     """
     run_agent_task = partial(_run_agent_task, run_engine=run_engine)
 
-    def run_task(peer: Context, task: Task) -> AttemptOutcome:
+    def run_task(peer: LocalPeer, task: Task) -> AttemptOutcome:
         builtin_runner = _BUILTIN_RUNNERS.get(task.method)
         if builtin_runner is not None:
             return builtin_runner(peer, task)
@@ -99,22 +99,22 @@ def _is_command_confined(task: Task) -> bool:
     return task.method == SHELL or task.options.by_agent
 
 
-def reload_settings(peer: Context) -> None:
+def reload_settings(peer: LocalPeer) -> None:
     """Reload the settings, which the user may have changed since the worker started."""
     if peer.folder is not None:
         with suppress(UsageError):
             peer.settings = load_settings(peer.folder, os.environ)
 
 
-def _run_noop(peer: Context, task: Task) -> AttemptOutcome:
+def _run_noop(peer: LocalPeer, task: Task) -> AttemptOutcome:
     return AttemptOutcome(result=task.text)
 
 
-def _run_echo(peer: Context, task: Task) -> AttemptOutcome:
+def _run_echo(peer: LocalPeer, task: Task) -> AttemptOutcome:
     return AttemptOutcome(result=task.text.strip().removeprefix("echo "))
 
 
-def _run_sleep(peer: Context, task: Task) -> AttemptOutcome:
+def _run_sleep(peer: LocalPeer, task: Task) -> AttemptOutcome:
     """Sleep for the duration in the task's text, but stop early if the task is cancelled."""
     deadline_ms = peer.clock.monotonic_ms() + 1_000 * (parse_sleep_seconds(task.text) or 0)
     while (remaining_ms := deadline_ms - peer.clock.monotonic_ms()) > 0:
@@ -124,7 +124,7 @@ def _run_sleep(peer: Context, task: Task) -> AttemptOutcome:
     return AttemptOutcome(result="slept")
 
 
-def _run_aggregate(peer: Context, task: Task) -> AttemptOutcome:
+def _run_aggregate(peer: LocalPeer, task: Task) -> AttemptOutcome:
     """Concatenate the results of the task's dependencies, noting those that are missing."""
     sections = [f"{task.text}\n"] if task.text else []
     for dependency in peer.home.tasks.list_dependencies(task):
@@ -137,7 +137,7 @@ def _run_aggregate(peer: Context, task: Task) -> AttemptOutcome:
     return AttemptOutcome(result="\n".join(sections)[:MAX_RESULT_CHARS])
 
 
-def _run_report(peer: Context, task: Task) -> AttemptOutcome:
+def _run_report(peer: LocalPeer, task: Task) -> AttemptOutcome:
     """Build the report for the hours in the task's text. It is sent as a notification."""
     reload_settings(peer)
     hours = re.search(r"(\d{1,4}) hours", task.text)
@@ -244,7 +244,7 @@ def _run_agent_task(attempt: Attempt, run_engine: Work) -> AttemptOutcome:
 
 
 def run_brain_cycle(
-    peer: Context, task: Task, run_engine: Callable[[], AttemptOutcome]
+    peer: LocalPeer, task: Task, run_engine: Callable[[], AttemptOutcome]
 ) -> AttemptOutcome:
     """Let the brain (the planning agent) propose the peer's next task, and add that task.
 

@@ -8,7 +8,7 @@ from peer.agents.base.accounts import load_account, override_environment
 from peer.agents.selection.billing import list_withheld_keys
 from peer.agents.selection.catalog import Engine
 from peer.agents.selection.status import ALL_PAUSED_REASON
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.shell_logins import MISSING_LOGIN_REASON
@@ -19,7 +19,7 @@ _NOTICE_KEY_PREFIX = "shell-login:"
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
 
-def check_login(peer: Context, task: Task, name: str, engine: Engine) -> AttemptOutcome | None:
+def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> AttemptOutcome | None:
     """Return an outcome and warn the user if an engine would run without its account's secret.
 
     The program would otherwise fall back to a stored login, which may be another account. Call
@@ -52,7 +52,9 @@ def check_login(peer: Context, task: Task, name: str, engine: Engine) -> Attempt
     return AttemptOutcome(error=reason, retry_at_ms=now_ms + HOUR_MS)
 
 
-def _list_missing_secrets(peer: Context, name: str, engine: Engine, absent: list[str]) -> list[str]:
+def _list_missing_secrets(
+    peer: LocalPeer, name: str, engine: Engine, absent: list[str]
+) -> list[str]:
     """Return those of the absent variables that an engine would use if they were set."""
     if not absent:
         return []

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import ATTEMPT_LOCK, OPEN_ATTEMPTS, list_open_attempts
 from peer.core.task_paths import AGENT_LOGIN, get_task_dir
 from peer.platform.deletion import delete_tree
@@ -23,7 +23,7 @@ from peer.storage.paths import make_private_folder
 
 
 @contextmanager
-def record_attempt(peer: Context, task_id: str, attempt_id: str) -> Iterator[None]:
+def record_attempt(peer: LocalPeer, task_id: str, attempt_id: str) -> Iterator[None]:
     """Keep an attempt's record during the `with` block. The caller holds `ATTEMPT_LOCK`."""
     _clear_orphans(peer, task_id)
     path = _locate_record(peer, task_id)
@@ -36,14 +36,14 @@ def record_attempt(peer: Context, task_id: str, attempt_id: str) -> Iterator[Non
         _delete_files(peer, task_id, [])
 
 
-def record_directory(peer: Context, task_id: str, directory: str) -> None:
+def record_directory(peer: LocalPeer, task_id: str, directory: str) -> None:
     """Add a temporary directory to the record of a task's running attempt, if it has one."""
     with suppress(OSError), _locate_record(peer, task_id).open("r+", encoding="utf-8") as file:
         if file.read():
             file.write(f"{directory}\n")
 
 
-def clean_up_attempts(peer: Context) -> None:
+def clean_up_attempts(peer: LocalPeer) -> None:
     """Kill the processes and delete the temporary files of attempts whose worker has died."""
     for task_id in list_open_attempts(peer):
         folder = get_task_dir(peer, task_id)
@@ -52,7 +52,7 @@ def clean_up_attempts(peer: Context) -> None:
                 _clear_orphans(peer, task_id)
 
 
-def _clear_orphans(peer: Context, task_id: str) -> None:
+def _clear_orphans(peer: LocalPeer, task_id: str) -> None:
     try:
         text = _locate_record(peer, task_id).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:
@@ -64,7 +64,7 @@ def _clear_orphans(peer: Context, task_id: str) -> None:
     _delete_files(peer, task_id, directories)
 
 
-def _delete_files(peer: Context, task_id: str, directories: list[str]) -> None:
+def _delete_files(peer: LocalPeer, task_id: str, directories: list[str]) -> None:
     for directory in directories:
         delete_temporary_directory(directory)
     with suppress(OSError):
@@ -73,6 +73,6 @@ def _delete_files(peer: Context, task_id: str, directories: list[str]) -> None:
         _locate_record(peer, task_id).unlink()
 
 
-def _locate_record(peer: Context, task_id: str) -> Path:
+def _locate_record(peer: LocalPeer, task_id: str) -> Path:
     assert peer.folder is not None
     return Path(peer.folder, OPEN_ATTEMPTS, task_id)

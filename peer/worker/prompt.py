@@ -17,7 +17,7 @@ from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
 from peer.knowledge.relevance import find_relevant_insights
 from peer.sandbox.files import open_untrusted_file
-from peer.storage.tasks.rows import Session
+from peer.storage.tasks.rows import AgentRun
 from peer.tasks.learning.feedback import list_prompt_insights, record_shown_insights
 from peer.tasks.learning.lesson_line import LESSON_PREFIX
 from peer.tasks.lifecycle.context_files import (
@@ -139,7 +139,7 @@ _LESSON_WITH_TOOL = "pass it to `finish` as `learned`"
 _LESSON_WITH_OUTPUT = f"end your output with one line that starts with `{LESSON_PREFIX}`"
 
 
-def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool = True) -> str:
+def build_prompt(attempt: Attempt, session: AgentRun | None, *, has_tools: bool = True) -> str:
     """Return the first prompt of an attempt, and mark the notes in it as delivered.
 
     Args:

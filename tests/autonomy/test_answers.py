@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from peer.core.config import settings, settings_editor
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.mail.erase import erase_item
 from peer.mail.replies import send_reply
 from peer.stewards.decisions import find_decision_subject, sign_decision
@@ -60,7 +60,7 @@ class StubAgent:
         self.questions: list[str] = []
         self._on_run = on_run
 
-    def __call__(self, peer: Context, task: Task) -> AttemptOutcome:
+    def __call__(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
         self.questions.append(task.text)
         self._on_run()
         return AttemptOutcome(result="Two tons.", metadata='{"learned":"Copper is scarce."}')

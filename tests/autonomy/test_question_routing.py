@@ -6,7 +6,7 @@ import pytest
 
 from peer.autonomy.switch import enable_autonomy
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.digest import build_digest
@@ -54,7 +54,7 @@ class Team:
             self.network.peers[name].settings = settings.build_settings({"answer.with": "claude"})
         self.network.run_rounds(2, hours=0)
 
-    def _run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
+    def _run_agent(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
         self.researchers.append(peer.name)
         record_shown_insights(peer, task, self.shown_ids)
         return AttemptOutcome(result=self.results[peer.name])
@@ -431,7 +431,7 @@ def test_tick_with_nothing_new_reads_no_question(monkeypatch: pytest.MonkeyPatch
     team = Team(bob=RUST)
     team.ask("ann")
     team.run(6)
-    follow_ups: list[Context] = []
+    follow_ups: list[LocalPeer] = []
     monkeypatch.setattr(questions, "QuestionLog", follow_ups.append)
     team.run(2)
     assert follow_ups == []

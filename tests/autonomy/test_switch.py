@@ -13,7 +13,7 @@ from peer.autonomy.brain_actions import apply_proposal
 from peer.autonomy.switch import disable_autonomy, enable_autonomy
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.mail.send import build_insight, send_items
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -83,7 +83,7 @@ def test_parallel_attempts_and_subtasks_cannot_spend_the_same_money(team: Autono
     team.enable("core", budget=1)
     limits = []
 
-    def run_and_start_subtask(peer: Context, task: Task) -> AttemptOutcome:
+    def run_and_start_subtask(peer: LocalPeer, task: Task) -> AttemptOutcome:
         limits.append(budgets.remaining_micro_usd(peer, task))
         submit.add_task(peer, f"Help with part {task.depth}", parent=task)
         run_slot(peer, task.depth + 1, run_and_start_subtask)

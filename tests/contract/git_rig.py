@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.core.clock import SystemClock
-from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.mirror import RemoteMirror
 from peer.core.git_remote.refs import create_ref
 from soma_registry.git.objects import FILE, Node, add_object
 from soma_registry.git.remote import GitError
@@ -28,7 +28,7 @@ class GitRig:
         subprocess.run(["git", "init", "-q", "--bare", "--template=", self.root], check=True)
         with (self.root / "config").open("a") as config:
             config.write("[receive]\nfsckObjects = true\nautogc = false\n")
-        self.mirror = Mirror(self.root.as_uri(), home / "mirror")
+        self.mirror = RemoteMirror(self.root.as_uri(), home / "mirror")
         create_ref(self.mirror)
         self.git = GitShare(self.mirror, SystemClock())
         self.share: Share = self.git

@@ -13,7 +13,7 @@ import pytest
 
 from peer.core import lock
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.sandbox import wrap_command
 from peer.storage.paths import select_identity
 from peer.storage.tasks.options import TaskOptions
@@ -41,7 +41,7 @@ def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def open_wrapped_peer(cli: PeerCli, wrapper: str, **engines: str) -> Context:
+def open_wrapped_peer(cli: PeerCli, wrapper: str, **engines: str) -> LocalPeer:
     values = {"work.shell": "yes", "work.wrap": wrapper}
     values |= {f"engines.{name}": command for name, command in engines.items()}
     # A worker reloads the settings before each task.
@@ -49,7 +49,7 @@ def open_wrapped_peer(cli: PeerCli, wrapper: str, **engines: str) -> Context:
     return open_peer(*select_identity(str(cli.home), "peers", "core", None))
 
 
-def run_task(peer: Context, text: str, method: str = "shell", **options: str) -> Task:
+def run_task(peer: LocalPeer, text: str, method: str = "shell", **options: str) -> Task:
     """Add a task, run a worker and return the finished task."""
     task = submit.add_task(peer, text, method=method, options=TaskOptions(**options))  # type: ignore[arg-type]
     run_slot(peer, 0, make_task_runner(0))

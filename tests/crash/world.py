@@ -22,7 +22,7 @@ from typing import Any
 
 from peer.core import keys
 from peer.core.clock import Clock, ClockReading, SystemClock
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.health.doctor.checks import run_diagnostics
 from peer.knowledge.beliefs import Beliefs
@@ -211,7 +211,7 @@ class World:
 
     def open_context(
         self, name: str, seed: object = None, wrap_share: ShareWrapper = unwrapped_share
-    ) -> Context:
+    ) -> LocalPeer:
         """Open a peer the way a new process would."""
         folder, identity = select_identity(str(self.home), "peers", name, None)
         entropy = None if seed is None else SeededEntropy("act", name, seed)

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from peer.core.config.settings import MetricsSettings, PingSettings, ScheduleSettings, Settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.daemon.bootstrap import run_daemon
@@ -62,22 +62,22 @@ def make_share_mover(network: FolderNetwork, *, back: bool = False) -> Callable[
     return lambda: os.rename(*(names[::-1] if back else names))
 
 
-def read_log(peer: Context, *events: str) -> list[LogEntry]:
+def read_log(peer: LocalPeer, *events: str) -> list[LogEntry]:
     return [
         entry for entry in read_recent_entries(str(peer.folder), 1_000) if entry["event"] in events
     ]
 
 
-def count_failed_ticks(peer: Context) -> int:
+def count_failed_ticks(peer: LocalPeer) -> int:
     return homes.get_counter(peer, "ticks-failed")
 
 
-def get_metric(peer: Context, name: str) -> float:
+def get_metric(peer: LocalPeer, name: str) -> float:
     (metric,) = [family for family in metrics.collect_metrics(peer) if family.name == name]
     return metric.samples[0][1]
 
 
-def list_failed_slots(peer: Context) -> list[str]:
+def list_failed_slots(peer: LocalPeer) -> list[str]:
     return [entry["slot"][-5:] for entry in read_log(peer, "fault")]
 
 
@@ -132,7 +132,7 @@ def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_
 ) -> None:
     """RUN-7."""
 
-    def refuse(peer: Context, report: TickReport, *, is_alone: bool) -> None:
+    def refuse(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
         raise ShareDeniedError("the shared folder is read-only")
 
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
@@ -164,7 +164,9 @@ def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
     assert pings[-1] == "success"
 
 
-def simulate_hang(peer: Context, text: str = "the shared folder has not answered for 60 s") -> None:
+def simulate_hang(
+    peer: LocalPeer, text: str = "the shared folder has not answered for 60 s"
+) -> None:
     """Record a hang from another thread, as the shared folder's watchdog does."""
     thread = threading.Thread(target=record_hang, args=(peer, text))
     thread.start()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from benchmarks.network import Network, deliver, make_notes, temporary_network
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import policy
 from peer.governance.authorization import Authorization
 from tests.support import homes
@@ -50,7 +50,7 @@ def test_batch_send_adds_only_one_sql_statement_per_message(
     evaluate = policy._evaluate_kind
 
     def record_and_evaluate(
-        peer: Context, authorization: Authorization, kind: str, audience: str
+        peer: LocalPeer, authorization: Authorization, kind: str, audience: str
     ) -> policy.PolicyDecision:
         evaluated.append(kind)
         return evaluate(peer, authorization, kind, audience)

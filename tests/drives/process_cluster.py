@@ -20,7 +20,7 @@ from typing import TypeVar
 
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import MAX_STALL_MS, open_share
 from peer.core.tick_report import TickReport
 from peer.mail.send import send_items
@@ -182,13 +182,13 @@ class ProcessCluster:
                 return number
         return self.max_settle_rounds
 
-    def open_peer(self, name: str) -> Context:
+    def open_peer(self, name: str) -> LocalPeer:
         """Open a peer with a wrapper that records its calls to the shared folder."""
         peer = open_peer(*select_identity(str(self.cli.home), "peers", name, None))
         peer.share = FaultyShare(peer.share, [])
         return peer
 
-    def inspect_peer(self, name: str, query: Callable[[Context], T]) -> T:
+    def inspect_peer(self, name: str, query: Callable[[LocalPeer], T]) -> T:
         """Open a peer, return the result of `query` on it and close it."""
         peer = self.open_peer(name)
         try:
@@ -308,13 +308,13 @@ class ProcessCluster:
         author, recipient = FIVE_PEERS[:2]
         self.sent.append((author, [recipient], text))
 
-        def send(peer: Context) -> None:
+        def send(peer: LocalPeer) -> None:
             if error := send_items(peer, [recipient], [Note(text=text)]).error:
                 self.problems.append(f"a message was queued: {error}")
 
         return request_counts.count_during(partial(self._run_as_peer, author, send))
 
-    def _run_as_peer(self, name: str, action: Callable[[Context], object]) -> None:
+    def _run_as_peer(self, name: str, action: Callable[[LocalPeer], object]) -> None:
         peer = self.open_peer(name)
         try:
             result = action(peer)
@@ -333,7 +333,7 @@ def _refuse(prompt: object) -> bool:
     return False
 
 
-def _has_pending(peer: Context, to: str) -> bool:
+def _has_pending(peer: LocalPeer, to: str) -> bool:
     """Return whether a peer has unsent or unacknowledged items for a recipient."""
     if to == ALL:
         return homes.count_waiting(peer, ALL) > 0

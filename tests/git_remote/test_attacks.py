@@ -12,7 +12,7 @@ import pytest
 from peer.core.clock import SystemClock
 from peer.core.git_remote import repository
 from peer.core.git_remote.access import check_move_destination, require_private
-from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.mirror import RemoteMirror
 from peer.core.git_remote.refs import create_ref, restore_ref
 from peer.core.local_peer import open_peer
 from peer.sandbox.policy import open_sandbox
@@ -31,15 +31,17 @@ LARGE_CONTENT = os.urandom(2 * MAX_INLINE_ATTACHMENT_BYTES)
 @pytest.fixture
 def url(tmp_path: Path, https_server) -> str:
     url: str = https_server.create_repository()
-    create_ref(Mirror(url, tmp_path / "a"))
+    create_ref(RemoteMirror(url, tmp_path / "a"))
     return url
 
 
 def open_share(url: str, home: Path) -> GitShare:
-    return GitShare(Mirror(url, home), SystemClock())
+    return GitShare(RemoteMirror(url, home), SystemClock())
 
 
-def push_tree(mirror: Mirror, new_objects: dict[str, bytes], entries: dict[bytes, str]) -> None:
+def push_tree(
+    mirror: RemoteMirror, new_objects: dict[str, bytes], entries: dict[bytes, str]
+) -> None:
     """Replace the root by unchecked entries, which map `MODE NAME` to an object's id."""
     content = b"".join(key + b"\0" + bytes.fromhex(value) for key, value in entries.items())
     tree = objects.add_object(new_objects, "tree", content)
@@ -54,8 +56,10 @@ def test_unusual_mode_cannot_make_a_peer_push_a_malformed_tree(tmp_path, url, en
         b"100644 x.y": objects.add_object(new_objects, "blob", b""),
         entry: objects.add_tree(new_objects, {}),
     }
-    push_tree(Mirror(url, tmp_path / "attacker"), new_objects, entries)
-    restore_ref(Mirror(url, tmp_path / "a"))  # Some versions of git refuse to fetch such a mode.
+    push_tree(RemoteMirror(url, tmp_path / "attacker"), new_objects, entries)
+    restore_ref(
+        RemoteMirror(url, tmp_path / "a")
+    )  # Some versions of git refuse to fetch such a mode.
     open_share(url, tmp_path / "a").write("honest", b"x")
     assert open_share(url, tmp_path / "b").read("honest", 9) == b"x"
 
@@ -63,7 +67,7 @@ def test_unusual_mode_cannot_make_a_peer_push_a_malformed_tree(tmp_path, url, en
 def test_text_in_a_malformed_object_cannot_prevent_the_repair(tmp_path, url) -> None:
     modules = b'[submodule "x"]\npath = x\nurl = -rate limit\n'
     open_share(url, tmp_path / "attacker").write(".gitmodules", modules)
-    assert restore_ref(Mirror(url, tmp_path / "a"))
+    assert restore_ref(RemoteMirror(url, tmp_path / "a"))
     assert open_share(url, tmp_path / "b").list_names("", 9) == []
 
 
@@ -72,11 +76,11 @@ def test_tree_that_repeats_a_folder_is_limited_and_repaired(tmp_path, url, monke
     new_objects: dict[str, bytes] = {}
     folder = objects.add_tree(new_objects, {str(number): {} for number in range(10)})
     entries = {b"40000 %d" % number: folder for number in range(10)}
-    push_tree(Mirror(url, tmp_path / "attacker"), new_objects, entries)
+    push_tree(RemoteMirror(url, tmp_path / "attacker"), new_objects, entries)
     share = open_share(url, tmp_path / "a")
     with pytest.raises(InvalidRefError), share.batching.snapshot():
         _ = [share.list_names(str(number), 1) for number in range(10)]
-    assert restore_ref(Mirror(url, tmp_path / "a"))
+    assert restore_ref(RemoteMirror(url, tmp_path / "a"))
 
 
 def test_ref_that_shadows_the_shared_one_is_not_an_outage(tmp_path, url, https_server) -> None:
@@ -84,7 +88,7 @@ def test_ref_that_shadows_the_shared_one_is_not_an_outage(tmp_path, url, https_s
     with pytest.raises(PushRefusedError):
         open_share(url, tmp_path / "a").write("file", b"x")
     with pytest.raises(PushRefusedError):
-        restore_ref(Mirror(url, tmp_path / "a"))
+        restore_ref(RemoteMirror(url, tmp_path / "a"))
 
 
 def test_public_url_is_refused_even_if_the_user_rewrites_it_to_ssh(url, https_server) -> None:
@@ -109,7 +113,7 @@ def test_password_with_a_hash_sign_is_not_repeated() -> None:
 def test_history_is_not_truncated_while_an_attachment_remains(tmp_path, https_server) -> None:
     """GIT-8."""
     url = https_server.create_repository() + "#refs/heads/team"
-    create_ref(Mirror(url, tmp_path / "a"))
+    create_ref(RemoteMirror(url, tmp_path / "a"))
     https_server.run_git("config", "receive.denyDeletes", "true")
     share = open_share(url, tmp_path / "a")
     share.write_chunks("large", [LARGE_CONTENT])
@@ -209,7 +213,7 @@ def test_host_cannot_evade_the_fetch_limit_with_the_dumb_protocol(
     https_server.run_git("update-server-info")
     https_server.is_dumb = True
     with pytest.raises(GitError):
-        Mirror(url, tmp_path / "b").fetch()
+        RemoteMirror(url, tmp_path / "b").fetch()
     assert not list(tmp_path.glob("b/mirror/objects/??/*"))
 
 
@@ -226,8 +230,8 @@ def test_repair_removes_junk_that_blocks_only_newcomers(tmp_path, url, monkeypat
         path = {"history": "peers/x", "top": f"x{number}", "peers": f"peers/x{number}"}[place]
         member.write(path, os.urandom(40_000))
     with pytest.raises(InvalidRefError):
-        Mirror(url, tmp_path / "b").fetch()
-    assert restore_ref(Mirror(url, tmp_path / "a"))
+        RemoteMirror(url, tmp_path / "b").fetch()
+    assert restore_ref(RemoteMirror(url, tmp_path / "a"))
     newcomer = open_share(url, tmp_path / "c")
     assert newcomer.read("charter/honest", 9) == b"x"
     assert ("peers" in newcomer.list_names("", 9)) == (place != "peers")
@@ -244,7 +248,7 @@ def test_local_repository_cannot_run_a_command_that_is_added_later(
     for directory in (path, tmp_path / "other"):
         subprocess.run(["git", "init", "-q", "--bare", "--shared", directory], check=True)
     url = path.with_suffix(suffix).as_uri()
-    create_ref(Mirror(url, tmp_path / "a"))
+    create_ref(RemoteMirror(url, tmp_path / "a"))
     script = path / "hooks" / ("pre-receive" if danger == "hook" else "other")
     script.write_text(f"#!/bin/sh\ntouch '{tmp_path}/ran'\n")
     script.chmod(0o755)

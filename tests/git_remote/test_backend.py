@@ -10,7 +10,7 @@ import pytest
 from peer.core.clock import SystemClock
 from peer.core.git_remote import repository
 from peer.core.git_remote.backoff import MIN_PAUSE_MS
-from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.mirror import RemoteMirror
 from peer.core.git_remote.refs import create_ref, restore_ref
 from soma_protocol import DAY_MS
 from soma_protocol.errors import MissingError, UsageError
@@ -33,8 +33,8 @@ class Lab:
         self.now_ms = SystemClock().wall_ms()
         self.url = server.create_repository()
 
-    def open_mirror(self, home: str) -> Mirror:
-        return Mirror(self.url, self.directory / home)
+    def open_mirror(self, home: str) -> RemoteMirror:
+        return RemoteMirror(self.url, self.directory / home)
 
     def open_share(self, home: str) -> GitShare:
         """Open the share as a new process of a home would."""

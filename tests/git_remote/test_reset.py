@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.clock import SystemClock
-from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.mirror import RemoteMirror
 from soma_registry.git.share import GitShare
 from soma_registry.git.url import DEFAULT_REF
 from tests.support.git_team import GitTeam, list_texts, make_machine
@@ -36,7 +36,7 @@ def test_reset_ends_thiefs_member_and_task_despite_sabotage(
     if sabotage == "delete":
         https_server.run_git("update-ref", "-d", DEFAULT_REF)
     elif sabotage != "rewind":
-        share = GitShare(Mirror(team.url, tmp_path / "attacker"), SystemClock())
+        share = GitShare(RemoteMirror(team.url, tmp_path / "attacker"), SystemClock())
         share.remove_many("", [sabotage])
         share.write(sabotage, b"{}")
 

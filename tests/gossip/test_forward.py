@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.gossip.review import select_claims_to_review
 from peer.knowledge.beliefs import Beliefs
@@ -40,7 +40,7 @@ from tests.support.network import Network
 REPOSITORY = Path(__file__).parents[2]
 
 
-def get_opinion(peer: Context, claim_id: str) -> Opinion:
+def get_opinion(peer: LocalPeer, claim_id: str) -> Opinion:
     """Return a peer's computed opinion of a claim."""
     node = homes.get_node(peer, claim_id)
     assert node is not None

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from peer.core.decryption import decrypt_for_peer
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.formatting.output import describe_delivery
 from peer.mail.attachments import AttachmentSource
 from peer.mail.cancel import cancel_message
@@ -33,7 +33,7 @@ from tests.support.links import (
 from tests.support.network import Network
 
 
-def decrypt_text(peer: Context, message: Message) -> str:
+def decrypt_text(peer: LocalPeer, message: Message) -> str:
     """Return the text of an encrypted note."""
     item = load_stored_item(homes.get_message(peer, message.id).data, understood=True)
     decrypted = decrypt_for_peer(peer, item, peer.address)

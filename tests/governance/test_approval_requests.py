@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests
 from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.replies import retract_item
@@ -50,7 +50,7 @@ def make_governed_network(
     return network
 
 
-def get_mailbox(network: Network) -> Context:
+def get_mailbox(network: Network) -> LocalPeer:
     """Return kay's mailbox peer."""
     return network.peers["kay"]
 

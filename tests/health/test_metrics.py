@@ -14,7 +14,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from peer.core.config.settings import MetricsSettings, Settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.health import metrics
 from peer.health.log import read_recent_entries
 from peer.simulation.faulty_share import Fault
@@ -31,7 +31,7 @@ TYPES_IN_NAMES = re.compile(r"_(gauge|counter|summary|histogram|untyped)(_|$)")
 RESERVED = re.compile(r"_(count|sum|bucket|info)$")
 
 
-def render_metrics(peer: Context) -> str:
+def render_metrics(peer: LocalPeer) -> str:
     return metrics.format_metrics(peer, metrics.collect_metrics(peer))
 
 
@@ -151,7 +151,7 @@ def folder_network(tmp_path: Path) -> Iterator[FolderNetwork]:
     created.close()
 
 
-def with_textfile(peer: Context, path: Path | str) -> Context:
+def with_textfile(peer: LocalPeer, path: Path | str) -> LocalPeer:
     peer.settings = Settings(metrics=MetricsSettings(textfile=str(path)))
     return peer
 

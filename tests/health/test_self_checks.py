@@ -16,7 +16,7 @@ import pytest
 from peer.core import subprocesses
 from peer.core.clock import SystemClock
 from peer.core.config.settings import CheckSettings, ScheduleSettings, Settings, parse_setting
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.health import self_checks
 from peer.health.self_checks import BUILTIN_CHECK_NAMES, CheckFailedError, run_check
 from soma_protocol.errors import HomeError, UsageError
@@ -33,16 +33,16 @@ def network() -> Network:
 
 
 @pytest.fixture
-def core(network: Network) -> Context:
+def core(network: Network) -> LocalPeer:
     return network.peers["core"]
 
 
-def configure_checks(peer: Context, **settings: str | int) -> None:
+def configure_checks(peer: LocalPeer, **settings: str | int) -> None:
     """Replace the peer's settings with these `checks.*` values."""
     peer.settings = Settings(checks=CheckSettings(**settings))  # type: ignore[arg-type]
 
 
-def test_builtin_checks_find_no_issues_on_healthy_peer(core: Context) -> None:
+def test_builtin_checks_find_no_issues_on_healthy_peer(core: LocalPeer) -> None:
     checks = self_checks.builtin_checks(core)
     assert sorted(checks) == sorted(BUILTIN_CHECK_NAMES)
     configure_checks(core, disk_warn_percent=0)
@@ -120,7 +120,7 @@ def fake_disks(
     ],
 )
 def test_disk_issue_severity_follows_usage_thresholds(
-    core: Context, monkeypatch: pytest.MonkeyPatch, used: int, free: int, severity: str | None
+    core: LocalPeer, monkeypatch: pytest.MonkeyPatch, used: int, free: int, severity: str | None
 ) -> None:
     core.folder = "/secret/home"
     fake_disks(monkeypatch, used, free)
@@ -161,7 +161,7 @@ def test_full_shared_disk_is_reported_by_only_one_peer(
 
 
 def test_disk_check_does_not_wait_for_hung_shared_folder(
-    core: Context, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    core: LocalPeer, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     core.folder = str(tmp_path)
     configure_checks(core, disk_warn_percent=1)
@@ -178,7 +178,7 @@ def test_disk_check_does_not_wait_for_hung_shared_folder(
 
 
 def test_disk_check_finds_no_issue_if_usage_is_unknown_or_the_check_is_disabled(
-    core: Context, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    core: LocalPeer, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     core.folder = str(tmp_path / "nowhere")
     assert self_checks.check_disk_space(core) == []
@@ -195,7 +195,7 @@ def test_disk_check_finds_no_issue_if_usage_is_unknown_or_the_check_is_disabled(
 
 @pytest.mark.parametrize(("days", "missed"), [(0.25, 0), (1, 0), (1.25, 4), (3, 11)])
 def test_missed_ticks_are_counted_from_the_schedule(
-    network: Network, core: Context, days: float, missed: int
+    network: Network, core: LocalPeer, days: float, missed: int
 ) -> None:
     """With a six-hour interval, a day has three missed ticks and the current one."""
     network.clock.advance(round(days * DAY_MS))
@@ -203,7 +203,7 @@ def test_missed_ticks_are_counted_from_the_schedule(
     assert [issue.text.split()[0] for issue in issues] == ([str(missed)] if missed else [])
 
 
-def test_wrong_date_does_not_inflate_missed_tick_count(network: Network, core: Context) -> None:
+def test_wrong_date_does_not_inflate_missed_tick_count(network: Network, core: LocalPeer) -> None:
     network.clock.shift_wall_clock(400 * DAY_MS)
     assert self_checks.check_missed_ticks(core) == []
     network.clock.reboot(400 * DAY_MS)
@@ -211,7 +211,7 @@ def test_wrong_date_does_not_inflate_missed_tick_count(network: Network, core: C
     assert issue.text.startswith("27 ticks"), "at most a week is counted across a reboot"
 
 
-def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: Context) -> None:
+def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: LocalPeer) -> None:
     hours = ScheduleSettings(cron="0 * * * *", zone="UTC", active_hours="08:00-12:00")
     core.settings = Settings(schedule=hours)
     core.next_beat_ms = SIX_HOURS_MS // 6
@@ -225,7 +225,7 @@ def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: Con
 
 
 def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1000(
-    network: Network, core: Context
+    network: Network, core: LocalPeer
 ) -> None:
     core.settings = Settings(schedule=ScheduleSettings(cron="* * * * *"))
     core.next_beat_ms = 60_000
@@ -239,7 +239,7 @@ def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1
 
 
 def run_program_as_check(
-    core: Context, tmp_path: Path, program: str, **settings: int
+    core: LocalPeer, tmp_path: Path, program: str, **settings: int
 ) -> list[HealthIssue]:
     """Run a Python program as the check command, and return its issues."""
     core.folder = str(tmp_path)
@@ -248,7 +248,7 @@ def run_program_as_check(
 
 
 def test_output_lines_of_a_health_check_script_become_health_issues(
-    core: Context, tmp_path: Path
+    core: LocalPeer, tmp_path: Path
 ) -> None:
     program = (
         r"print('warn model answers take 40 s\n\nok disk\ninfo all well\ncritical gpu/0 is gone')"
@@ -263,7 +263,7 @@ def test_output_lines_of_a_health_check_script_become_health_issues(
 
 
 def test_check_command_gets_peer_name_and_runs_in_peer_directory(
-    core: Context, tmp_path: Path
+    core: LocalPeer, tmp_path: Path
 ) -> None:
     program = "import os; print('warn', os.environ['PEER_NAME'], os.path.basename(os.getcwd()))"
     assert run_program_as_check(core, tmp_path, program) == [
@@ -292,7 +292,7 @@ def test_check_command_gets_peer_name_and_runs_in_peer_directory(
     ],
 )
 def test_failed_health_check_script_is_reported_along_with_the_issues_it_printed(
-    core: Context, tmp_path: Path, program: str, message: str
+    core: LocalPeer, tmp_path: Path, program: str, message: str
 ) -> None:
     """This includes a child that keeps the output open, and endless output (CHECK-6)."""
     started = time.monotonic()
@@ -306,7 +306,7 @@ def test_failed_health_check_script_is_reported_along_with_the_issues_it_printed
     assert not result.is_complete
 
 
-def test_timed_out_check_command_leaves_no_child_process(core: Context, tmp_path: Path) -> None:
+def test_timed_out_check_command_leaves_no_child_process(core: LocalPeer, tmp_path: Path) -> None:
     """CHECK-6."""
     program = (
         "import os, subprocess, sys, time\n"
@@ -332,7 +332,9 @@ def _has_exited(pid: int) -> bool:
     return state == "Z"
 
 
-def test_unrunnable_health_check_script_fails_with_a_reason(core: Context, tmp_path: Path) -> None:
+def test_unrunnable_health_check_script_fails_with_a_reason(
+    core: LocalPeer, tmp_path: Path
+) -> None:
     for text, reason in (("/nowhere/at-all --now", "No such file"), ("'a\0b'", "invalid command")):
         core.folder = str(tmp_path)
         configure_checks(core, command=text)

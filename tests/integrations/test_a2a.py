@@ -13,7 +13,7 @@ from starlette.testclient import TestClient
 
 from peer.api.peer import Peer
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.integrations.a2a import ledger, rpc
 from peer.locator import Locator
@@ -136,7 +136,7 @@ def test_task_asks_a_question_and_returns_its_result_and_files(
     assert get_state(client.send("blue", taskId=task["id"])) == "WORKING"
     waiting = background.submit(client.send, "blue", waits=True, taskId=task["id"])  # A retry.
 
-    def paint(peer: Context, task: Task) -> AttemptOutcome:
+    def paint(peer: LocalPeer, task: Task) -> AttemptOutcome:
         directory = Path(get_task_dir(peer, task.id), RESULT_DIR)
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "wall.png").write_bytes(b"\xff")
@@ -149,7 +149,7 @@ def test_task_asks_a_question_and_returns_its_result_and_files(
     assert text == {"text": "scout@lab"}
     assert (file["filename"], base64.b64decode(file["raw"])) == ("wall.png", b"\xff")
 
-    def quote_context(peer: Context, task: Task) -> AttemptOutcome:
+    def quote_context(peer: LocalPeer, task: Task) -> AttemptOutcome:
         return AttemptOutcome(result=" ".join(collect_context_files(peer, task).values()))
 
     waiting = background.submit(client.send, "Again.", TASKS, waits=True, contextId=task["id"])
@@ -166,7 +166,7 @@ def test_task_is_confined_despite_permissive_settings_and_reports_its_failure(
     waiting = background.submit(client.send, "echo hello", TASKS, waits=True)
     observed: list[object] = []
 
-    def fail(peer: Context, task: Task) -> AttemptOutcome:
+    def fail(peer: LocalPeer, task: Task) -> AttemptOutcome:
         mode = confinement.select_sandbox_mode(peer, task.options, trusted=False)
         observed.extend([task.method, permissions.get_access_level(peer, task)])
         observed.extend([confinement.is_trusted(peer, task), task.leaves_lesson, mode == "off"])

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.sessions.registry import SessionLock, register_session
 from peer.storage.paths import select_identity
 from peer.tick.presence import fetch_presence, publish_presence
@@ -31,7 +31,7 @@ class Editor:
     """A busy session whose hooks run as real processes, so that they take the fast path."""
 
     cli: PeerCli
-    peer: Context
+    peer: LocalPeer
     directory: Path
     handle: str
     lock: SessionLock | None

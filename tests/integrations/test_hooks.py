@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from peer.core.clock import sleep_ms
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.integrations.agents.hooks import EVENTS
 from peer.sessions.inbox import mark_shown
 from peer.sessions.registry import list_live_sessions, update_session
@@ -42,19 +42,19 @@ def cli(tmp_path: Path) -> PeerCli:
 
 
 @pytest.fixture
-def core(cli: PeerCli) -> Iterator[Context]:
+def core(cli: PeerCli) -> Iterator[LocalPeer]:
     peer = open_peer(*select_identity(str(cli.home), "peers", "core", None))
     yield peer
     peer.home.close()
 
 
 @pytest.fixture
-def session(core: Context, open_session: SessionOpener) -> FakeAgent:
+def session(core: LocalPeer, open_session: SessionOpener) -> FakeAgent:
     """Return the session `core/shop`, to which the hook calls belong."""
     return open_session(core, "shop", instance="0:0", handle=COMMON["session_id"])
 
 
-def get_row(core: Context) -> AgentSession:
+def get_row(core: LocalPeer) -> AgentSession:
     [row] = list_live_sessions(core.home)
     return row
 
@@ -86,7 +86,7 @@ def test_session_start_returns_briefing_without_marking_mail_read(cli: PeerCli) 
 
 
 def test_briefing_omits_the_mail_of_other_sessions_and_of_untrusted_peers(
-    cli: PeerCli, session: FakeAgent, core: Context, open_session: SessionOpener
+    cli: PeerCli, session: FakeAgent, core: LocalPeer, open_session: SessionOpener
 ) -> None:
     open_session(core, "blog")
     cli("squad", "add", "builders", "core")
@@ -137,7 +137,7 @@ def test_turn_in_bypass_mode_is_not_extended(cli: PeerCli) -> None:
 
 
 def test_scripted_run_is_neither_extended_nor_taken_for_the_session_that_it_resumes(
-    cli: PeerCli, session: FakeAgent, core: Context
+    cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
     """SESS-35."""
     send_message(cli, "well?")
@@ -150,7 +150,7 @@ def test_scripted_run_is_neither_extended_nor_taken_for_the_session_that_it_resu
 
 
 def test_turn_that_was_already_extended_is_left_to_a_working_waker(
-    cli: PeerCli, session: FakeAgent, core: Context
+    cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
     update_session(core, session.id, waker="monitor")
     send_message(cli, "well?")
@@ -163,7 +163,7 @@ def test_turn_that_was_already_extended_is_left_to_a_working_waker(
     ("event", "unread"), [("Stop", []), ("StopFailure", ["well?"]), ("SessionEnd", ["well?"])]
 )
 def test_shown_message_becomes_read_only_if_the_turn_ends_normally(
-    cli: PeerCli, session: FakeAgent, core: Context, event: str, unread: list[str]
+    cli: PeerCli, session: FakeAgent, core: LocalPeer, event: str, unread: list[str]
 ) -> None:
     """SESS-32."""
     send_message(cli, "well?")
@@ -178,7 +178,7 @@ def test_shown_message_becomes_read_only_if_the_turn_ends_normally(
 
 
 def test_only_a_users_prompt_resets_the_wake_depth(
-    cli: PeerCli, session: FakeAgent, core: Context
+    cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
     send_message(cli, "well?")
     cli("tick", "--as", "core")
@@ -192,7 +192,7 @@ def test_only_a_users_prompt_resets_the_wake_depth(
 
 
 def test_wake_up_is_refused_if_the_session_has_switched_to_bypass_mode(
-    cli: PeerCli, session: FakeAgent, core: Context
+    cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
     """SESS-33."""
     send_message(cli, "well?")
@@ -206,7 +206,7 @@ def test_wake_up_is_refused_if_the_session_has_switched_to_bypass_mode(
 
 
 def test_shell_command_belongs_to_the_session_of_its_own_program(
-    cli: PeerCli, core: Context, open_session: SessionOpener
+    cli: PeerCli, core: LocalPeer, open_session: SessionOpener
 ) -> None:
     """SESS-34: a nested run has its own process id, or is another program."""
     open_session(core, "shop", instance="100:1")
@@ -322,7 +322,7 @@ def test_heartbeat_reports_whether_an_interactive_agent_is_busy_or_idle(cli: Pee
 
 
 def test_late_notice_begins_no_turn_in_bypass_mode(
-    cli: PeerCli, session: FakeAgent, core: Context
+    cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
     """SESS-8: a notice can stay queued in the program after its wake-up has been settled."""
     send_message(cli, "well?")

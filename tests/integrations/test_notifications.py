@@ -13,7 +13,7 @@ import pytest
 
 from peer.agents.selection.rate_limits import start_cooldown
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notice import Notice
 from peer.core.notification_scan import is_scan_due
 from peer.integrations.notifications import content, targets
@@ -65,15 +65,15 @@ def service() -> Iterator[Service]:
         yield fake_service
 
 
-def set_targets(peer: Context, *urls: str) -> None:
+def set_targets(peer: LocalPeer, *urls: str) -> None:
     peer.settings = settings.build_settings({"notify.urls": " ".join(urls)})
 
 
-def fail_ready_tasks(peer: Context) -> None:
+def fail_ready_tasks(peer: LocalPeer) -> None:
     run_slot(peer, 0, lambda *_: AttemptOutcome(error="no disk", is_permanent=True))
 
 
-def list_failures(peer: Context) -> list[str]:
+def list_failures(peer: LocalPeer) -> list[str]:
     return [notice.text for notice in homes.list_notices(peer) if notice.key.startswith("notify:")]
 
 
@@ -185,7 +185,7 @@ def test_tick_starts_a_worker_only_if_something_changed(
     tmp_path: Path, service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """NOTIFY-2."""
-    starts: list[Context] = []
+    starts: list[LocalPeer] = []
     monkeypatch.setattr(launcher, "start_worker", starts.append)
     with open_peer_context(make_network(tmp_path), "core") as core:
         set_targets(core, service.url)

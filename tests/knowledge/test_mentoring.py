@@ -11,7 +11,7 @@ import pytest
 from peer.autonomy.brain_prompt import build_planning_prompt
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.config.settings import MentorSettings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.health import liveness
 from peer.knowledge.mentoring import relations as mentoring_module
@@ -36,7 +36,7 @@ from tests.support.network import CLUSTER, DAY_MS, Network, make_insight, make_n
 ESTABLISHED_PEERS = ("core", "librarian", "scout")
 
 
-def get_status(peer: Context) -> dict[str, Any]:
+def get_status(peer: LocalPeer) -> dict[str, Any]:
     """Return the output of `peer knowledge mentor --json`."""
     return mentoring_module.get_mentoring_status(peer).to_json()
 
@@ -444,7 +444,7 @@ def make_newcomer_with_plain_insights() -> Network:
     return network
 
 
-def list_starter_quotes(peer: Context) -> list[str]:
+def list_starter_quotes(peer: LocalPeer) -> list[str]:
     """Return the quotations in the starter digest of an agent's briefing."""
     peer.caller = Caller(UNREGISTERED, directory="/")
     sections = build_briefing(peer).parts

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge import embedding
 from peer.knowledge import recall as recall_module
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallResult, ignore_progress
@@ -51,7 +51,7 @@ def search_home(home: Home, text: str = "", **options: Any) -> dict[str, Any]:
     return result.to_json()
 
 
-def recall_texts(peer: Context, text: str, **options: Any) -> list[str]:
+def recall_texts(peer: LocalPeer, text: str, **options: Any) -> list[str]:
     """Return the texts of the hits for a peer's query."""
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
     result = search.run(

@@ -6,7 +6,7 @@ import pytest
 
 from peer import Peer
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.muting import set_muted
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.feedback import record_feedback
@@ -27,7 +27,7 @@ def publish(network: Network, author: str, count: int = 1) -> list[str]:
     ]
 
 
-def is_trustworthy(peer: Context, claim_id: str) -> bool:
+def is_trustworthy(peer: LocalPeer, claim_id: str) -> bool:
     node = homes.get_node(peer, claim_id)
     assert node is not None
     return filter_trustworthy(peer, [node]) == [node]
@@ -41,7 +41,7 @@ def make_squad_without_eve() -> Network:
     return network
 
 
-def list_counted_evidence(peer: Context, name: str) -> list[tuple[str, str]]:
+def list_counted_evidence(peer: LocalPeer, name: str) -> list[tuple[str, str]]:
     evidence = describe_reputation(peer, name).evidence
     return sorted((entry.kind, entry.by) for entry in evidence if entry.counts)
 

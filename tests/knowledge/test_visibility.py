@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.visibility import filter_visible
 from peer.mail.erase import erase_item
 from peer.mail.replies import retract_item
@@ -76,11 +76,11 @@ CLUSTER_ONLY = [
 ]
 
 
-def has_secret(peer: Context) -> bool:
+def has_secret(peer: LocalPeer) -> bool:
     return SECRET.encode() in homes.serialize_database(peer)
 
 
-def is_visible(peer: Context, item_id: str, *readers: str) -> bool:
+def is_visible(peer: LocalPeer, item_id: str, *readers: str) -> bool:
     node = homes.get_node(peer, item_id)
     assert node is not None
     return filter_visible(peer, readers, [node]) == [node]
@@ -230,7 +230,7 @@ def test_answer_to_a_cluster_only_question_is_visible_only_inside_the_cluster() 
     "withdraw", [erase_item, lambda peer, item_id: retract_item(peer, item_id, "")]
 )
 def test_answer_is_no_longer_shareable_once_the_insight_it_cites_is_erased_or_retracted(
-    withdraw: Callable[[Context, str], object],
+    withdraw: Callable[[LocalPeer, str], object],
 ) -> None:
     lab = Network(("ada", "core"), cluster="lab")
     lab.run_rounds()

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery import key_state
 from peer.membership.export import import_peer
 from soma_protocol import canonical
@@ -181,7 +181,7 @@ def test_send_racing_with_peer_export_is_refused_and_writes_nothing(
     network = make_memory_network()
     real_check = key_state.require_not_paused
 
-    def check_then_move(peer: Context) -> None:
+    def check_then_move(peer: LocalPeer) -> None:
         real_check(peer)
         homes.set_value(peer, "moved", 1)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
 from peer.stewards.reset import ResetPlan, sign_reset
@@ -37,7 +37,7 @@ class State:
     share: str | None = None
 
 
-def observe_state(peer: Context) -> State:
+def observe_state(peer: LocalPeer) -> State:
     """Return the state that a peer enforces."""
     auth = get_authorization(peer)
     assert auth.roster is not None
@@ -129,7 +129,7 @@ def test_reset_leaves_exactly_the_chosen_state_on_old_and_new_peers(
     stewards.sign(stewards.roster(), "kay")
     history = History(stewards)
 
-    def refresh(name: str) -> Context:
+    def refresh(name: str) -> LocalPeer:
         network.clock.advance(2_000)
         refresh_documents(network.peers[name])
         return network.peers[name]

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.formatting.messages import format_message
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
@@ -321,7 +321,7 @@ def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
 # Choosing experts
 
 
-def choose_first(peer: Context, text: str, topics: list[str]) -> tuple[str, ...]:
+def choose_first(peer: LocalPeer, text: str, topics: list[str]) -> tuple[str, ...]:
     question = Question(text=text, topics=tuple(topics))
     return select_first_responders(peer, question, QuestionLog(peer))
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from peer.agents.base.transcript import read_transcript
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.git import bundles
 from peer.git.command import Git
 from peer.git.read_only import ChangeRefusedError
@@ -316,7 +316,7 @@ def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
     assert not list(Path(shop.peer.folder or "", "transfers").glob("*.git"))
 
 
-def open_member(shop: RepositoryPeer, name: str) -> Context:
+def open_member(shop: RepositoryPeer, name: str) -> LocalPeer:
     return open_peer(*select_identity(str(shop.cli.home), "peers", name, None))
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions
@@ -79,7 +79,7 @@ def deliver(network: Network, sender: str, recipient: str, *bodies: Body) -> Non
     tick(network, sender, recipient)
 
 
-def make_queue(submitter: Context, coordinator: Context, **fields: Any) -> MergeQueueState:
+def make_queue(submitter: LocalPeer, coordinator: LocalPeer, **fields: Any) -> MergeQueueState:
     queue_id = repositories.name_queue(submitter.address, coordinator.address, "r" * 26, "main")
     return MergeQueueState(
         id=queue_id, repository="r" * 26, target="main", root=ROOT, tip=ROOT, **fields

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery.write_heartbeat import build_heartbeat
 from peer.governance.muting import set_muted
 from peer.sessions.collisions import check_edits
@@ -74,7 +74,7 @@ def machines(request: pytest.FixtureRequest, open_session: SessionOpener) -> Mac
     return Machines(open_session, request.param)
 
 
-def forge_heartbeat(peer: Context, **session_fields: Any) -> None:
+def forge_heartbeat(peer: LocalPeer, **session_fields: Any) -> None:
     """Write a correctly signed heartbeat with one session that has arbitrary fields."""
     session = {"name": "shop", "program": "claude", "state": "busy"} | session_fields
     body = wire.dump(build_heartbeat(peer, "idle", 999, False)) | {"sessions": [session, session]}

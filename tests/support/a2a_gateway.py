@@ -10,7 +10,7 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import slot_lock_name
 from peer.integrations.a2a.sync import THREAD_NAME
 from peer.storage.tasks.rows import Task
@@ -41,7 +41,7 @@ def form_squad(cli: PeerCli) -> None:
         cli("tick", "--as", name)
 
 
-def run_agent(cli: PeerCli, runner: Callable[[Context, Task], AttemptOutcome]) -> None:
+def run_agent(cli: PeerCli, runner: Callable[[LocalPeer, Task], AttemptOutcome]) -> None:
     """Wait until core has a task that is ready, and run one attempt. This never ticks."""
     with open_peer_context(cli, "core") as core:
         wait_until(lambda: run_slot(core, 0, runner))

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.tick_report import TickReport
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick
@@ -31,7 +31,7 @@ def copy_like_git_clone(source: Path, target: Path) -> None:
         (target / path).write_bytes(data)
 
 
-def open_named_peer(home: Path, name: str) -> Context:
+def open_named_peer(home: Path, name: str) -> LocalPeer:
     folder, identity = select_identity(str(home), "peers", name, None)
     return open_peer(folder, identity)
 

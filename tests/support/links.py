@@ -6,7 +6,7 @@ import re
 from itertools import pairwise
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.mail.send import send_items
@@ -74,12 +74,12 @@ def run_all_rounds(networks: list[Network], times: int) -> None:
                 network.tick(name)
 
 
-def read_inbox(peer: Context) -> list[Message]:
+def read_inbox(peer: LocalPeer) -> list[Message]:
     """Return a peer's inbox in display form."""
     return Mailbox(peer.home, peer.identity).to_messages(homes.list_inbox(peer))
 
 
-def read_inbox_texts(peer: Context) -> list[str]:
+def read_inbox_texts(peer: LocalPeer) -> list[str]:
     """Return the text of each message in a peer's inbox."""
     return [message.text for message in read_inbox(peer)]
 
@@ -117,7 +117,7 @@ def forge_receipt(lab: Network, recipient: str) -> Relay:
     return Relay(page=page, card=signed_card)
 
 
-def queue_forged_item(peer: Context, to: str, body: Body, **head: Any) -> None:
+def queue_forged_item(peer: LocalPeer, to: str, body: Body, **head: Any) -> None:
     """Queue an item without validation, so that the peer signs and sends it in its next tick.
 
     Args:
@@ -135,7 +135,7 @@ def queue_forged_item(peer: Context, to: str, body: Body, **head: Any) -> None:
         homes.queue_items(peer, [item], peer.full_address(to), now_ms)
 
 
-def publish_forgery(bridge: Context, author: str, body: Body, **head: Any) -> str:
+def publish_forgery(bridge: LocalPeer, author: str, body: Body, **head: Any) -> str:
     """Let a bridge forward an item that it signed with an invented key; return the item's id."""
     now_ms = bridge.clock.wall_ms()
     salt = canonical.encode_base32(bridge.entropy.random_bytes(16))
@@ -144,7 +144,7 @@ def publish_forgery(bridge: Context, author: str, body: Body, **head: Any) -> st
     return item.id
 
 
-def publish_under_invented_key(bridge: Context, item: Item) -> None:
+def publish_under_invented_key(bridge: LocalPeer, item: Item) -> None:
     """Let a bridge forward an item in a page that the item's author did not sign."""
     signer = Signer(bytes(32))
     header = PageHeader(

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from peer.core import keys
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.core.tick_report import TickReport
 from peer.delivery.card import CARD_VERSION
@@ -190,7 +190,7 @@ class Network:
         self.clock = FakeClock()
         self.entropy = SeededEntropy("network", seed)
         self.steward = Signer(self.entropy.random_bytes(32))
-        self.peers: dict[str, Context] = {}
+        self.peers: dict[str, LocalPeer] = {}
         self.encryption: dict[str, str] = {}  # Encryption keys by signing key.
         self.roles: dict[str, tuple[str, ...]] = {}
         self.linked: dict[str, str] = {}  # Root fingerprints by linked cluster.
@@ -251,7 +251,7 @@ class Network:
         clone.holders = self.holders.copy()
         clone.signing = clone._make_signing(self.signing.archive)
         clone.peers = {
-            name: Context(
+            name: LocalPeer(
                 identity=peer.identity,
                 home=homes.copy_home(peer.home, database),
                 share=clone.memory,
@@ -268,7 +268,7 @@ class Network:
 
     # Membership
 
-    def add_peer(self, name: str) -> Context:
+    def add_peer(self, name: str) -> LocalPeer:
         """Create a peer with its folders and card in the shared folder, without admitting it."""
         entropy = SeededEntropy(name, self.seed, len(self.peers), self.holders.get(name, 0))
         signer = Signer(entropy.random_bytes(32))
@@ -285,7 +285,7 @@ class Network:
             encryption=derive_decryption_key(signer).key,
         )
         peer_folder.write_card(self.memory, name, peer_documents.sign_peer_document(card, signer))
-        self.peers[name] = Context(
+        self.peers[name] = LocalPeer(
             identity=self._make_identity(name, signer),
             home=home,
             share=self.memory,
@@ -521,10 +521,10 @@ class Network:
         """Run rounds until only heartbeats are written; return False if that never happens."""
         return any(self.record_round_writes() == [] for _ in range(max_rounds))
 
-    def restart(self, name: str, home: Home | None = None) -> Context:
+    def restart(self, name: str, home: Home | None = None) -> LocalPeer:
         """Simulate a process restart, optionally with another home such as a restored backup."""
         old = self.peers[name]
-        self.peers[name] = Context(
+        self.peers[name] = LocalPeer(
             identity=old.identity,
             home=home or old.home,
             share=self.memory,
@@ -738,7 +738,7 @@ class FolderNetwork:
     base: Path
     names: Sequence[str] = ("core", "scout")
     clock: FakeClock = field(default_factory=FakeClock)
-    peers: dict[str, Context] = field(default_factory=dict)
+    peers: dict[str, LocalPeer] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         if not self.names:
@@ -775,7 +775,7 @@ class FolderNetwork:
             unlock=lambda: keys.load_key(folder),
         )
 
-    def open(self, name: str) -> Context:
+    def open(self, name: str) -> LocalPeer:
         """Open or reopen a peer, as a new process would."""
         folder, identity = select_identity(self.home, "peers", name, None)
         if name in self.peers:
@@ -818,12 +818,12 @@ def _build_template_folder(names: tuple[str, ...]) -> Path:
     return base
 
 
-def send_note(peer: Context, to: str, text: str) -> Sent:
+def send_note(peer: LocalPeer, to: str, text: str) -> Sent:
     """Send a note with this text from any open peer to the recipient `to`."""
     return send_items(peer, [to], [Note(text=text)])
 
 
-def open_folder_peer(base: Path, name: str) -> Context:
+def open_folder_peer(base: Path, name: str) -> LocalPeer:
     """Open a peer of the `FolderNetwork` at `base` with the real clock, like a new process."""
     return open_peer(*select_identity(str(base / "home"), "peers", name, None))
 

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from peer.core import shared_folder
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.simulation.faulty_share import Fault, FaultyShare
 from peer.storage import Home
 from soma_protocol.messages import Note, Question
@@ -48,7 +48,7 @@ class _KilledDatabase(homes.CrashingDatabase):
         _kill_self()
 
 
-def _run_action(base: Path, action: str, *, fault: Fault | None = None, step: int = 0) -> Context:
+def _run_action(base: Path, action: str, *, fault: Fault | None = None, step: int = 0) -> LocalPeer:
     """Tick or send as core, and die at the given share fault or database step."""
     peer = open_folder_peer(base, "core")
     if step or fault is None:

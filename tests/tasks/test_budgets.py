@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits as budgets
@@ -77,12 +77,12 @@ def submit_plan(network: Network, header: str, *tables: str) -> list[Task]:
     return plans.submit_plan(network.peers["core"], read_plan("plan.toml"))[0]
 
 
-def list_attempts(peer: Context) -> list[Task]:
+def list_attempts(peer: LocalPeer) -> list[Task]:
     """Return the tasks that are ready for the peer's own agents."""
     return [task for task in homes.list_received_tasks(peer) if task.assignee is None]
 
 
-def spend(peer: Context, task: Task, amount: int) -> None:
+def spend(peer: LocalPeer, task: Task, amount: int) -> None:
     """Record a local session that used an amount of both tokens and money."""
     session_id = homes.start_session(
         peer, homes.get_task(peer, task.id), "mine", peer.clock.wall_ms()
@@ -90,10 +90,10 @@ def spend(peer: Context, task: Task, amount: int) -> None:
     homes.set_session_usage(peer, session_id, amount, amount)
 
 
-def run_agents(peer: Context, amount: int | None = None) -> None:
+def run_agents(peer: LocalPeer, amount: int | None = None) -> None:
     """Run the ready tasks with agents that spend an amount and finish, or that never finish."""
 
-    def run_agent(peer: Context, task: Task) -> AttemptOutcome:
+    def run_agent(peer: LocalPeer, task: Task) -> AttemptOutcome:
         while (budget := budgets.find_exhausted_budget(peer, task)) is None:
             spend(peer, task, amount or 250)
             if amount:
@@ -105,11 +105,11 @@ def run_agents(peer: Context, amount: int | None = None) -> None:
     run_slot(peer, 0, run_agent)
 
 
-def get_unreserved(peer: Context) -> int:
+def get_unreserved(peer: LocalPeer) -> int:
     return min(budget.remaining for budget in budgets.list_charter_budgets(peer))
 
 
-def get_limit(peer: Context, task: Task) -> int:
+def get_limit(peer: LocalPeer, task: Task) -> int:
     return budgets.remaining_micro_usd(peer, homes.get_task(peer, task.id))
 
 
@@ -238,7 +238,7 @@ def test_task_that_exhausts_its_portion_is_reassigned_with_a_larger_one(coordina
     spend(scout, task, SHARE)
     outcomes = iter([AttemptOutcome(error="used up", is_permanent=True)])
 
-    def stop_after_one_attempt(peer: Context, task: Task) -> AttemptOutcome:
+    def stop_after_one_attempt(peer: LocalPeer, task: Task) -> AttemptOutcome:
         return next(outcomes, AttemptOutcome(result=str(get_limit(peer, task))))
 
     for _ in range(2):

@@ -8,7 +8,7 @@ import pytest
 
 from peer.core.caller import Caller
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import register_session
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -64,7 +64,7 @@ def squad() -> Squad:
     return Squad()
 
 
-def list_remote_tasks(peer: Context) -> list[Task]:
+def list_remote_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks of other peers that a peer can claim or has claimed."""
     return [
         task

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery import spending
 from peer.formatting.spending import format_cost, format_spending
 from peer.storage.tasks.options import TaskOptions
@@ -51,18 +51,18 @@ def exchange(network: Network, *names: str) -> None:
     network.run_rounds(3, hours=0.01, only=names)
 
 
-def record_session(peer: Context, task: Task, micro_usd: int, at_ms: int | None = None) -> int:
+def record_session(peer: LocalPeer, task: Task, micro_usd: int, at_ms: int | None = None) -> int:
     """Record a session of 100 tokens, and return its row id."""
     session_id = homes.start_session(peer, task, "mine", at_ms or peer.clock.wall_ms())
     homes.set_session_usage(peer, session_id, 100, micro_usd)
     return session_id
 
 
-def run_agents(peer: Context, micro_usd: int = DOLLAR) -> int:
+def run_agents(peer: LocalPeer, micro_usd: int = DOLLAR) -> int:
     """Run the ready tasks as far as the budgets allow, and return how many agents started."""
     started = []
 
-    def run_agent(peer: Context, task: Task) -> AttemptOutcome:
+    def run_agent(peer: LocalPeer, task: Task) -> AttemptOutcome:
         if outcome := check_budget(peer, task):
             return outcome
         started.append(record_session(peer, task, micro_usd))
@@ -72,24 +72,24 @@ def run_agents(peer: Context, micro_usd: int = DOLLAR) -> int:
     return len(started)
 
 
-def spend(peer: Context, micro_usd: int, **options: Any) -> None:
+def spend(peer: LocalPeer, micro_usd: int, **options: Any) -> None:
     submit.add_task(peer, "fix it", options=TaskOptions(**options))
     assert run_agents(peer, micro_usd) == 1
 
 
-def summarize(peer: Context, by: str = "peer", days: int = 7) -> dict[str, Any]:
+def summarize(peer: LocalPeer, by: str = "peer", days: int = 7) -> dict[str, Any]:
     return summarize_spending(peer, collect_usage(peer, peer.clock.wall_ms() - days * DAY_MS), by)
 
 
-def get_costs(peer: Context, by: str = "peer", days: int = 7) -> dict[str, float]:
+def get_costs(peer: LocalPeer, by: str = "peer", days: int = 7) -> dict[str, float]:
     return {row[by]: row["cost"] for row in summarize(peer, by, days)["by"]}
 
 
-def get_member_states(peer: Context) -> dict[str, str]:
+def get_member_states(peer: LocalPeer) -> dict[str, str]:
     return {peer.short_name(row["peer"]): row["state"] for row in summarize(peer)["members"]}
 
 
-def is_exhausted(peer: Context) -> bool:
+def is_exhausted(peer: LocalPeer) -> bool:
     return any(budget.exhausted for budget in list_cluster_budgets(peer))
 
 

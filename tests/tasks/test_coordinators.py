@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.core.compatibility import is_outdated
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -46,7 +46,7 @@ class Night:
             peer.next_beat_ms = 5 * 60_000
         self.tick(rounds=2)
 
-    def __getitem__(self, name: str) -> Context:
+    def __getitem__(self, name: str) -> LocalPeer:
         return self.network.peers[name]
 
     def tick(self, *names: str, rounds: int = 1, minutes: int = 1) -> None:
@@ -295,7 +295,7 @@ def test_cancelled_dependent_moves_with_its_predecessor(night: Night) -> None:
     assert [task.id for task in moved] == [first.id, second.id, third.id]
 
 
-def describe_commit(peer: Context, coordinator: str, commit: str) -> MergeQueueState:
+def describe_commit(peer: LocalPeer, coordinator: str, commit: str) -> MergeQueueState:
     queue_id = repositories.name_queue(peer.address, coordinator or peer.address, "a" * 26, "main")
     return MergeQueueState(id=queue_id, repository="a" * 26, target="main", root=commit, tip=commit)
 

@@ -11,7 +11,7 @@ import pytest
 from peer.agents.selection.ranking import record_connection
 from peer.agents.selection.rate_limits import start_cooldown
 from peer.core.config import settings
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.storage import paths
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -65,11 +65,11 @@ def make_team(**scout_settings: str) -> Network:
     return network
 
 
-def run_selection(peer: Context) -> list[str]:
+def run_selection(peer: LocalPeer) -> list[str]:
     """Finish each ready task in a session of its selected engine, and return those engines."""
     selected = []
 
-    def select(peer: Context, task: Task) -> AttemptOutcome:
+    def select(peer: LocalPeer, task: Task) -> AttemptOutcome:
         choice = select_engine(peer, task, "on")
         if isinstance(choice, AttemptOutcome):
             return choice
@@ -283,7 +283,7 @@ def test_machine_with_only_opencode_needs_no_configuration(
     assert set(levels.values()) == {"opencode"}
 
 
-def send_to_gemini(core: PeerCli, options: TaskOptions) -> tuple[Context, Task]:
+def send_to_gemini(core: PeerCli, options: TaskOptions) -> tuple[LocalPeer, Task]:
     """Connect scout for Gemini CLI, send it a task from core, and return scout and its copy."""
     install_programs(core.base / "bin", "gemini")
     sender, scout = (

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
 from peer.storage.tasks.options import TaskOptions
@@ -34,7 +34,7 @@ from tests.support.tasks.network import (
 __all__ = ["shop"]
 
 
-def list_lessons(peer: Context) -> list[dict[str, Any]]:
+def list_lessons(peer: LocalPeer) -> list[dict[str, Any]]:
     return [item.body for item in homes.list_written(peer, "insight")]
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer import read_plan
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.submission import plans
@@ -39,19 +39,19 @@ def network() -> Network:
 
 
 @pytest.fixture
-def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
+def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalPeer:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "core").mkdir()
     network.peers["core"].folder = str(tmp_path / "core")
     return network.peers["core"]
 
 
-def submit_source(peer: Context, source: str, key: str = "") -> list[Task]:
+def submit_source(peer: LocalPeer, source: str, key: str = "") -> list[Task]:
     Path("plan.toml").write_text(source)
     return plans.submit_plan(peer, read_plan("plan.toml"), key)[0]
 
 
-def list_states(peer: Context, tasks: list[Task]) -> list[str]:
+def list_states(peer: LocalPeer, tasks: list[Task]) -> list[str]:
     return [homes.get_task(peer, task.id).state for task in tasks]
 
 
@@ -80,7 +80,7 @@ def list_states(peer: Context, tasks: list[Task]) -> list[str]:
     ],
 )
 def test_invalid_plan_names_its_line_and_leaves_nothing(
-    core: Context, source: str, line: int, error: type[SomaError]
+    core: LocalPeer, source: str, line: int, error: type[SomaError]
 ) -> None:
     with pytest.raises(error, match=f"^plan.toml, line {line}: "):
         submit_source(core, source)
@@ -88,7 +88,7 @@ def test_invalid_plan_names_its_line_and_leaves_nothing(
     assert list(Path().rglob("plan.toml")) == [Path("plan.toml")]
 
 
-def test_plan_is_returned_in_file_order_and_runs_once_in_dependency_order(core: Context) -> None:
+def test_plan_is_returned_in_file_order_and_runs_once_in_dependency_order(core: LocalPeer) -> None:
     tasks = submit_source(core, CHAIN)
     assert [task.name for task in tasks] == ["last", "first", "middle"]
     assert submit_source(core, "# A comment.\n" + CHAIN) == tasks
@@ -96,7 +96,7 @@ def test_plan_is_returned_in_file_order_and_runs_once_in_dependency_order(core: 
     assert submit_source(core, CHAIN, "again")[0].id != tasks[0].id
 
 
-def test_task_keys_replace_the_defaults(core: Context) -> None:
+def test_task_keys_replace_the_defaults(core: LocalPeer) -> None:
     defaults = 'squad = "dev"\nlevel = "hard"\nreview = true\nbudget = 2\n'
     first, second = submit_source(core, defaults + SECOND + 'on = "scout"\nreview = false\n')
     assert (first.options.squad, first.options.review, first.options.budget) == ("dev", True, 0)
@@ -108,7 +108,7 @@ def test_task_keys_replace_the_defaults(core: Context) -> None:
     assert (second.options.level, second.options.plan_budget) == ("hard", 2_000_000)
 
 
-def test_cancelled_plan_is_retried_in_order(core: Context) -> None:
+def test_cancelled_plan_is_retried_in_order(core: LocalPeer) -> None:
     tasks = submit_source(core, CHAIN)
     plans.cancel_plan(core, tasks[0].id)
     assert list_states(core, tasks) == ["cancelled"] * 3
@@ -120,7 +120,7 @@ def test_cancelled_plan_is_retried_in_order(core: Context) -> None:
             change(core, tasks[0].id)
 
 
-def test_cancelling_a_plan_stops_its_remote_task(network: Network, core: Context) -> None:
+def test_cancelling_a_plan_stops_its_remote_task(network: Network, core: LocalPeer) -> None:
     tasks = submit_source(core, 'on = "scout"\n' + CHAIN)
     network.run_rounds(2)
     assert list_states(core, tasks) == ["waiting", "open", "waiting"]
@@ -134,7 +134,7 @@ def test_cancelling_a_plan_stops_its_remote_task(network: Network, core: Context
 
 
 def test_tasks_share_the_budget_and_only_the_user_raises_it(
-    core: Context, monkeypatch: pytest.MonkeyPatch
+    core: LocalPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     last, first, _ = submit_source(core, "budget = 1\n" + CHAIN)
     with core.home.transaction():
@@ -153,7 +153,7 @@ def test_tasks_share_the_budget_and_only_the_user_raises_it(
 
 
 def test_agent_cannot_reach_the_plan_of_its_user(
-    core: Context, monkeypatch: pytest.MonkeyPatch
+    core: LocalPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     parent = start_task(core)
     tasks = submit_source(core, CHAIN)

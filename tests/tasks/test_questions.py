@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.agents.base.transcript import read_transcript
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.sessions.inbox import record_submitted_task
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks.rows import Task
@@ -49,7 +49,7 @@ esac
 """
 
 
-def ask_question(peer: Context, task: Task) -> AttemptOutcome:
+def ask_question(peer: LocalPeer, task: Task) -> AttemptOutcome:
     return AttemptOutcome(question=QUESTION)
 
 
@@ -200,7 +200,7 @@ def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict
     network.run_rounds(2)
     states = []
 
-    def observe_state(peer: Context, task: Task) -> AttemptOutcome:
+    def observe_state(peer: LocalPeer, task: Task) -> AttemptOutcome:
         network.run_rounds(2)
         states.append(get_displayed_state())
         return AttemptOutcome(result="done")

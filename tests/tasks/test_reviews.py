@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -77,7 +77,7 @@ def submit_task(network: Network, **overrides: Any) -> Task:
 def run_agent(network: Network, name: str, outcome: AttemptOutcome, micro_usd: int = 0) -> int:
     """End a peer's ready attempts with an outcome, let every peer tick, and return their number."""
 
-    def run_stub(peer: Context, task: Task) -> AttemptOutcome:
+    def run_stub(peer: LocalPeer, task: Task) -> AttemptOutcome:
         with peer.home.transaction():
             session_id = homes.start_session(peer, task, "mine", peer.clock.wall_ms())
             homes.set_session_usage(peer, session_id, 0, micro_usd)
@@ -260,7 +260,7 @@ def test_review_spends_the_budget_of_its_task(
 
     remaining = []
 
-    def record_remaining(peer: Context, review: Task) -> AttemptOutcome:
+    def record_remaining(peer: LocalPeer, review: Task) -> AttemptOutcome:
         remaining.append(limits.remaining_micro_usd(peer, review))
         return ACCEPT
 
@@ -305,7 +305,7 @@ def test_review_cannot_ask_or_add_tasks_even_on_the_users_machine(network: Netwo
     task = submit.add_task(core, "write", options=TaskOptions(reviewer="core"))
     seen = []
 
-    def record_rights(peer: Context, current: Task) -> AttemptOutcome:
+    def record_rights(peer: LocalPeer, current: Task) -> AttemptOutcome:
         seen.append((permissions.get_access_level(peer, current), current.can_ask))
         return ACCEPT
 
@@ -408,7 +408,7 @@ def test_reviewer_gets_the_input_and_result_files(tmp_path: Path) -> None:
     kay.tick_all()
     (tmp_path / "order.txt").write_text("ordered\n")
 
-    def write_offer(peer: Context, task: Task) -> AttemptOutcome:
+    def write_offer(peer: LocalPeer, task: Task) -> AttemptOutcome:
         folder = Path(get_task_dir(peer, task.id), RESULT_DIR)
         folder.mkdir()
         (folder / "offer.txt").write_text("offered\n")

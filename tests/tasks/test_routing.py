@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.track_record import rank_by_record
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -43,12 +43,12 @@ def run_workers(network: Network, decide: Callable[[str], AttemptOutcome], round
         network.run_rounds(2, hours=0.5)
 
 
-def list_attempts(peer: Context, task: Task) -> list[tuple[str, str | None]]:
+def list_attempts(peer: LocalPeer, task: Task) -> list[tuple[str, str | None]]:
     attempts = homes.list_attempts(peer, homes.get_task(peer, task.id))
     return [(peer.short_name(entry.worker or peer.address), entry.outcome) for entry in attempts]
 
 
-def list_results(peer: Context, name: str) -> list[bool]:
+def list_results(peer: LocalPeer, name: str) -> list[bool]:
     return [entry.good for entry in describe_reputation(peer, name).evidence]
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from peer import Peer
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import MIRRORS
 from peer.git.rules import GitRules
 from peer.mail.encryption import find_encryption_key
@@ -44,7 +44,7 @@ def add_history(squad: RemoteSquad) -> None:
     run_git(squad.shop.repo, "commit", "-qm", "add a large file")
 
 
-def delete_mirrors(peer: Context) -> None:
+def delete_mirrors(peer: LocalPeer) -> None:
     shutil.rmtree(Path(peer.folder or "", MIRRORS))
 
 
@@ -212,7 +212,7 @@ def test_submitter_with_an_unknown_key_gets_a_reason_and_later_the_commits(
     assert merge_and_read(squad, "a") == "a"
 
 
-def _is_idle(peer: Context) -> bool:
+def _is_idle(peer: LocalPeer) -> bool:
     return set(homes.count_tasks(peer)) <= {"done"}
 
 
@@ -377,7 +377,7 @@ def test_tick_starts_a_worker_until_the_last_tasks_question_is_forwarded(
 ) -> None:
     task = squad.submit("""echo '{"question": "Which colour?"}'""")
     squad.step(squad.coordinator, squad.worker)
-    starts = list[Context]()
+    starts = list[LocalPeer]()
     monkeypatch.setattr("peer.tasks.dispatch.launcher.start_worker", starts.append)
     run_monitored_tick(squad.coordinator)
     assert homes.get_task(squad.coordinator, task.id).state == "needs_input"

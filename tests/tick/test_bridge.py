@@ -167,7 +167,7 @@ def test_linked_folder_that_hangs_after_its_marker_does_not_block_the_tick(
         if not waited_out.is_set() and not thawed.wait(seconds):
             waited_out.set()
 
-    def open_hanging(*args: Any, **options: Any) -> local_peer.Context:
+    def open_hanging(*args: Any, **options: Any) -> local_peer.LocalPeer:
         remote = local_peer.open_peer(*args, **options)
         fault = Fault(name="slow", op="names", seconds=60)
         remote.share = FaultyShare(remote.share, [fault], sleep=freeze)

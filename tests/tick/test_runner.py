@@ -13,7 +13,7 @@ import pytest
 
 from peer.core import lock
 from peer.core.config.settings import LogSettings, MetricsSettings, PingSettings, Settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import start_watchdog
 from peer.core.tick_report import TickReport
 from peer.health.log import LogEntry, read_recent_entries
@@ -39,11 +39,11 @@ def network(tmp_path: Path) -> Iterator[FolderNetwork]:
     network.close()
 
 
-def read_log(peer: Context, level: str = "debug") -> list[LogEntry]:
+def read_log(peer: LocalPeer, level: str = "debug") -> list[LogEntry]:
     return read_recent_entries(str(peer.folder), 1_000, level)
 
 
-def configure_pings(peer: Context, url: str, timeout_s: int = 5) -> Context:
+def configure_pings(peer: LocalPeer, url: str, timeout_s: int = 5) -> LocalPeer:
     """Point all of the peer's ping URLs at one server and return the peer."""
     ping = PingSettings(
         start=f"{url}/start",
@@ -84,7 +84,7 @@ def test_tick_logs_only_a_limited_number_of_its_problems_as_warnings(
 ) -> None:
     core = network.peers["core"]
 
-    def troubled(peer: Context, report: TickReport, *, is_alone: bool) -> None:
+    def troubled(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
         report.problems += [f"problem {index}" for index in range(MAX_LOGGED_PROBLEMS + 5)]
 
     monkeypatch.setattr(phases, "_run_phases", troubled)
@@ -118,7 +118,7 @@ def test_unexpected_tick_exception_is_logged_sent_to_monitoring_url_and_reraised
 ) -> None:
     core = configure_pings(network.peers["core"], ping_server.url)
 
-    def broken(peer: Context, report: TickReport, *, is_alone: bool) -> None:
+    def broken(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
         raise ValueError("a bug \udc80")
 
     monkeypatch.setattr(phases, "_run_phases", broken)
@@ -238,7 +238,7 @@ def test_hung_shared_folder_is_logged_and_pinged_only_during_a_tick(
     core = configure_pings(network.peers["core"], ping_server.url)
     core.share = watched = start_watchdog(core.share, core.clock)
 
-    def frozen(peer: Context, report: TickReport, *, is_alone: bool) -> None:
+    def frozen(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
         watched.on_fatal_stall("the shared folder has not answered for 60 s (list peers)")
 
     monkeypatch.setattr(phases, "_run_phases", frozen)

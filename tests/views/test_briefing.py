@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 import pytest
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notice import Notice
 from peer.stewards.charters import add_goal
 from peer.stewards.halts import sign_halt
@@ -183,7 +183,7 @@ def test_item_arriving_while_a_restart_briefing_is_built_appears_in_the_next_bri
     network.run_rounds()
     list_notices = status.list_notices
 
-    def tick_then_list(peer: Context) -> list[Notice]:
+    def tick_then_list(peer: LocalPeer) -> list[Notice]:
         network.tick("core")
         return list_notices(peer)
 

@@ -19,7 +19,7 @@ from peer.agents.opencode.login import load_opencode_login
 from peer.agents.selection.acp_profiles import ACP_PROFILES, CustomProfile
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.core.config.settings import build_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.policy.confinement import is_own_task
 from peer.tasks.submission import submit
@@ -46,7 +46,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Iterator[Context]:
+def peer(tmp_path: Path) -> Iterator[LocalPeer]:
     network = FolderNetwork(tmp_path, ("core",))
     yield network.peers["core"]
     network.close()
@@ -175,7 +175,7 @@ def test_damaged_opencode_settings_are_an_error(home: Path) -> None:
     ],
 )
 def test_engine_with_a_visible_login_is_refused_for_other_peers_only(
-    peer: Context, home: Path, engine: str, settings: Json, files: Json, is_refused: bool
+    peer: LocalPeer, home: Path, engine: str, settings: Json, files: Json, is_refused: bool
 ) -> None:
     """SANDBOX-8."""
     write_files(home, files)
@@ -195,7 +195,7 @@ def test_engine_with_a_visible_login_is_refused_for_other_peers_only(
     ],
 )
 def test_task_is_the_users_own_unless_other_peers_messages_led_to_it(
-    peer: Context, options: TaskOptions, expected: bool
+    peer: LocalPeer, options: TaskOptions, expected: bool
 ) -> None:
     """SANDBOX-8."""
     task = submit.add_task(peer, "Do it.")

@@ -16,7 +16,7 @@ import pytest
 from peer.agents.base.accounts import record_user_environment
 from peer.core import lock
 from peer.core.config import settings, settings_editor
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import slot_lock_name
 from peer.core.task_paths import get_task_dir
 from peer.sandbox import process
@@ -357,7 +357,7 @@ def test_answer_resumes_the_agent_session_that_asked(harness: WorkerHarness) -> 
     task = harness.add_task()
     run_task = make_task_runner(0)
 
-    def ask_and_run(peer: Context, running: Task) -> AttemptOutcome:
+    def ask_and_run(peer: LocalPeer, running: Task) -> AttemptOutcome:
         homes.submit_question(peer, running, "Which hall?")
         return run_task(peer, running)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.mail.replies import retract_item
 from peer.mail.send import build_insight, send_items
 from peer.tick.phases import run_tick
@@ -17,7 +17,7 @@ __all__ = ["shop", "squad"]
 TASK = "Upgrade the payment webhook."
 
 
-def share(peer: Context, flag: str, **scope: Any) -> str:
+def share(peer: LocalPeer, flag: str, **scope: Any) -> str:
     """Publish an insight that is relevant to `TASK`, and return its id."""
     body = build_insight(f"Upgrading the payment webhook needs {flag}.", (), 0.5, **scope)
     return send_items(peer, ["all"], [body]).ids[0]

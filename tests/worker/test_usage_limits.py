@@ -14,7 +14,7 @@ import pytest
 from peer.agents.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
 from peer.agents.selection.status import get_cooldown
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.tasks.lifecycle import transitions
 from peer.views import engines
 from peer.worker import turn_progress
@@ -60,7 +60,7 @@ def describe_engine(worker: StubWorker, name: str) -> Json:
     return next(row for row in engines.describe_engines(worker.peer) if row["name"] == name)
 
 
-def retry_engines(peer: Context, monkeypatch: pytest.MonkeyPatch) -> None:
+def retry_engines(peer: LocalPeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engines, "start_worker", lambda peer: None)
     engines.clear_cooldowns(peer)
 

@@ -23,7 +23,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.platform.terminal import is_terminal
 from peer.sandbox.account_paths import ACCOUNT_PATH_VARIABLES, record_account_paths
@@ -112,7 +112,7 @@ class _Record(NamedTuple):
     from_terminal: bool = False
 
 
-def record_user_environment(peer: Context) -> None:
+def record_user_environment(peer: LocalPeer) -> None:
     """Replace the recorded environment with this process's, if the user's shell started it."""
     if is_called_by_agent():
         return
@@ -136,7 +136,7 @@ def record_user_environment(peer: Context) -> None:
             peer.home.state.delete(ENGINES_CHECKED_KEY)
 
 
-def add_account(peer: Context, options: TaskOptions, method: str) -> TaskOptions:
+def add_account(peer: LocalPeer, options: TaskOptions, method: str) -> TaskOptions:
     """Return a new task's options with the account of the shell that submits it, if there is one.
 
     A script that selects no account means the recorded one. An agent's environment is filtered by
@@ -150,12 +150,12 @@ def add_account(peer: Context, options: TaskOptions, method: str) -> TaskOptions
     return replace(options, account=_encode_account(account) if is_known else "")
 
 
-def load_account(peer: Context, task_account: str) -> Account:
+def load_account(peer: LocalPeer, task_account: str) -> Account:
     """Return the account in a task's options, or that of the latest record if it has none."""
     return Account(*json.loads(task_account or _load_record(peer).account or "[{}, {}]"))
 
 
-def get_search_path(peer: Context) -> str:
+def get_search_path(peer: LocalPeer) -> str:
     """Return the user's recorded PATH followed by this process's PATH, without duplicates.
 
     The user's order must win: a scheduler's PATH would select the system's Python or Node.js.
@@ -165,7 +165,7 @@ def get_search_path(peer: Context) -> str:
     return os.pathsep.join(dict.fromkeys(filter(None, entries)))
 
 
-def remove_agent_values(peer: Context, environment: Mapping[str, str]) -> dict[str, str]:
+def remove_agent_values(peer: LocalPeer, environment: Mapping[str, str]) -> dict[str, str]:
     """Return an agent's environment without the recordable values that no user's shell has had."""
     record = _load_record(peer)
     general, account = _split_environment(peer)
@@ -179,7 +179,7 @@ def remove_agent_values(peer: Context, environment: Mapping[str, str]) -> dict[s
 
 
 @contextmanager
-def use_user_environment(peer: Context, task_account: str | None) -> Iterator[None]:
+def use_user_environment(peer: LocalPeer, task_account: str | None) -> Iterator[None]:
     """Give this process the user's variables, and restore its own afterwards.
 
     Args:
@@ -221,7 +221,7 @@ def override_environment(changes: Mapping[str, str | None]) -> Iterator[None]:
         _set_variables(previous)
 
 
-def list_own_secrets(peer: Context) -> dict[str, str]:
+def list_own_secrets(peer: LocalPeer) -> dict[str, str]:
     """Return the fingerprints of this process's secrets, by name."""
     return _split_environment(peer)[1].secrets
 
@@ -234,7 +234,7 @@ def _set_variables(values: Mapping[str, str | None]) -> None:
             os.environ[name] = value
 
 
-def _split_environment(peer: Context) -> tuple[dict[str, str], Account]:
+def _split_environment(peer: LocalPeer) -> tuple[dict[str, str], Account]:
     """Return this process's general variables and its account."""
     declared = select_variables(os.environ, peer.settings.work.secrets.split())
     general = {}
@@ -269,7 +269,7 @@ def _encode_account(account: Account) -> str:
     return json.dumps(account, sort_keys=True)
 
 
-def _load_record(peer: Context) -> _Record:
+def _load_record(peer: LocalPeer) -> _Record:
     stored = peer.home.state.get_text(_RECORD_KEY)
     if stored is None:
         path = peer.home.state.get_text(_OLD_PATH_KEY)

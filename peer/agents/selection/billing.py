@@ -9,16 +9,16 @@ from __future__ import annotations
 import os
 
 from peer.agents.selection.catalog import Engine
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 
 
-def list_withheld_keys(peer: Context, engine: Engine) -> list[str]:
+def list_withheld_keys(peer: LocalPeer, engine: Engine) -> list[str]:
     """Return the API key variables to hide from an agent program, to avoid unapproved billing."""
     keys = _list_unapproved_keys(peer, engine)
     return [] if keys and engine.uses_custom_endpoint() else keys
 
 
-def describe_api_keys(peer: Context, name: str, engine: Engine) -> str | None:
+def describe_api_keys(peer: LocalPeer, name: str, engine: Engine) -> str | None:
     """Return a warning if an agent program has an API key although paid API use is turned off.
 
     The setting is `api.paid`.
@@ -39,7 +39,7 @@ def describe_api_keys(peer: Context, name: str, engine: Engine) -> str | None:
     return f"{name} uses its login, not {keys}; to bill the key, run `peer config set api.paid yes`"
 
 
-def _list_unapproved_keys(peer: Context, engine: Engine) -> list[str]:
+def _list_unapproved_keys(peer: LocalPeer, engine: Engine) -> list[str]:
     if peer.settings.api.paid == "yes":
         return []
     return [name for name in engine.paid_keys if os.environ.get(name)]

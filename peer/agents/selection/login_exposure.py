@@ -10,7 +10,7 @@ import os
 from collections.abc import Sequence
 
 from peer.agents.opencode.login import load_opencode_login
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
 from peer.sandbox.environment import select_variables
 from peer.sandbox.ports import LOOPBACK_HOSTS
@@ -18,7 +18,7 @@ from soma_protocol.errors import UsageError
 
 
 def find_login_refusal(
-    peer: Context, engine: str, model: str, *, is_own_task: bool, is_confined: bool = False
+    peer: LocalPeer, engine: str, model: str, *, is_own_task: bool, is_confined: bool = False
 ) -> str:
     """Return why an engine must not run a task, or "" if it may.
 
@@ -44,13 +44,13 @@ def find_login_refusal(
     )
 
 
-def format_opt_in(peer: Context, engines: Sequence[str]) -> str:
+def format_opt_in(peer: LocalPeer, engines: Sequence[str]) -> str:
     """Return the command that adds engines to the setting `work.expose_login`."""
     value = " ".join([*peer.settings.work.expose_login.split(), *engines])
     return f"peer config set work.expose_login {quote_argument(value)}"
 
 
-def exposes_login(peer: Context, engine: str, model: str = "") -> bool:
+def exposes_login(peer: LocalPeer, engine: str, model: str = "") -> bool:
     """Return whether the commands of an engine's agent may be able to read a credential.
 
     Args:

@@ -15,9 +15,9 @@ from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.status import BUILT_IN_ENGINES, get_cooldown, list_installed_engines
 from peer.core.config.providers import list_providers
 from peer.core.config.settings import WorkSettings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Session
+from peer.storage.tasks.rows import AgentRun
 from peer.terminal.state import has_interface
 from soma_protocol import limits
 from soma_protocol.names import engine_pattern, model_pattern
@@ -59,7 +59,7 @@ def is_model_name(text: str) -> bool:
     return len(text) <= limits.model_chars_max and bool(re.fullmatch(model_pattern, text))
 
 
-def get_session_engine(session: Session) -> Candidate | None:
+def get_session_engine(session: AgentRun) -> Candidate | None:
     """Return the engine and model that ran a session, or None for a person or an unknown engine.
 
     The session of another peer has that peer's address as its `engine`, and the reported engine
@@ -70,13 +70,13 @@ def get_session_engine(session: Session) -> Candidate | None:
     return Candidate(*session.model.split(" ", 1)) if session.model else None
 
 
-def format_shared_engine(session: Session) -> tuple[str | None, str | None]:
+def format_shared_engine(session: AgentRun) -> tuple[str | None, str | None]:
     """Return the engine and model of a session as message fields, each None if it is invalid."""
     engine, model = get_session_engine(session) or ("", "")
     return engine if is_engine_name(engine) else None, model if is_model_name(model) else None
 
 
-def list_connected_engines(peer: Context) -> list[str]:
+def list_connected_engines(peer: LocalPeer) -> list[str]:
     """Return the engines whose programs this peer was connected for.
 
     A peer that was connected before this was recorded is recognized by its name.
@@ -86,7 +86,7 @@ def list_connected_engines(peer: Context) -> list[str]:
     return [name for name in BUILT_IN_ENGINES if name in programs]
 
 
-def record_connection(peer: Context, program: str, *, is_connected: bool) -> None:
+def record_connection(peer: LocalPeer, program: str, *, is_connected: bool) -> None:
     """Remember that `peer connect` has connected a program as this peer, or has removed it."""
     with peer.home.transaction():
         programs = [name for name in list_connected_engines(peer) if name != program]
@@ -94,7 +94,7 @@ def record_connection(peer: Context, program: str, *, is_connected: bool) -> Non
         peer.home.state.put(_CONNECTED_KEY, " ".join(programs))
 
 
-def list_required_engines(peer: Context, options: TaskOptions) -> list[str]:
+def list_required_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:
     """Return the connected engines if a task was sent to this peer for them, else an empty list."""
     is_default = getattr(peer.settings.work, options.level) == getattr(_DEFAULT_WORK, options.level)
     is_requested = options.on and is_default and not (options.engine or options.model)
@@ -102,7 +102,7 @@ def list_required_engines(peer: Context, options: TaskOptions) -> list[str]:
 
 
 def list_candidates(
-    peer: Context, options: TaskOptions, failed_attempts: int = 0
+    peer: LocalPeer, options: TaskOptions, failed_attempts: int = 0
 ) -> list[Candidate]:
     """Return the engines and models that could run a task, in order of preference.
 
@@ -159,17 +159,17 @@ def _find_vendor(model: str) -> str | None:
     return next((name for name, start in _VENDOR_MODELS.items() if re.match(start, model)), None)
 
 
-def _list_level_candidates(peer: Context, level: str) -> list[Candidate]:
+def _list_level_candidates(peer: LocalPeer, level: str) -> list[Candidate]:
     entries = getattr(peer.settings.work, level)
     connected = list_connected_engines(peer) if entries == getattr(_DEFAULT_WORK, level) else []
     return sorted(parse_candidates(entries), key=lambda entry: entry.engine not in connected)
 
 
-def _list_entries(peer: Context) -> list[Candidate]:
+def _list_entries(peer: LocalPeer) -> list[Candidate]:
     return [entry for level in ("normal", *LEVELS) for entry in _list_level_candidates(peer, level)]
 
 
-def list_offered_engines(peer: Context, *, is_own_task: bool = False) -> list[str]:
+def list_offered_engines(peer: LocalPeer, *, is_own_task: bool = False) -> list[str]:
     """Return the engines that could start another peer's task now, most preferred first.
 
     Args:
@@ -188,7 +188,7 @@ def list_offered_engines(peer: Context, *, is_own_task: bool = False) -> list[st
     return list(dict.fromkeys(offered))
 
 
-def find_choice_refusal(peer: Context, candidate: Candidate) -> str:
+def find_choice_refusal(peer: LocalPeer, candidate: Candidate) -> str:
     """Return why another peer or an agent's tool may not choose an engine or model, or "".
 
     The engine must be in one of the owner's lists. Any model of its vendor is permitted, unless the
@@ -216,7 +216,7 @@ def find_choice_refusal(peer: Context, candidate: Candidate) -> str:
     return f"{peer.name} does not offer the model {model} of {engine}; {remedy}"
 
 
-def _list_owner_entries(peer: Context) -> list[Candidate]:
+def _list_owner_entries(peer: LocalPeer) -> list[Candidate]:
     """Return the entries of the levels whose settings the owner has changed."""
     return [
         entry

@@ -19,7 +19,7 @@ from peer.agents.selection.status import (
     read_cooldown,
 )
 from peer.agents.selection.usage_windows import StoredWindow, store_windows
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_minute, format_timestamp
 from peer.platform.system import LAUNCHD_JOB_VARIABLE
 from soma_protocol import DAY_MS, HOUR_MS
@@ -54,7 +54,12 @@ def cooldown_end_ms(event: EngineEvent, now_ms: int) -> int | None:
 
 
 def start_cooldown(
-    peer: Context, engine: str, error: str, until_ms: int, login_command: str, kind: ErrorKind = ""
+    peer: LocalPeer,
+    engine: str,
+    error: str,
+    until_ms: int,
+    login_command: str,
+    kind: ErrorKind = "",
 ) -> None:
     """Stop using an agent program for a while, and notify the user of a rate limit or logout.
 
@@ -95,7 +100,7 @@ def start_cooldown(
             peer.home.notices.open_or_update(key, "human", notice, remedy, peer.clock.wall_ms())
 
 
-def clear_finished_cooldowns(peer: Context, engine: str, model: str) -> None:
+def clear_finished_cooldowns(peer: LocalPeer, engine: str, model: str) -> None:
     """Clear the warnings about an engine that works again.
 
     A cooldown that is still running stays, because a parallel task has just started it.
@@ -105,7 +110,7 @@ def clear_finished_cooldowns(peer: Context, engine: str, model: str) -> None:
             clear_cooldown(peer, name)
 
 
-def record_usage_windows(peer: Context, engine: str, windows: Sequence[UsageWindow]) -> None:
+def record_usage_windows(peer: LocalPeer, engine: str, windows: Sequence[UsageWindow]) -> None:
     """Store the reported usage of a subscription. Without a plausible end, it is soon forgotten."""
     now_ms = peer.clock.wall_ms()
     stored = []

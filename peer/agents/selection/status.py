@@ -14,7 +14,7 @@ from typing import Final
 from peer.agents.base.accounts import get_search_path
 from peer.agents.selection.usage_windows import get_reserve_pause
 from peer.core.config.providers import list_enabled_providers
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.programs import find_program
 from peer.platform.shell import split_command
 from soma_protocol import DAY_MS
@@ -30,7 +30,7 @@ def format_cooldown_name(engine: str, model: str | None) -> str:
     return engine if model is None else f"{engine}:{model}"
 
 
-def get_cooldown(peer: Context, engine: str, model: str | None = None) -> tuple[int, str] | None:
+def get_cooldown(peer: LocalPeer, engine: str, model: str | None = None) -> tuple[int, str] | None:
     """Return until when (Unix milliseconds) and why an agent program is not used, or None.
 
     An engine (an agent program such as Claude Code) is in cooldown after a usage limit, an outage
@@ -46,14 +46,14 @@ def get_cooldown(peer: Context, engine: str, model: str | None = None) -> tuple[
     return max(filter(None, cooldowns), default=None)
 
 
-def read_cooldown(peer: Context, name: str) -> tuple[int, str] | None:
+def read_cooldown(peer: LocalPeer, name: str) -> tuple[int, str] | None:
     """Return the end and the reason of the stored cooldown with a name, unless it is over."""
     stored = peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{name}")
     until_ms, _, reason = (stored or "0").partition(" ")
     return (int(until_ms), reason) if int(until_ms) > peer.clock.wall_ms() else None
 
 
-def clear_cooldown(peer: Context, engine: str) -> None:
+def clear_cooldown(peer: LocalPeer, engine: str) -> None:
     """Let tasks use an agent program again after a rate limit or logout, and clear the warning."""
     if peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") is not None:
         with peer.home.transaction():
@@ -61,7 +61,7 @@ def clear_cooldown(peer: Context, engine: str) -> None:
             peer.home.notices.resolve(f"{COOLDOWN_KEY_PREFIX}{engine}", peer.clock.wall_ms())
 
 
-def clear_expired_cooldowns(peer: Context) -> None:
+def clear_expired_cooldowns(peer: LocalPeer) -> None:
     """Clear the warnings about agent programs whose pause after an error ended over a day ago."""
     for engine in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
         until_ms = int(
@@ -71,7 +71,7 @@ def clear_expired_cooldowns(peer: Context) -> None:
             clear_cooldown(peer, engine)
 
 
-def list_engine_programs(peer: Context) -> dict[str, str]:
+def list_engine_programs(peer: LocalPeer) -> dict[str, str]:
     """Return the executable of each built-in, enabled and configured engine, by engine name."""
     settings = peer.settings
     commands = {**settings.acp, **settings.engines}
@@ -83,7 +83,7 @@ def list_engine_programs(peer: Context) -> dict[str, str]:
     }
 
 
-def list_installed_engines(peer: Context, names: Iterable[str]) -> list[str]:
+def list_installed_engines(peer: LocalPeer, names: Iterable[str]) -> list[str]:
     """Return those of the named engines whose executable is on the user's PATH, in order."""
     programs = list_engine_programs(peer)
     path = get_search_path(peer)

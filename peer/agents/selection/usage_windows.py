@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 
 USAGE_KEY_PREFIX: Final = "usage-windows:"  # An engine's name follows.
 
@@ -32,14 +32,14 @@ class StoredWindow(NamedTuple):
     is_released: bool = False
 
 
-def list_windows(peer: Context, engine: str) -> list[StoredWindow]:
+def list_windows(peer: LocalPeer, engine: str) -> list[StoredWindow]:
     """Return the reported windows of an engine's subscription that have not ended."""
     rows = json.loads(peer.home.state.get_text(f"{USAGE_KEY_PREFIX}{engine}") or "[]")
     now_ms = peer.clock.wall_ms()
     return [window for window in map(StoredWindow._make, rows) if window.reset_at_ms > now_ms]
 
 
-def store_windows(peer: Context, engine: str, reported: Iterable[StoredWindow]) -> None:
+def store_windows(peer: LocalPeer, engine: str, reported: Iterable[StoredWindow]) -> None:
     """Update an engine's windows. One that the user has released stays so until it ends."""
     with peer.home.transaction(durable=False):
         windows = {window.name: window for window in list_windows(peer, engine)}
@@ -50,14 +50,14 @@ def store_windows(peer: Context, engine: str, reported: Iterable[StoredWindow]) 
         peer.home.state.put(f"{USAGE_KEY_PREFIX}{engine}", json.dumps([*windows.values()]))
 
 
-def release_reserves(peer: Context) -> None:
+def release_reserves(peer: LocalPeer) -> None:
     """Let tasks use the rest of each window that has reached its reserve."""
     for engine in [*peer.home.state.list_suffixes(USAGE_KEY_PREFIX)]:
         windows = _list_reserved_windows(peer, engine)
         store_windows(peer, engine, [window._replace(is_released=True) for window in windows])
 
 
-def get_reserve_pause(peer: Context, engine: str) -> tuple[int, str] | None:
+def get_reserve_pause(peer: LocalPeer, engine: str) -> tuple[int, str] | None:
     """Return until when (Unix milliseconds) and why an engine is kept for the user, or None."""
     windows = _list_reserved_windows(peer, engine)
     if not windows:
@@ -71,7 +71,7 @@ def get_reserve_pause(peer: Context, engine: str) -> tuple[int, str] | None:
     return window.reset_at_ms, reason
 
 
-def _list_reserved_windows(peer: Context, engine: str) -> list[StoredWindow]:
+def _list_reserved_windows(peer: LocalPeer, engine: str) -> list[StoredWindow]:
     reserve = peer.settings.work.reserve
     return [
         window

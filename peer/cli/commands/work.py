@@ -7,7 +7,7 @@ import click
 from peer.agents.base.accounts import use_user_environment
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.storage.tasks.rows import Task
@@ -39,7 +39,7 @@ def _make_account_runner(slot: int) -> TaskRunner:
     """Return a function that runs each task with its own account, whichever shell started this."""
     runner = make_task_runner(slot)
 
-    def run_task(peer: Context, task: Task) -> AttemptOutcome:
+    def run_task(peer: LocalPeer, task: Task) -> AttemptOutcome:
         if task.method in BUILTIN_METHODS:
             return runner(peer, task)
         with use_user_environment(peer, task.options.account):

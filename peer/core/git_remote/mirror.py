@@ -54,7 +54,7 @@ _TIP = "refs/tip"
 
 
 @lru_cache(maxsize=8)
-def open_mirror(location: str, home: str | None) -> Mirror:
+def open_mirror(location: str, home: str | None) -> RemoteMirror:
     """Return this process's mirror of a remote, so that the steps of a command share one fetch.
 
     Args:
@@ -67,11 +67,11 @@ def open_mirror(location: str, home: str | None) -> Mirror:
     parse_git_location(location)
     if home is not None:
         name = sha256(location.encode()).hexdigest()[:16]
-        return Mirror(location, Path(os.path.abspath(home), "git", name))
+        return RemoteMirror(location, Path(os.path.abspath(home), "git", name))
     cleanup = ExitStack()
     with converting_local_errors():
         folder = cleanup.enter_context(open_temporary_directory("peer-git-"))
-    return Mirror(location, Path(folder), cleanup=cleanup)
+    return RemoteMirror(location, Path(folder), cleanup=cleanup)
 
 
 def _delete_mirror(cleanup: ExitStack, readers: dict[bool, ObjectReader]) -> None:
@@ -80,7 +80,7 @@ def _delete_mirror(cleanup: ExitStack, readers: dict[bool, ObjectReader]) -> Non
     cleanup.close()
 
 
-class Mirror:
+class RemoteMirror:
     """The `Remote` that runs git; see that interface for the methods."""
 
     def __init__(self, location: str, folder: Path, *, cleanup: ExitStack | None = None) -> None:

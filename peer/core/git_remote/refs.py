@@ -10,7 +10,7 @@ from peer.core.git_remote import repository
 from peer.core.git_remote.access import require_private
 from peer.core.git_remote.backoff import end_pause
 from peer.core.git_remote.errors import REF_CONFLICT_ADVICE, REF_CONFLICT_PROBLEM
-from peer.core.git_remote.mirror import Mirror
+from peer.core.git_remote.mirror import RemoteMirror
 from soma_protocol.errors import UsageError
 from soma_registry import layout
 from soma_registry.git import objects
@@ -25,7 +25,7 @@ from soma_registry.git.url import DEFAULT_REF
 _LAYOUT_DEPTH = 6  # The deepest folder is `peers/NAME/outbox/mail/TO`, counting the root.
 
 
-def create_ref(mirror: Mirror) -> None:
+def create_ref(mirror: RemoteMirror) -> None:
     """Create the ref with an empty tree, unless a peer has already done so.
 
     Raises:
@@ -50,7 +50,7 @@ def create_ref(mirror: Mirror) -> None:
         raise PushRefusedError(error.problem, remedy) from error
 
 
-def restore_ref(mirror: Mirror) -> bool:
+def restore_ref(mirror: RemoteMirror) -> bool:
     """Replace a missing or unusable ref by the mirror's last usable state, or by an empty tree.
 
     To the peers this is a rewind: each rewrites its missing files at its next tick.
@@ -88,7 +88,7 @@ def restore_ref(mirror: Mirror) -> bool:
     return True
 
 
-def _read_usable_tree(mirror: Mirror, tip: str) -> dict[str, objects.Node]:
+def _read_usable_tree(mirror: RemoteMirror, tip: str) -> dict[str, objects.Node]:
     """Return a commit's root folder, or raise `InvalidRefError` if any folder is unreadable."""
     root_id = objects.read_commit(mirror, tip).tree
     level = Counter([root_id])  # The number of paths that lead to each tree.
@@ -106,7 +106,7 @@ def _read_usable_tree(mirror: Mirror, tip: str) -> dict[str, objects.Node]:
     return objects.read_tree(mirror, root_id)
 
 
-def _shrink_root(mirror: Mirror, root: dict[str, objects.Node]) -> objects.Folder:
+def _shrink_root(mirror: RemoteMirror, root: dict[str, objects.Node]) -> objects.Folder:
     """Drop foreign entries, then the largest ones, until a root takes at most half of a fetch."""
 
     def measure(entries: dict[str, objects.Node]) -> int:
@@ -124,7 +124,7 @@ def _shrink_root(mirror: Mirror, root: dict[str, objects.Node]) -> objects.Folde
     return dict(root)
 
 
-def _push_first_commit(mirror: Mirror, root: objects.Folder, *, expected: str) -> None:
+def _push_first_commit(mirror: RemoteMirror, root: objects.Folder, *, expected: str) -> None:
     now_ms = SystemClock().wall_ms()
     new_objects: dict[str, bytes] = {}
     tree = objects.add_tree(new_objects, root)

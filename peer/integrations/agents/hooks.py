@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 from peer.agents.base.waker import Adapter, HookPayload
 from peer.agents.selection.wakers import select_hook_adapter
 from peer.core.caller import UNREGISTERED, Caller
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.core.version import PEER_COMMAND
@@ -371,7 +371,7 @@ def _build_context_output(call: HookCall, *sections: str) -> dict[str, Any]:
     return _build_event_output(call.event, additionalContext=text) if text else {}
 
 
-def describe_halt(peer: Context) -> str | None:
+def describe_halt(peer: LocalPeer) -> str | None:
     """Return the message that tells an agent to stop, or None if no known halt covers the peer."""
     from peer.governance.refresh import read_local_documents
     from peer.stewards.verify import list_signed_halts

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 
 from peer.agents.base.waker import HookPayload
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, select_unseen
 from peer.knowledge.relevance import (
     MAX_SUPPORTED_CANDIDATES,
@@ -26,7 +26,7 @@ _POSTPONED = "postponed"  # Stored in place of a digest.
 _FEEDBACK_REQUEST = "If one helps or proves wrong, say so with the tool `rate_insight`."
 
 
-def find_hook_scope(peer: Context, payload: HookPayload, session: AgentSession | None) -> Scope:
+def find_hook_scope(peer: LocalPeer, payload: HookPayload, session: AgentSession | None) -> Scope:
     """Return the scope for the directory in which the agent of a hook call works now."""
     directory = payload.get("cwd")
     if not isinstance(directory, str) or not directory or "\0" in directory:
@@ -40,7 +40,7 @@ def find_hook_scope(peer: Context, payload: HookPayload, session: AgentSession |
 
 
 def select_insights(
-    peer: Context, conversation: str, scope: Scope, prompt: str | None
+    peer: LocalPeer, conversation: str, scope: Scope, prompt: str | None
 ) -> list[RelevantInsight]:
     """Return the insights to add to a conversation.
 
@@ -64,14 +64,14 @@ def select_insights(
     return select_unseen(peer, conversation, insights)
 
 
-def postpone_opening(peer: Context, conversation: str) -> None:
+def postpone_opening(peer: LocalPeer, conversation: str) -> None:
     """Have a conversation's first prompt also carry the insights that a session starts with."""
     if conversation:
         with peer.home.transaction(durable=False):
             peer.home.shown_insights.add(conversation, [_POSTPONED], peer.clock.wall_ms())
 
 
-def _list_opening_insights(peer: Context, scope: Scope) -> list[RelevantInsight]:
+def _list_opening_insights(peer: LocalPeer, scope: Scope) -> list[RelevantInsight]:
     """Return the best-supported insights. A newcomer first gets those of its starter digest."""
     from peer.knowledge.mentoring.starter import load_starter_digest
 
@@ -82,7 +82,7 @@ def _list_opening_insights(peer: Context, scope: Scope) -> list[RelevantInsight]
     return insights[:MAX_INSIGHTS]
 
 
-def format_session_insights(peer: Context, insights: list[RelevantInsight], scope: Scope) -> str:
+def format_session_insights(peer: LocalPeer, insights: list[RelevantInsight], scope: Scope) -> str:
     """Return the context that shows insights and asks for feedback, or "" if there are none."""
     closing = _FEEDBACK_REQUEST if peer.settings.memory.feedback == "yes" else ""
     return format_insights(insights, repository=scope.repository, closing=closing)

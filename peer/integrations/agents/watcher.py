@@ -21,7 +21,7 @@ from contextlib import suppress
 from peer.agents.base.waker import Adapter, ProgramState, WakeError, Waker
 from peer.core.caller import UNREGISTERED
 from peer.core.clock import Clock, SystemClock
-from peer.core.local_peer import Context, open_peer, stat_identity_files
+from peer.core.local_peer import LocalPeer, open_peer, stat_identity_files
 from peer.core.safe_call import call_safely
 from peer.daemon.supervisor import DaemonSpec
 from peer.daemon.upgrade import is_installation_replaced
@@ -86,7 +86,7 @@ class SessionController:
         lock = self._lock
         return UNREGISTERED if lock is None else lock.session_id
 
-    def step(self, peer: Context, *, may_wake: bool = True) -> None:
+    def step(self, peer: LocalPeer, *, may_wake: bool = True) -> None:
         """Bring the session's row up to date, and wake the session if it is due.
 
         Args:
@@ -113,7 +113,7 @@ class SessionController:
             while waker is not None and not self._try_wake(peer, waker):
                 waker = self._select_waker(peer)
 
-    def end(self, peer: Context | None) -> None:
+    def end(self, peer: LocalPeer | None) -> None:
         """End the session. Without a peer, another process notices that the lock is free."""
         lock = self._lock
         self._lock = None
@@ -123,7 +123,7 @@ class SessionController:
             if peer is not None:
                 registry.end_session(peer, lock)
 
-    def _register(self, peer: Context) -> bool:
+    def _register(self, peer: LocalPeer) -> bool:
         """Register the session if the program has an open one, and return whether it did."""
         adapter = self._adapter
         state = adapter.identify()
@@ -143,14 +143,14 @@ class SessionController:
         )
         return self._lock is not None
 
-    def _store_state(self, peer: Context, session: AgentSession, state: ProgramState) -> None:
+    def _store_state(self, peer: LocalPeer, session: AgentSession, state: ProgramState) -> None:
         """Store the program's own report, which also reveals an interrupted turn."""
         changes = _to_changes(state)
         if state.is_busy is False and _get_silence_ms(peer, session) >= _STATE_SETTLE_MS:
             changes["state"] = "idle"
         registry.update_session(peer, session.id, **changes)
 
-    def _is_idle(self, peer: Context, state: ProgramState) -> bool:
+    def _is_idle(self, peer: LocalPeer, state: ProgramState) -> bool:
         session = peer.home.agent_sessions.get(self.session_id)
         if session is None:
             return False
@@ -158,7 +158,7 @@ class SessionController:
             return True
         return state.is_busy is None and _get_silence_ms(peer, session) >= MAX_SILENT_TURN_MS
 
-    def _check_attempt(self, peer: Context, *, is_busy: bool) -> None:
+    def _check_attempt(self, peer: LocalPeer, *, is_busy: bool) -> None:
         """Judge the mechanism of the last wake-up once its outcome is known."""
         attempt = self._attempt
         if attempt is None:
@@ -174,7 +174,7 @@ class SessionController:
         elif now_ms >= attempt.deadline_ms:
             self._record_failure(peer, attempt.wake_id, waker, "its notice began no turn")
 
-    def _fail_lost_wakes(self, peer: Context) -> None:
+    def _fail_lost_wakes(self, peer: LocalPeer) -> None:
         """Free the causes of wake-ups that no process is delivering, so that they wake again.
 
         An error can interrupt this watcher after a claim. A hook can be killed after one, and a
@@ -190,7 +190,7 @@ class SessionController:
             if is_lost:
                 waking.fail_wake(peer, wake.id)
 
-    def _select_waker(self, peer: Context) -> Waker | None:
+    def _select_waker(self, peer: LocalPeer) -> Waker | None:
         """Return the best mechanism that is not broken, and store it for hooks and the doctor."""
         problems = [
             f"the {name} failed: {failure.reason}" for name, failure in self._failures.items()
@@ -215,7 +215,7 @@ class SessionController:
         ]
         return next(iter(working + due), None)
 
-    def _try_wake(self, peer: Context, waker: Waker) -> bool:
+    def _try_wake(self, peer: LocalPeer, waker: Waker) -> bool:
         """Deliver a wake-up if one is due, and return False if the mechanism failed."""
         wake = waking.claim_wake(peer, self.session_id, waker.name)
         if wake is None:
@@ -228,7 +228,7 @@ class SessionController:
             return False
         return True
 
-    def _record_failure(self, peer: Context, wake_id: int, waker: Waker, reason: str) -> None:
+    def _record_failure(self, peer: LocalPeer, wake_id: int, waker: Waker, reason: str) -> None:
         if waking.fail_wake(peer, wake_id):
             retry_at_ms = self._clock.monotonic_ms() + BROKEN_WAKER_RETRY_MS
             self._failures[waker.name] = _Failure(reason, retry_at_ms)
@@ -244,7 +244,7 @@ def _to_changes(state: ProgramState) -> registry.SessionChanges:
     return changes
 
 
-def _get_silence_ms(peer: Context, session: AgentSession) -> int:
+def _get_silence_ms(peer: LocalPeer, session: AgentSession) -> int:
     """Return the time since a session's last activity. A clock that was set back counts too."""
     return abs(peer.clock.wall_ms() - session.active_at)
 
@@ -331,7 +331,7 @@ class SessionWatcher:
             receiver.stop()
             peer.home.close()
 
-    def _step(self, peer: Context, receiver: Receiver) -> int:
+    def _step(self, peer: LocalPeer, receiver: Receiver) -> int:
         """Take one step, and return the time until the next one in milliseconds."""
         uptime_ms = self._clock.monotonic_ms() - self._started_ms
         wake_from_ms = self._wake_from_ms

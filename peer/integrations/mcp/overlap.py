@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -17,7 +17,7 @@ class OverlapGuard:
 
     def warn_once(
         self,
-        peer: Context,
+        peer: LocalPeer,
         text: str,
         method: str,
         options: TaskOptions,

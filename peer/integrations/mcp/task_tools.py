@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from peer.api.peer import Peer
 from peer.autonomy.brain import may_brain_recall
 from peer.core.caller import CallingTask
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import AGENT_VARIABLE
 from peer.core.task_paths import get_task_dir
 from peer.core.untrusted import UNTRUSTED_NOTICE
@@ -106,7 +106,7 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     return [*map(owner_runner.make_tool, handlers), *map(agent_runner.make_tool, sending_handlers)]
 
 
-def _describe_calling_task(peer: Context, task: Task) -> CallingTask:
+def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
     ancestry = peer.home.tasks.list_ancestry(task)
     depth = max(peer.home.agent_sessions.get_task_depth(relative.id) for relative in ancestry)
     return CallingTask(identify_task_repository(peer, task), depth)

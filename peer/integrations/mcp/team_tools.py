@@ -18,7 +18,7 @@ from pathlib import Path
 
 from peer.api.peer import Peer
 from peer.core.caller import UNREGISTERED
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.formatting.tasks import describe_task_state, format_task_details
@@ -131,7 +131,7 @@ class TaskSubmitter:
             f"result; your user can see it with `peer task show {task_id[:ID_CHARS]}`"
         )
 
-    def _resolve_repository(self, peer: Context, path: str) -> str:
+    def _resolve_repository(self, peer: LocalPeer, path: str) -> str:
         """Return the top directory of the session's repository, given a path that names it.
 
         Raises:
@@ -150,7 +150,7 @@ class TaskSubmitter:
         return UserRepository(root).path
 
 
-def _require_sandboxed_shell(peer: Context, options: TaskOptions) -> None:
+def _require_sandboxed_shell(peer: LocalPeer, options: TaskOptions) -> None:
     """Raise HumanNeededError unless a local task's agent could run any command, in a sandbox."""
     if "Bash" not in peer.settings.work.tools.split():
         raise HumanNeededError(
@@ -161,7 +161,7 @@ def _require_sandboxed_shell(peer: Context, options: TaskOptions) -> None:
         raise HumanNeededError(confinement.describe_missing_sandbox(peer, "a check"))
 
 
-def _require_common_squad(peer: Context, options: TaskOptions) -> None:
+def _require_common_squad(peer: LocalPeer, options: TaskOptions) -> None:
     """Raise HumanNeededError if a peer outside the local peer's squads could get the task."""
     names = [options.on] if options.on else list_squad_members(peer, options.squad)
     for address in map(peer.full_address, names):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notice import Notice
 from peer.core.text import one_line, truncate
 from peer.mail.mailbox import Mailbox
@@ -35,7 +35,7 @@ class Notification(NamedTuple):
     asking_task: str = ""
 
 
-def list_action_notifications(peer: Context) -> Iterator[Notification]:
+def list_action_notifications(peer: LocalPeer) -> Iterator[Notification]:
     """Yield a notification for each open item that only the user can resolve."""
     # In a summarized list, items would disappear and return, and so be notified twice.
     for action in list_pending_actions(peer, summarize=False):
@@ -67,14 +67,14 @@ def _build_question_notification(key: str, task: Task) -> Notification:
     return Notification(key, text, short_id)
 
 
-def format_outgoing_report(peer: Context, hours: float, *, with_changes: bool = False) -> str:
+def format_outgoing_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -> str:
     """Return the result of `build_report` as a text that may leave this machine."""
     report = build_report(peer, hours, with_changes=with_changes)
     needs = tuple(_hide_encrypted_question(peer, notice) for notice in report.needs)
     return "\n".join(replace(report, needs=needs).lines())
 
 
-def _hide_encrypted_question(peer: Context, notice: Notice) -> Notice:
+def _hide_encrypted_question(peer: LocalPeer, notice: Notice) -> Notice:
     if not notice.key.startswith("question:") or notice.id is None:
         return notice
     [message] = Mailbox(peer.home, peer.identity).to_messages([peer.home.messages.get(notice.id)])
@@ -83,7 +83,7 @@ def _hide_encrypted_question(peer: Context, notice: Notice) -> Notice:
     return notice
 
 
-def list_report_notifications(peer: Context) -> list[Notification]:
+def list_report_notifications(peer: LocalPeer) -> list[Notification]:
     """Return the latest scheduled report, if there is one. It supersedes the earlier ones."""
     return [
         Notification(task.id, task.result or "")

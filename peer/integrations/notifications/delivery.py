@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count, format_minute, format_timestamp
 from peer.integrations.notifications.content import Notification
 from soma_protocol import HOUR_MS, canonical
@@ -56,7 +56,7 @@ class _Backoff(NamedTuple):
 
 
 def deliver_notifications(
-    peer: Context, channel: Channel, notifications: Sequence[Notification], *, retry_now: bool
+    peer: LocalPeer, channel: Channel, notifications: Sequence[Notification], *, retry_now: bool
 ) -> int | None:
     """Send the notifications that a channel has not received, and report a failure as a notice.
 
@@ -105,7 +105,7 @@ def deliver_notifications(
     return backoff.retry_at_ms or peer.clock.wall_ms() + FIRST_RETRY_DELAY_MS
 
 
-def _update_notice(peer: Context, channel: Channel, unsent_count: int, backoff: _Backoff) -> None:
+def _update_notice(peer: LocalPeer, channel: Channel, unsent_count: int, backoff: _Backoff) -> None:
     now_ms = peer.clock.wall_ms()
     if not backoff.error:
         peer.home.notices.resolve(channel.notice_key, now_ms)

@@ -7,7 +7,7 @@ from functools import partial
 
 from peer.core import lock, notification_scan
 from peer.core.http import HttpRequestError, post_json
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.integrations.notifications import telegram
 from peer.integrations.notifications.content import (
     Notification,
@@ -27,7 +27,7 @@ _LOCK = "notify.lock"
 _MAX_CONSECUTIVE_SCANS = 3
 
 
-def sync_notifications(peer: Context, *, retry_now: bool = False) -> None:
+def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
     """Process new Telegram messages and send pending notifications. Failures become notices.
 
     Args:
@@ -46,7 +46,7 @@ def sync_notifications(peer: Context, *, retry_now: bool = False) -> None:
             return
 
 
-def send_test_notification(peer: Context) -> dict[str, str | None]:
+def send_test_notification(peer: LocalPeer) -> dict[str, str | None]:
     """Send a test to every target in `notify.urls` and to Telegram.
 
     If any target works, the notifications that are waiting for a retry are sent too.
@@ -80,7 +80,7 @@ def _try_send(channel: Channel, notification: Notification) -> str | None:
     return None
 
 
-def _run_scan(peer: Context, retry_now: bool) -> None:
+def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     notice_keys = set()
     if peer.settings.telegram.chat:
         telegram.process_chat(peer)
@@ -98,7 +98,7 @@ def _run_scan(peer: Context, retry_now: bool) -> None:
         notification_scan.record_scan(peer, mark, due_ms)
 
 
-def _list_deliveries(peer: Context) -> Iterator[tuple[Channel, list[Notification]]]:
+def _list_deliveries(peer: LocalPeer) -> Iterator[tuple[Channel, list[Notification]]]:
     """Yield each configured channel with the notifications that apply to it."""
     settings = peer.settings
     reports = list_report_notifications(peer)

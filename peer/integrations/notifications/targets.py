@@ -12,7 +12,7 @@ import re
 from functools import partial
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.core.text import truncate
 from peer.integrations.notifications.content import Notification
@@ -34,7 +34,7 @@ _MARKUP_SEQUENCES = (
 )
 
 
-def list_apprise_channels(peer: Context) -> list[Channel]:
+def list_apprise_channels(peer: LocalPeer) -> list[Channel]:
     """Return a channel for each distinct URL in `notify.urls`."""
     title = f"peer {peer.name}"
     return [

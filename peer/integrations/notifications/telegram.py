@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from peer.core.clock import sleep_ms
 from peer.core.http import HttpRequestError, post_json, read_secret
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.integrations.notifications.content import (
     RESULT_AGE_LIMIT_MS,
@@ -84,7 +84,7 @@ class _Input(NamedTuple):
         return self.last_part_units >= _SPLIT_UNITS // 2
 
 
-def process_chat(peer: Context) -> None:
+def process_chat(peer: LocalPeer) -> None:
     """Handle the user's new messages, and report a failure as a notice."""
     problem = ""
     try:
@@ -100,7 +100,7 @@ def process_chat(peer: Context) -> None:
             peer.home.notices.resolve(NOTICE_KEY, now_ms)
 
 
-def _process_updates(peer: Context) -> None:
+def _process_updates(peer: LocalPeer) -> None:
     awaited_text = ""
     while True:
         inputs = _fetch_inputs(peer)
@@ -118,7 +118,7 @@ def _process_updates(peer: Context) -> None:
         sleep_ms(_PART_WAIT_MS)
 
 
-def _fetch_inputs(peer: Context) -> list[_Input]:
+def _fetch_inputs(peer: LocalPeer) -> list[_Input]:
     """Fetch the unhandled updates, and join the parts of each text that Telegram split."""
     offset = peer.home.state.get_int(_NEXT_UPDATE_KEY)
     updates = _call_bot_api(peer, "getUpdates", offset=offset).get("result")
@@ -152,7 +152,7 @@ def _append_part(previous: _Input, entry: _Input) -> _Input:
     return entry._replace(first_id=previous.first_id, text=text, command=previous.command)
 
 
-def _parse_update(peer: Context, update: dict[str, Any]) -> _Input:
+def _parse_update(peer: LocalPeer, update: dict[str, Any]) -> _Input:
     """Return the user's text or the reason to refuse it. A stranger's update has neither."""
     entry = _Input(update["update_id"], update["update_id"])
     message = update.get("message") or update.get("edited_message") or {}
@@ -191,7 +191,7 @@ def _get_reply_command(message: dict[str, Any], text: str) -> str:
     return ""
 
 
-def _handle_text(peer: Context, entry: _Input) -> str:
+def _handle_text(peer: LocalPeer, entry: _Input) -> str:
     """Run a bot command or add a task, and return the reply for the chat."""
     try:
         match (entry.command + entry.text).split(maxsplit=2):
@@ -232,12 +232,12 @@ def _handle_text(peer: Context, entry: _Input) -> str:
     )
 
 
-def build_channel(peer: Context) -> Channel:
+def build_channel(peer: LocalPeer) -> Channel:
     """Return the channel that sends notifications to the chat."""
     return Channel("Telegram", LABEL, partial(_send_notification, peer), _REMEDY)
 
 
-def add_chat_notifications(peer: Context, common: Sequence[Notification]) -> list[Notification]:
+def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> list[Notification]:
     """Return the notifications of all channels, plus the chat's results and unread messages."""
     # An open question is sent below, as a message that can be replied to.
     notifications = [entry for entry in common if not entry.key.startswith("question:")]
@@ -261,20 +261,20 @@ def add_chat_notifications(peer: Context, common: Sequence[Notification]) -> lis
     return notifications
 
 
-def _format_task(peer: Context, task: Task) -> str:
+def _format_task(peer: LocalPeer, task: Task) -> str:
     outcome = task.question if task.state == "needs_input" else task.result or task.reason
     state = f"{task.state} ({agent})" if (agent := describe_agent(peer, task)) else task.state
     return f"{task.id[:8]} {state}: {one_line(task.text, 80)}{quote_text(outcome or '')}"
 
 
-def _send_notification(peer: Context, notification: Notification) -> None:
+def _send_notification(peer: LocalPeer, notification: Notification) -> None:
     text = notification.text
     if notification.asking_task:
         text += f"\n→ or send /answer {notification.asking_task} TEXT"
     _send_text(peer, text)
 
 
-def _send_text(peer: Context, text: str) -> None:
+def _send_text(peer: LocalPeer, text: str) -> None:
     """Send a text to the chat, split at line breaks into as many messages as necessary."""
     chat = peer.settings.telegram.chat
     no_preview = {"is_disabled": True}  # Telegram must not fetch links.
@@ -288,7 +288,7 @@ def _send_text(peer: Context, text: str) -> None:
         text = text[len(part) :]
 
 
-def _call_bot_api(peer: Context, method: str, **parameters: Any) -> dict[str, Any]:
+def _call_bot_api(peer: LocalPeer, method: str, **parameters: Any) -> dict[str, Any]:
     """Call a method of the Bot API. Raise `SendError` if the settings or the request fail."""
     settings = peer.settings.telegram
     if not re.fullmatch(r"[1-9][0-9]*", settings.chat):  # Groups have negative IDs.

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 
 from peer.core.config.settings import AGENT_MARKERS
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.delivery import key_state
 from peer.governance.refresh import read_local_documents
@@ -40,7 +40,7 @@ class ImportSummary(JsonModel):
 
 
 def import_path(
-    peer: Context, path: str, options: ImportOptions | None, *, follow: bool, is_dry_run: bool
+    peer: LocalPeer, path: str, options: ImportOptions | None, *, follow: bool, is_dry_run: bool
 ) -> ImportResult:
     """Publish what has changed in a Markdown file or a directory since its last import.
 
@@ -80,7 +80,7 @@ def import_path(
     return replace(result, following=follow)
 
 
-def list_imports(peer: Context) -> list[ImportSummary]:
+def list_imports(peer: LocalPeer) -> list[ImportSummary]:
     """Return the imported paths, in alphabetical order."""
     parts = peer.home.imports.list_parts()
     return [
@@ -94,7 +94,7 @@ def list_imports(peer: Context) -> list[ImportSummary]:
     ]
 
 
-def unfollow_path(peer: Context, path: str, *, retract: bool) -> ImportResult:
+def unfollow_path(peer: LocalPeer, path: str, *, retract: bool) -> ImportResult:
     """Stop importing a path in ticks.
 
     Args:
@@ -138,12 +138,12 @@ def unfollow_path(peer: Context, path: str, *, retract: bool) -> ImportResult:
     return result
 
 
-def _require_user(peer: Context) -> None:
+def _require_user(peer: LocalPeer) -> None:
     if peer.caller.session_id is not None or any(map(os.environ.get, AGENT_MARKERS)):
         raise HumanNeededError("an agent may not import files; ask your user to do it")
 
 
-def _check_may_publish(peer: Context) -> None:
+def _check_may_publish(peer: LocalPeer) -> None:
     key_state.require_not_paused(peer)
     read_local_documents(peer)  # A halt that was signed on this machine applies at once.
     check_may_send(peer)

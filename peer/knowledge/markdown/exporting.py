@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.muting import is_muted
 from peer.knowledge.beliefs import Beliefs
@@ -61,7 +61,7 @@ class ExportResult(JsonModel):
     untrusted: int
 
 
-def export_insights(peer: Context, directory: str, *, include_untrusted: bool) -> ExportResult:
+def export_insights(peer: LocalPeer, directory: str, *, include_untrusted: bool) -> ExportResult:
     """Write the current, published insights as Markdown files, creating the directory if needed.
 
     Raises:
@@ -100,7 +100,7 @@ def export_insights(peer: Context, directory: str, *, include_untrusted: bool) -
     return ExportResult(root, tuple(sorted(names.values())), count, untrusted_count)
 
 
-def abbreviate_network(peer: Context) -> str:
+def abbreviate_network(peer: LocalPeer) -> str:
     """Return a short name for the peer's network, which does not reveal its id."""
     return hashlib.sha256(peer.identity.network.encode()).hexdigest()[:12]
 
@@ -111,7 +111,7 @@ def read_exported_text(body: str) -> str:
     return _ESCAPED_MENTION.sub("@", text).strip()
 
 
-def _iter_current_insights(peer: Context, beliefs: Beliefs) -> Iterator[list[KnowledgeNode]]:
+def _iter_current_insights(peer: LocalPeer, beliefs: Beliefs) -> Iterator[list[KnowledgeNode]]:
     """Yield the unmuted insights that are not expired, superseded or retracted, oldest first."""
     knowledge = peer.home.knowledge
     last_row_id = 0
@@ -167,7 +167,7 @@ def _format_header(name: str, scope: _Scope) -> str:
     return f"{_format_opening(name)}{scope_text}---\n\n# Insights\n\n{_INTRODUCTION}"
 
 
-def _format_section(peer: Context, node: KnowledgeNode, body: Insight, author: str) -> str:
+def _format_section(peer: LocalPeer, node: KnowledgeNode, body: Insight, author: str) -> str:
     details = [format_timestamp(node.timestamp_ms)[:10], *(f"`{topic}`" for topic in body.topics)]
     text = _MENTION.sub(r"\\@", body.text)
     lines = [

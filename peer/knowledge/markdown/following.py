@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.squads import list_own_squads
 from peer.knowledge.markdown.files import FileListing, list_markdown_files
@@ -17,7 +17,7 @@ from peer.storage.knowledge.imports import ImportedPath
 _NOTICE_KEY_PREFIX = "import:"
 
 
-def import_followed_paths(peer: Context) -> None:
+def import_followed_paths(peer: LocalPeer) -> None:
     """Queue the changes in all followed paths. The peer must be allowed to act."""
     for entry in peer.home.imports.list_paths():
         if entry.is_followed and peer.should_continue():
@@ -26,7 +26,7 @@ def import_followed_paths(peer: Context) -> None:
                 _import_again(peer, entry, listing)
 
 
-def _import_again(peer: Context, entry: ImportedPath, listing: FileListing) -> None:
+def _import_again(peer: LocalPeer, entry: ImportedPath, listing: FileListing) -> None:
     from peer.knowledge.markdown.importing import PathImport
 
     store = peer.home.imports
@@ -48,7 +48,7 @@ def _import_again(peer: Context, entry: ImportedPath, listing: FileListing) -> N
         report_problems(peer, entry.path, result.interrupted or next(iter(reasons), None))
 
 
-def report_problems(peer: Context, path: str, problem: str | None) -> None:
+def report_problems(peer: LocalPeer, path: str, problem: str | None) -> None:
     """Open the notice about a followed path, or resolve it if `problem` is None.
 
     Must be called inside a transaction.

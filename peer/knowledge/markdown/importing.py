@@ -20,7 +20,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterator
 from functools import cache
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import JsonModel, one_line
 from peer.core.validation import convert_to_topic
@@ -85,7 +85,7 @@ class ImportResult(JsonModel):
 class PathImport:
     """One import of a file or directory: `read_files`, and then `publish_changes`."""
 
-    def __init__(self, peer: Context, path: str, *, is_automatic: bool = False) -> None:
+    def __init__(self, peer: LocalPeer, path: str, *, is_automatic: bool = False) -> None:
         """Prepare an import, which has no files so far.
 
         Args:

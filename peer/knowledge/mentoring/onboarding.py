@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import list_live_members
 from peer.governance.squads import list_squads_of
@@ -63,7 +63,7 @@ def score_mentor_candidates(
 
 
 def build_onboarding_digest(
-    peer: Context,
+    peer: LocalPeer,
     goals: Sequence[Goal],
     requested_topics: Sequence[str],
     recipient: str,

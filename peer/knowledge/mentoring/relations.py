@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
@@ -64,7 +64,7 @@ class MentoringStatus(JsonModel):
     digest: Row | None
 
 
-def get_mentoring_status(peer: Context) -> MentoringStatus:
+def get_mentoring_status(peer: LocalPeer) -> MentoringStatus:
     """Return the peer's mentor, mentees and past mentoring relations."""
     relations = mentoring.list_current_relations(peer.home, peer.age_ms)
     asked = [
@@ -97,14 +97,14 @@ def get_mentoring_status(peer: Context) -> MentoringStatus:
     )
 
 
-def _summarize_relation(peer: Context, relation: Mentorship) -> RelationSummary:
+def _summarize_relation(peer: LocalPeer, relation: Mentorship) -> RelationSummary:
     days = max(peer.age_ms - relation.since_ms, 0) // DAY_MS
     return RelationSummary(
         to_short_name(relation.peer, peer.identity.cluster), relation.role, relation.state, days
     )
 
 
-def _load_onboarding_digest(peer: Context, mentor: Mentorship | None) -> Row | None:
+def _load_onboarding_digest(peer: LocalPeer, mentor: Mentorship | None) -> Row | None:
     """Return the mentor's onboarding digest, truncated for display."""
     if mentor is None or mentor.item is None:
         return None
@@ -126,14 +126,14 @@ def _load_onboarding_digest(peer: Context, mentor: Mentorship | None) -> Row | N
     }
 
 
-def _find_message(peer: Context, item_id: str) -> StoredMessage | None:
+def _find_message(peer: LocalPeer, item_id: str) -> StoredMessage | None:
     try:
         return peer.home.messages.get(item_id)
     except NotFoundError:
         return None
 
 
-def request_mentor(peer: Context, name: str | None) -> Sent:
+def request_mentor(peer: LocalPeer, name: str | None) -> Sent:
     """Ask a peer to be the local peer's mentor, overriding any earlier opt-out.
 
     Args:
@@ -174,7 +174,7 @@ def request_mentor(peer: Context, name: str | None) -> Sent:
     )
 
 
-def decline_mentoring(peer: Context, name: str | None) -> Sent | None:
+def decline_mentoring(peer: LocalPeer, name: str | None) -> Sent | None:
     """Refuse mentoring with one peer, or opt out of having a mentor.
 
     Args:
@@ -212,7 +212,7 @@ def decline_mentoring(peer: Context, name: str | None) -> Sent | None:
 _ROLES: tuple[MentorshipRole, ...] = ("mentee", "mentor")
 
 
-def end_mentoring(peer: Context, name: str) -> Sent:
+def end_mentoring(peer: LocalPeer, name: str) -> Sent:
     """End the relation with a mentor or mentee and notify that peer.
 
     Raises:
@@ -230,12 +230,12 @@ def end_mentoring(peer: Context, name: str) -> Sent:
 
 
 def _send_step(
-    peer: Context, addresses: str, body: Mentoring, in_transaction: Callable[[], None] | None
+    peer: LocalPeer, addresses: str, body: Mentoring, in_transaction: Callable[[], None] | None
 ) -> Sent:
     return send_items(peer, addresses.split(","), [body], in_transaction=in_transaction)
 
 
-def _resolve_member(peer: Context, name: str) -> str:
+def _resolve_member(peer: LocalPeer, name: str) -> str:
     if peer.short_name(name) not in get_authorization(peer).other_members:
         raise NotFoundError(
             f"no peer named {name} in {peer.identity.cluster}; list the members with `peer peers`"

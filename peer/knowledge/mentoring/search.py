@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance import policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import Authorization, list_live_members
@@ -36,7 +36,7 @@ OPT_OUT_KEY = "mentor_unwanted"  # Set when the user declines to have a mentor.
 REQUEST_TEXT = "I am new here; would you be my mentor?"
 
 
-def request_mentor_if_due(peer: Context, authorization: Authorization) -> None:
+def request_mentor_if_due(peer: LocalPeer, authorization: Authorization) -> None:
     """Queue a mentoring request to the best candidate if this new peer needs a mentor."""
     ticks = peer.home.state.get_int("tick")
     if not _should_request_mentor(peer, authorization):
@@ -79,7 +79,9 @@ def build_mentor_request(beliefs: Beliefs) -> Mentoring:
     return Mentoring(step="ask", text=REQUEST_TEXT, topics=onboarding.list_interests(beliefs))
 
 
-def find_best_mentor(peer: Context, beliefs: Beliefs, local_ticks: int | None = None) -> str | None:
+def find_best_mentor(
+    peer: LocalPeer, beliefs: Beliefs, local_ticks: int | None = None
+) -> str | None:
     """Return the full address of the best live peer to ask for mentoring, or None.
 
     Peers that were asked or refused before are skipped.
@@ -102,7 +104,7 @@ def find_best_mentor(peer: Context, beliefs: Beliefs, local_ticks: int | None = 
     return select_mentor(trusted or candidates)
 
 
-def _list_candidates(peer: Context, local_ticks: int | None) -> list[Neighbour]:
+def _list_candidates(peer: LocalPeer, local_ticks: int | None) -> list[Neighbour]:
     contacted = {
         relation.peer for relation in mentoring.list_current_relations(peer.home, peer.age_ms)
     }
@@ -114,7 +116,7 @@ def _list_candidates(peer: Context, local_ticks: int | None) -> list[Neighbour]:
     ]
 
 
-def _should_request_mentor(peer: Context, authorization: Authorization) -> bool:
+def _should_request_mentor(peer: LocalPeer, authorization: Authorization) -> bool:
     """Return whether an automatic request is allowed. Cheap for peers that are not new."""
     if peer.age_ms >= NEWCOMER_DAYS * DAY_MS or peer.settings.mentor.wanted != "auto":
         return False

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.governance.muting import filter_unmuted
 from peer.governance.squads import list_own_squads
@@ -37,7 +37,7 @@ class StarterDigest:
     insights: tuple[KnowledgeNode, ...]
 
 
-def load_starter_digest(peer: Context, scope: Scope) -> StarterDigest | None:
+def load_starter_digest(peer: LocalPeer, scope: Scope) -> StarterDigest | None:
     """Return the digest for agents in a scope during the first week with a mentor, else None."""
     for relation in mentoring.list_current_relations(peer.home, peer.age_ms):
         is_recent = peer.age_ms - relation.since_ms < NEWCOMER_DAYS * DAY_MS
@@ -47,7 +47,7 @@ def load_starter_digest(peer: Context, scope: Scope) -> StarterDigest | None:
     return None
 
 
-def _list_cited_ids(peer: Context, offer_id: str) -> tuple[str, ...]:
+def _list_cited_ids(peer: LocalPeer, offer_id: str) -> tuple[str, ...]:
     with suppress(NotFoundError):
         message = peer.home.messages.get(offer_id)
         offer = load_stored_item(message.data, understood=True).body
@@ -57,7 +57,7 @@ def _list_cited_ids(peer: Context, offer_id: str) -> tuple[str, ...]:
 
 
 def _select_insights(
-    peer: Context, ids: tuple[str, ...], scope: Scope
+    peer: LocalPeer, ids: tuple[str, ...], scope: Scope
 ) -> tuple[KnowledgeNode, ...]:
     if peer.settings.memory.inject != "yes":
         return ()
@@ -83,7 +83,7 @@ def _select_insights(
     return tuple(current[:MAX_INSIGHTS])
 
 
-def describe_starter_digest(peer: Context) -> str:
+def describe_starter_digest(peer: LocalPeer) -> str:
     """Return the starter digest as a section of the brain's prompt, or "" if there is none."""
     digest = load_starter_digest(peer, Scope(squads=list_own_squads(peer), any_repository=True))
     if digest is None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.beliefs import Beliefs
@@ -41,7 +41,7 @@ _MAX_SUMMARY_CHARS = 600
 
 
 def ask_question(
-    peer: Context,
+    peer: LocalPeer,
     text: str,
     *,
     topics: Iterable[str] = (),
@@ -96,7 +96,9 @@ def ask_question(
     )
 
 
-def repeat_researched_answer(peer: Context, equivalent: Sequence[QuestionHistory]) -> Answer | None:
+def repeat_researched_answer(
+    peer: LocalPeer, equivalent: Sequence[QuestionHistory]
+) -> Answer | None:
     """Return a copy of a trusted agent's undisputed answer to any of these questions, or None."""
     for question in reversed(equivalent):
         researchers = list_researchers([question], "answered")
@@ -111,7 +113,7 @@ def repeat_researched_answer(peer: Context, equivalent: Sequence[QuestionHistory
     return None
 
 
-def store_own_answer(peer: Context, question_id: str, answer: Answer) -> str:
+def store_own_answer(peer: LocalPeer, question_id: str, answer: Answer) -> str:
     """Put an answer that this home has found for its own question into its inbox; return its id.
 
     Must be called inside a transaction.
@@ -121,7 +123,7 @@ def store_own_answer(peer: Context, question_id: str, answer: Answer) -> str:
     return item.id
 
 
-def describe_own_questions(peer: Context, limit: int = 5) -> str:
+def describe_own_questions(peer: LocalPeer, limit: int = 5) -> str:
     """Return a prompt section with the peer's latest published questions and their answers.
 
     Only trusted peers are quoted. Returns "" if there is none.
@@ -139,14 +141,14 @@ def describe_own_questions(peer: Context, limit: int = 5) -> str:
     return "\n".join(["# Your recent questions", UNTRUSTED_NOTICE, *lines]) if lines else ""
 
 
-def select_best_answer(peer: Context, question: QuestionHistory) -> Item | None:
+def select_best_answer(peer: LocalPeer, question: QuestionHistory) -> Item | None:
     """Return the answer that the asker's agents are shown: the closing or latest reliable one."""
     closing = question.find_closing_answer()
     candidates = [*filter(None, [closing]), *reversed(question.answers)]
     return next((answer for answer in candidates if _may_show(peer, answer)), None)
 
 
-def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:
+def _describe_answer(peer: LocalPeer, question: QuestionHistory) -> list[str]:
     answer = select_best_answer(peer, question)
     if answer is None:
         return ["It has no reliable answer yet."]
@@ -158,7 +160,7 @@ def _describe_answer(peer: Context, question: QuestionHistory) -> list[str]:
     ]
 
 
-def _may_show(peer: Context, answer: Item) -> bool:
+def _may_show(peer: LocalPeer, answer: Item) -> bool:
     """Return whether an answer is reliable, and cites only current and trustworthy items."""
     assert isinstance(answer.body, Answer)
     cited = list(peer.home.knowledge.get_many(answer.body.claims).values())
@@ -169,7 +171,7 @@ def _may_show(peer: Context, answer: Item) -> bool:
     return _is_trustworthy(peer, answer) and current_count == len(answer.body.claims)
 
 
-def _is_trustworthy(peer: Context, answer: Item) -> bool:
+def _is_trustworthy(peer: LocalPeer, answer: Item) -> bool:
     """Return whether an answer comes from a reliable peer and is undisputed."""
     is_reliable = has_reliable_signer(peer, answer.id, answer.head.author)
     return is_reliable and not is_disputed(peer, [answer.id])

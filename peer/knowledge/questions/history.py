@@ -19,7 +19,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from functools import cache, cached_property, lru_cache, partial
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.squads import list_own_squads
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.relevance import extract_content_words
@@ -71,7 +71,7 @@ class Assignment:
 class _Thread:
     """The items of one conversation, indexed because it can contain hundreds of questions."""
 
-    def __init__(self, peer: Context, item_id: str) -> None:
+    def __init__(self, peer: LocalPeer, item_id: str) -> None:
         self.items: dict[str, tuple[StoredMessage, Item]] = {}
         self.replies: dict[str | None, list[tuple[StoredMessage, Item]]] = defaultdict(list)
         for message in peer.home.messages.list_thread(item_id):
@@ -84,7 +84,7 @@ class _Thread:
 class QuestionHistory:
     """A stored question with its answers and research. Each part is loaded once, on first use."""
 
-    def __init__(self, peer: Context, node: KnowledgeNode, threads: dict[str, _Thread]) -> None:
+    def __init__(self, peer: LocalPeer, node: KnowledgeNode, threads: dict[str, _Thread]) -> None:
         """Wrap a question. `threads` caches conversations by item id, for several questions."""
         body = node.item.body
         assert isinstance(body, Question)
@@ -271,7 +271,7 @@ class QuestionHistory:
 class QuestionLog:
     """The questions of the last `REUSE_DAYS` in a home. Build a new log after a change."""
 
-    def __init__(self, peer: Context) -> None:
+    def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._threads: dict[str, _Thread] = {}
         self._is_trusted = cache(partial(is_trusted, peer))
@@ -339,7 +339,7 @@ class QuestionLog:
         return groups
 
 
-def find_closed_ids(peer: Context, nodes: Iterable[KnowledgeNode]) -> set[str]:
+def find_closed_ids(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> set[str]:
     """Return the ids of the questions that are retracted or known to be answered."""
     threads: dict[str, _Thread] = {}
     questions = (QuestionHistory(peer, node, threads) for node in nodes)
@@ -400,7 +400,7 @@ def _analyze_question(text: str) -> tuple[frozenset[str], str]:
 
 
 def list_live_assignments(
-    peer: Context, question: QuestionHistory, equivalent: Iterable[QuestionHistory]
+    peer: LocalPeer, question: QuestionHistory, equivalent: Iterable[QuestionHistory]
 ) -> list[Assignment]:
     """Return the pending assignments for which a question waits, oldest first.
 
@@ -421,12 +421,12 @@ def list_live_assignments(
     return sorted(live, key=lambda assignment: (assignment.timestamp_ms, assignment.id))
 
 
-def is_silent(peer: Context, assignment: Assignment) -> bool:
+def is_silent(peer: LocalPeer, assignment: Assignment) -> bool:
     """Return whether a researcher has had its time to report, or appears to be down."""
     return compute_time_left(peer, assignment) <= 0 or _is_down(peer, assignment.researcher)
 
 
-def compute_time_left(peer: Context, assignment: Assignment) -> int:
+def compute_time_left(peer: LocalPeer, assignment: Assignment) -> int:
     """Return the milliseconds that a researcher has left to report; negative if it is overdue."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(assignment.researcher))
     interval_ms = min(neighbour.next_ms if neighbour else peer.next_beat_ms, _MAX_TICK_INTERVAL_MS)
@@ -435,7 +435,7 @@ def compute_time_left(peer: Context, assignment: Assignment) -> int:
     return silence_ms - abs(peer.clock.wall_ms() - assignment.stored_ms)
 
 
-def _is_down(peer: Context, address: str) -> bool:
+def _is_down(peer: LocalPeer, address: str) -> bool:
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     return neighbour is not None and neighbour.state in ("dead", "halted")
 
@@ -451,7 +451,7 @@ def list_researchers(questions: Iterable[QuestionHistory], outcome: str) -> set[
 
 
 def list_answer_holders(
-    peer: Context, question: QuestionHistory | None, equivalent: Iterable[QuestionHistory]
+    peer: LocalPeer, question: QuestionHistory | None, equivalent: Iterable[QuestionHistory]
 ) -> set[str]:
     """Return the trusted peers that can repeat their agent's answer to an equivalent question.
 
@@ -471,28 +471,28 @@ def list_answer_holders(
     }
 
 
-def is_trusted(peer: Context, address: str) -> bool:
+def is_trusted(peer: LocalPeer, address: str) -> bool:
     """Return whether the local peer trusts the peer with a full address."""
     return is_trusted_name(peer, peer.short_name(address))
 
 
-def is_reliable(peer: Context, address: str) -> bool:
+def is_reliable(peer: LocalPeer, address: str) -> bool:
     """Return whether a peer is trusted and not discredited."""
     return is_trusted(peer, address) and not is_discredited(peer, address)
 
 
-def has_reliable_signer(peer: Context, item_id: str, author: str) -> bool:
+def has_reliable_signer(peer: LocalPeer, item_id: str, author: str) -> bool:
     """Return whether a reliable peer signed an item, with a key that is not compromised."""
     key = peer.home.knowledge.get_signing_keys([item_id]).get(item_id)
     return ReputationScorer(peer.home, peer.address).is_credible_signer(author, key)
 
 
-def is_discredited(peer: Context, address: str) -> bool:
+def is_discredited(peer: LocalPeer, address: str) -> bool:
     """Return whether a peer has been wrong so often that its answers count for nothing."""
     return ReputationScorer(peer.home, peer.address).is_discredited(address)
 
 
-def is_disputed(peer: Context, answer_ids: Iterable[str]) -> bool:
+def is_disputed(peer: LocalPeer, answer_ids: Iterable[str]) -> bool:
     """Return whether any of these answers was disputed by its recipient or by a reliable peer."""
     knowledge = peer.home.knowledge
     edges_by_id = knowledge.get_incoming_links(list(answer_ids), ("refutes",))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.relevance import Scope, find_relevant_insights
 from soma_protocol.handler import FoundClaim
@@ -15,7 +15,7 @@ MIN_ANSWER_CERTAINTY = 0.5
 
 
 def find_answering_insight(
-    peer: Context, question: Question, readers: Collection[str] = ()
+    peer: LocalPeer, question: Question, readers: Collection[str] = ()
 ) -> FoundClaim | None:
     """Return the insight that passes the relevance gate for a question, or its correction.
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.squads import list_squads_of
 from peer.knowledge.beliefs import RECENT_DAYS, Beliefs
@@ -50,7 +50,9 @@ OUTCOME_WEIGHT = 0.5
 MAX_ANSWERED_WEIGHT = 1.0
 
 
-def select_first_responders(peer: Context, question: Question, log: QuestionLog) -> tuple[str, ...]:
+def select_first_responders(
+    peer: LocalPeer, question: Question, log: QuestionLog
+) -> tuple[str, ...]:
     """Choose the peers that a new question lists in `first` (ASKED-2).
 
     That is the best peer with an answering agent. If there is none, it is the experts on the
@@ -75,7 +77,7 @@ def select_first_responders(peer: Context, question: Question, log: QuestionLog)
 
 
 def select_researcher(
-    peer: Context,
+    peer: LocalPeer,
     question: Question,
     history: QuestionHistory | None,
     log: QuestionLog,
@@ -130,7 +132,7 @@ def select_researcher(
     )
 
 
-def _list_live_recipients(peer: Context, question: Question) -> dict[str, Neighbour]:
+def _list_live_recipients(peer: LocalPeer, question: Question) -> dict[str, Neighbour]:
     """Return the live members that a question is for, by full address."""
     return {
         address: neighbour
@@ -140,7 +142,7 @@ def _list_live_recipients(peer: Context, question: Question) -> dict[str, Neighb
 
 
 def _rank_candidates(
-    peer: Context, question: Question, candidates: Collection[str], log: QuestionLog
+    peer: LocalPeer, question: Question, candidates: Collection[str], log: QuestionLog
 ) -> list[str]:
     """Rank peers by how likely they are to know. Ties go to the mentor, then to the least asked."""
     knowledge = peer.home.knowledge
@@ -172,7 +174,7 @@ def _rank_candidates(
     return [record.address for record in sorted(records, key=score, reverse=True)]
 
 
-def _describe_similar_insights(peer: Context, question: Question) -> tuple[list[str], list[str]]:
+def _describe_similar_insights(peer: LocalPeer, question: Question) -> tuple[list[str], list[str]]:
     """Return a question's topics, and the authors of the insights that resemble it, best first.
 
     A question without topics gets those of the insights.
@@ -191,12 +193,12 @@ def _describe_similar_insights(peer: Context, question: Question) -> tuple[list[
     return list(topics)[: limits.topics_max], [node.author for node in nodes]
 
 
-def _find_mentor(peer: Context) -> str | None:
+def _find_mentor(peer: LocalPeer) -> str | None:
     return find_active_mentor(mentoring.list_current_relations(peer.home, peer.age_ms))
 
 
 def resolve_responders(
-    peer: Context, names: Iterable[str], squad: str | None = None
+    peer: LocalPeer, names: Iterable[str], squad: str | None = None
 ) -> tuple[str, ...]:
     """Return the full addresses of the peers that the user wants to ask first.
 

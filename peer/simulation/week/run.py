@@ -16,7 +16,7 @@ from peer.autonomy.switch import enable_autonomy
 from peer.core.clock import Clock
 from peer.core.config.settings import load_settings
 from peer.core.config.settings_editor import save_setting
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.demo.fixture import NEWCOMER, DemoNetwork, OffsetClock
 from peer.integrations.mcp.server import share_insight
 from peer.platform.shell import quote_posix
@@ -113,7 +113,7 @@ class Week:
         """Close the peers' databases."""
         self.network.close()
 
-    def start_peer(self, context: Context) -> None:
+    def start_peer(self, context: LocalPeer) -> None:
         """Configure a peer that has just joined, and turn its autonomy on."""
         assert context.folder is not None
         for name, value in {**_SETTINGS, **self.settings}.items():

@@ -15,7 +15,7 @@ from soma_protocol.messages import Certificate, Item, Proposal, Vote, item_hash
 from soma_protocol.voting import Choice, SignedBallot, Slot, get_choice, get_slot, verify_vote
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
     from peer.storage.database import Database
 
 MAX_CERTIFICATE_BODIES = 3  # Per key; older certificates lose their body.
@@ -269,7 +269,7 @@ class VoteStore:
         self._db.write("UPDATE certificate SET day = ? WHERE item = ?", day, item_id)
 
 
-def find_vote_error(peer: Context, item: Item) -> str | None:
+def find_vote_error(peer: LocalPeer, item: Item) -> str | None:
     """Return the reason why an item is not a valid proposal, vote or certificate, or None.
 
     A certificate is the proof that a quorum voted for a proposal.
@@ -292,7 +292,7 @@ def to_stored_proposal(item: Item) -> StoredProposal:
     return StoredProposal(item_hash(item.data), item.id, item.head.author, *fields, item.head.at)
 
 
-def store_vote(peer: Context, item: Item) -> None:
+def store_vote(peer: LocalPeer, item: Item) -> None:
     """Store a proposal, vote or proof of a result (certificate) that passed `find_vote_error`.
 
     This is idempotent.

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import Context
+    from peer.core.local_peer import LocalPeer
 
 from soma_protocol.messages import KNOWLEDGE_KINDS, Item, Mentoring
 
 
 def ingest_knowledge(
-    peer: Context, item: Item, audience: str, extra_topics: tuple[str, ...] = ()
+    peer: LocalPeer, item: Item, audience: str, extra_topics: tuple[str, ...] = ()
 ) -> None:
     """Add a knowledge item to the graph, or apply a mentoring message; ignore other items.
 

@@ -1,6 +1,6 @@
 """Expire outgoing messages that have their own time to live.
 
-Deadlines are measured in the home's age (`Context.age_ms`), so a wrong wall clock never expires a
+Deadlines are measured in the home's age (`LocalPeer.age_ms`), so a wrong wall clock never expires a
 message. Messages with the default time to live are handled by `peer.storage.mail.retention`, and
 the removal of pages by `peer.tick.retention`.
 """

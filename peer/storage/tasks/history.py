@@ -8,7 +8,7 @@ from typing import Literal
 from peer.storage.database import Database
 from peer.storage.statistics import LEASE_EXPIRED
 from peer.storage.tasks.results import TaskResultStore
-from peer.storage.tasks.rows import MAX_USAGE, Session, Task, TaskAttempt, TaskNote
+from peer.storage.tasks.rows import MAX_USAGE, AgentRun, Task, TaskAttempt, TaskNote
 from soma_protocol.tasks import Lifecycle, Outcome
 
 _SELECT_SESSIONS = (
@@ -185,11 +185,11 @@ class TaskHistory:
         session_id = self.list_sessions(task)[-1].row_id
         self._db.write("UPDATE session SET state = ? WHERE n = ?", LEASE_EXPIRED, session_id)
 
-    def list_sessions(self, task: Task) -> list[Session]:
+    def list_sessions(self, task: Task) -> list[AgentRun]:
         """Return the agent sessions of a task, oldest first. Attempt 0 counts as the oldest."""
         sql = f"{_SELECT_SESSIONS} WHERE task = ? ORDER BY attempt > 0, n"
         rows = self._db.read(sql, task.row_id)
-        return [Session(*row) for row in rows]
+        return [AgentRun(*row) for row in rows]
 
     def sum_usage(self, since_ms: int, *, include_received: bool = True) -> tuple[int, int]:
         """Return the tokens and micro-USD used by the sessions that started since a time.

@@ -176,7 +176,7 @@ class TaskNote(NamedTuple):
     delivered: int
 
 
-class Session(NamedTuple):
+class AgentRun(NamedTuple):
     """One run of an agent, or of a remote worker, on a task.
 
     Attributes:

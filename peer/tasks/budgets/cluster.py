@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, format_exact_duration
 from peer.delivery import spending
 from peer.governance.authorization import get_authorization
@@ -56,7 +56,7 @@ class ClusterBudget(JsonModel):
         return f"${amount:,.4f}" if 0 < amount < 0.01 else f"${amount:,.2f}"
 
 
-def _evaluate_budget(peer: Context, budget: Budget) -> ClusterBudget:
+def _evaluate_budget(peer: LocalPeer, budget: Budget) -> ClusterBudget:
     resource = CLUSTER_RESOURCES[budget.what]
     totals = {
         name: sum(usage.micro_usd if resource == "money" else usage.tokens for usage in entries)
@@ -76,19 +76,19 @@ def _evaluate_budget(peer: Context, budget: Budget) -> ClusterBudget:
     )
 
 
-def list_cluster_budgets(peer: Context) -> list[ClusterBudget]:
+def list_cluster_budgets(peer: LocalPeer) -> list[ClusterBudget]:
     """Return the state of each budget that the charters set for the whole cluster."""
     budgets = get_authorization(peer).policy.list_cluster_budgets()
     return [_evaluate_budget(peer, budget) for budget in budgets]
 
 
-def find_exhausted_reason(peer: Context) -> str:
+def find_exhausted_reason(peer: LocalPeer) -> str:
     """Return why the cluster's budgets let no agent run, or "" if agents may run."""
     exhausted = (budget for budget in list_cluster_budgets(peer) if budget.exhausted)
     return next((f"{EXHAUSTED_REASON} ({budget.describe_limit()})" for budget in exhausted), "")
 
 
-def list_remaining_micro_usd(peer: Context) -> list[int]:
+def list_remaining_micro_usd(peer: LocalPeer) -> list[int]:
     """Return the remainder of each money budget. It is at least 1, because 0 means no limit."""
     return [
         max(round((budget.amount - budget.spent) * _MICRO_USD_PER_DOLLAR), 1)
@@ -97,7 +97,7 @@ def list_remaining_micro_usd(peer: Context) -> list[int]:
     ]
 
 
-def review_cluster_budgets(peer: Context) -> None:
+def review_cluster_budgets(peer: LocalPeer) -> None:
     """Keep a notice open for each exhausted budget, and resume waiting tasks if there is none."""
     exhausted = {
         f"{CLUSTER_BUDGET_KEY_PREFIX}{budget.resource}:{budget.amount}:{budget.per}": budget

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.core.autonomy import get_daily_budget
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.trusted_peers import is_trusted_name
 from peer.storage.tasks.rows import Task
 from soma_protocol import DAY_MS
@@ -43,7 +43,7 @@ class Spending(NamedTuple):
     reserved: int
 
 
-def compute_spending(peer: Context, *, excluded: Task | None = None) -> Spending:
+def compute_spending(peer: LocalPeer, *, excluded: Task | None = None) -> Spending:
     """Return how much of the daily budget is in use, without the local portion of `excluded`."""
     store = peer.home.tasks
     since_ms = peer.clock.wall_ms() - DAY_MS
@@ -59,7 +59,7 @@ def compute_spending(peer: Context, *, excluded: Task | None = None) -> Spending
     return Spending(sum(sum_costs(peer, since_ms).values()), reserved)
 
 
-def sum_costs(peer: Context, since_ms: int) -> dict[int, int]:
+def sum_costs(peer: LocalPeer, since_ms: int) -> dict[int, int]:
     """Return the cost of each autonomous task since a time, by row id.
 
     A session more than a day in the future ran under a wrong clock, and would count for years.
@@ -67,7 +67,7 @@ def sum_costs(peer: Context, since_ms: int) -> dict[int, int]:
     return peer.home.tasks.sum_autonomous_cost(since_ms, peer.clock.wall_ms() + DAY_MS)
 
 
-def is_for_untrusted_peer(peer: Context, task: Task) -> bool:
+def is_for_untrusted_peer(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task replies to a question or proposal whose author is not trusted."""
     if not task.options.is_reply:
         return False
@@ -78,7 +78,7 @@ def is_for_untrusted_peer(peer: Context, task: Task) -> bool:
     return not is_trusted_name(peer, peer.short_name(author))
 
 
-def compute_available_for_untrusted(peer: Context, task: Task) -> int:
+def compute_available_for_untrusted(peer: LocalPeer, task: Task) -> int:
     """Return how much of the untrusted peers' share is left for a new attempt at a task."""
     store = peer.home.tasks
     costs = sum_costs(peer, peer.clock.wall_ms() - DAY_MS)
@@ -98,7 +98,7 @@ def _compute_usable_rest(limit: int, used: int) -> int:
     return limit - used if limit - used >= min(MIN_RUN_COST, limit // 4) else 0
 
 
-def compute_available(peer: Context, spending: Spending, *, is_for_goal: bool) -> int:
+def compute_available(peer: LocalPeer, spending: Spending, *, is_for_goal: bool) -> int:
     """Return how much a new attempt may spend, or 0 if too little is left for an agent to start.
 
     Args:
@@ -112,17 +112,17 @@ def compute_available(peer: Context, spending: Spending, *, is_for_goal: bool) -
     return _compute_usable_rest(limit, spending.spent + spending.reserved)
 
 
-def can_pursue_goals(peer: Context) -> bool:
+def can_pursue_goals(peer: LocalPeer) -> bool:
     """Return whether enough of the daily budget is left to plan or work on a goal now."""
     return compute_available(peer, compute_spending(peer), is_for_goal=True) > 0
 
 
-def get_usual_portion(peer: Context) -> int:
+def get_usual_portion(peer: LocalPeer) -> int:
     """Return the portion of a task's first attempt, provided that enough is available."""
     return max(get_daily_budget(peer) // _PORTIONS_PER_DAY, _MIN_PORTION)
 
 
-def sum_session_cost(peer: Context, task: Task) -> int:
+def sum_session_cost(peer: LocalPeer, task: Task) -> int:
     """Return the cost of a task's own sessions. Its subtasks get separate portions."""
     return sum(session.micro_usd for session in peer.home.tasks.list_sessions(task))
 

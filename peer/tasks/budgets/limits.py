@@ -21,7 +21,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from peer.core.autonomy import get_daily_budget
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_usd
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.allowances import Amounts, Reservation, StoredAllowance
@@ -75,7 +75,7 @@ class _Portion(NamedTuple):
     allowance: int | None
 
 
-def find_exhausted_budget(peer: Context, task: Task) -> Budget | None:
+def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
     """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
     exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
     if reason := cluster.find_exhausted_reason(peer):
@@ -83,13 +83,13 @@ def find_exhausted_budget(peer: Context, task: Task) -> Budget | None:
     return min(exhausted, key=lambda budget: budget.refills, default=None)
 
 
-def remaining_micro_usd(peer: Context, task: Task) -> int:
+def remaining_micro_usd(peer: LocalPeer, task: Task) -> int:
     """Return how much a task's agent may still spend, in millionths of a dollar; 0 if unlimited."""
     amounts = [each.remaining for each in _list_budgets(peer, task) if each.resource == "money"]
     return min([*amounts, *cluster.list_remaining_micro_usd(peer)], default=0)
 
 
-def compute_portion(peer: Context, task: Task) -> Amounts:
+def compute_portion(peer: LocalPeer, task: Task) -> Amounts:
     """Return the tokens and money that a task's next attempt may spend. Zero means no limit."""
     portions = [
         (budget.resource, min(budget.remaining, _compute_portion(peer, task, budget)))
@@ -102,7 +102,7 @@ def compute_portion(peer: Context, task: Task) -> Amounts:
     return tokens, micro_usd
 
 
-def is_fully_reserved(peer: Context, task: Task) -> bool:
+def is_fully_reserved(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task must wait because too much of its budget is promised to others."""
     return any(
         budget.reserved
@@ -111,7 +111,7 @@ def is_fully_reserved(peer: Context, task: Task) -> bool:
     )
 
 
-def _compute_portion(peer: Context, task: Task, budget: Budget) -> int:
+def _compute_portion(peer: LocalPeer, task: Task, budget: Budget) -> int:
     """Return one attempt's portion: the task's own budget, a share, or twice the usage so far."""
     if not budget.share:
         return budget.remaining
@@ -121,7 +121,7 @@ def _compute_portion(peer: Context, task: Task, budget: Budget) -> int:
     return max(budget.share, 2 * spent)
 
 
-def list_squad_peers(peer: Context) -> list[str]:
+def list_squad_peers(peer: LocalPeer) -> list[str]:
     """Return the full addresses of the other peers that belong to any squad."""
     roster = get_authorization(peer).roster
     return [
@@ -133,13 +133,15 @@ def list_squad_peers(peer: Context) -> list[str]:
     ]
 
 
-def _compute_share(peer: Context, amount: int) -> int:
+def _compute_share(peer: LocalPeer, amount: int) -> int:
     """Return an equal part of an amount for each slot of each peer in a squad."""
     slots = peer.settings.work.slots * (1 + max(len(list_squad_peers(peer)), 1))
     return -(-amount // slots)
 
 
-def reserve_portion(peer: Context, task: Task, worker: str, attempt: int, portion: Amounts) -> None:
+def reserve_portion(
+    peer: LocalPeer, task: Task, worker: str, attempt: int, portion: Amounts
+) -> None:
     """Set aside the tokens and money that another peer may spend, inside a transaction.
 
     Args:
@@ -158,13 +160,13 @@ def reserve_portion(peer: Context, task: Task, worker: str, attempt: int, portio
         )
 
 
-def list_reservations(peer: Context, task: Task) -> list[Reservation]:
+def list_reservations(peer: LocalPeer, task: Task) -> list[Reservation]:
     """Return the portions of a task's attempts whose usage has not been reported."""
     reservations = peer.home.allowances.list_reservations()
     return [reservation for reservation in reservations if reservation.task == task.row_id]
 
 
-def get_reserved_portion(peer: Context, task: Task) -> Amounts:
+def get_reserved_portion(peer: LocalPeer, task: Task) -> Amounts:
     """Return the tokens and money that are set aside for a task's current attempt."""
     for reservation in list_reservations(peer, task):
         if (reservation.term, reservation.attempt) == (task.term, task.attempt):
@@ -172,7 +174,7 @@ def get_reserved_portion(peer: Context, task: Task) -> Amounts:
     return 0, 0
 
 
-def set_local_portion(peer: Context, task: Task, portion: Amounts) -> None:
+def set_local_portion(peer: LocalPeer, task: Task, portion: Amounts) -> None:
     """Limit the next local attempt at a task, inside a transaction. Zero means no limit."""
     pairs = zip(portion, peer.home.tasks.sum_local_usage(task), strict=True)
     tokens, micro_usd = (
@@ -184,12 +186,12 @@ def set_local_portion(peer: Context, task: Task, portion: Amounts) -> None:
         peer.home.task_sync.update(task.row_id, options=limited.to_json_text())
 
 
-def has_spent_local_portion(peer: Context, task: Task) -> bool:
+def has_spent_local_portion(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local attempt at a task has used up its portion."""
     return any(budget.remaining <= 0 for budget in _list_local_limits(peer, task))
 
 
-def passes_on_budget(peer: Context, parent: Task) -> bool:
+def passes_on_budget(peer: LocalPeer, parent: Task) -> bool:
     """Return whether a task's subtasks spend from a budget that only the local peer can count."""
     return any(
         options.budget or options.plan_budget or options.tokens or options.allowance
@@ -202,7 +204,7 @@ def may_spend(task: Task) -> bool:
     return task.method not in (*BUILTIN_METHODS, SHELL) or bool(task.options.reviewer)
 
 
-def list_spending_tasks(peer: Context, coordinator: str, since_ms: int = 0) -> list[Task]:
+def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) -> list[Task]:
     """Return the user's tasks on which a coordinator can spend without another command.
 
     Args:
@@ -232,7 +234,7 @@ def can_restart(task: Task, action: str) -> bool:
     return bool(task.code.landed) if action == "cancel" else action not in ("tell", "merged")
 
 
-def list_charter_budgets(peer: Context, coordinator: str = "") -> Iterator[Budget]:
+def list_charter_budgets(peer: LocalPeer, coordinator: str = "") -> Iterator[Budget]:
     """Yield the charter's budgets. The allowance of `coordinator`, if any, counts as available."""
     for index, resource in enumerate(RESOURCES):
         for budget in get_authorization(peer).policy.get_budgets(resource):
@@ -246,7 +248,7 @@ def list_charter_budgets(peer: Context, coordinator: str = "") -> Iterator[Budge
             yield Budget(resource, remaining, reason, True, share, reserved, True)
 
 
-def _sum_reserved(peer: Context, index: int, since_ms: int, exempt_coordinator: str) -> int:
+def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator: str) -> int:
     """Return how much of a resource other peers may still spend on the user's tasks."""
     store = peer.home.allowances
     total = 0
@@ -273,7 +275,7 @@ def _is_running(task: Task, reservation: Reservation) -> bool:
     return is_current and task.state == "running"
 
 
-def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
+def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield the charter's budgets, then those of the task, its ancestors and their submitter."""
     ancestry = peer.home.tasks.list_ancestry(task)
     if task.assignee is None or task.coordinator or not task.submitter:
@@ -300,7 +302,7 @@ def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
         yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
 
 
-def _list_autonomy_budgets(peer: Context, task: Task) -> Iterator[Budget]:
+def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield the portion of an autonomous task's local attempt, or the limits for a new attempt."""
     cost = autonomy_budget.sum_session_cost(peer, task)
     if task.state == "running" and task.assignee is None and task.options.portion:
@@ -338,7 +340,7 @@ def _describe_task_budget(task: Task, amount: str) -> str:
     return f"the budget of task {task.id[:8]} is exhausted ({amount})"
 
 
-def _list_local_limits(peer: Context, task: Task) -> list[Budget]:
+def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
     """Return the state of the portion that a local attempt at a task was given."""
     options = task.options
     has_portion = options.tokens or options.allowance
@@ -354,7 +356,7 @@ def _list_local_limits(peer: Context, task: Task) -> list[Budget]:
     ]
 
 
-def _list_portions(peer: Context) -> Iterator[_Portion]:
+def _list_portions(peer: LocalPeer) -> Iterator[_Portion]:
     """Yield the reserved portions, and the rest of those that local attempts were given."""
     for reservation in peer.home.allowances.list_reservations():
         task = peer.home.tasks.get_by_row_id(reservation.task)
@@ -374,12 +376,12 @@ def _subtract_portions(unspent: int, portions: Sequence[_Portion], index: int) -
     return unspent - sum(portion.amounts[index] for portion in portions), reserved
 
 
-def _sum_cost(peer: Context, task: Task) -> int:
+def _sum_cost(peer: LocalPeer, task: Task) -> int:
     """Return the micro-USD that a task has cost, with its subtasks and reviews."""
     return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.options.review_cost
 
 
-def _compute_plan_budget(peer: Context, task: Task) -> Budget:
+def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     """Return the state of the budget that a task shares with the other tasks of its plan."""
     tasks = peer.home.tasks
     members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
@@ -402,7 +404,7 @@ def _compute_plan_budget(peer: Context, task: Task) -> Budget:
 
 
 def _list_allowance_budgets(
-    peer: Context, task: Task, allowance: StoredAllowance
+    peer: LocalPeer, task: Task, allowance: StoredAllowance
 ) -> Iterator[Budget]:
     """Yield the state of the allowance that a task shares with its submitter's other tasks."""
     terms = allowance.terms

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from hashlib import sha256
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import one_line
 from peer.delivery import announced_tasks
@@ -46,13 +46,13 @@ def digest_repository(identifier: str | None) -> str | None:
     return sha256(identifier.encode()).hexdigest() if identifier else None
 
 
-def _digest_task_repository(peer: Context, task: Task) -> str | None:
+def _digest_task_repository(peer: LocalPeer, task: Task) -> str | None:
     """Apply `digest_repository` to a task's repository, without running git."""
     state = peer.home.merge_queues.find_origin(task.code.queue)
     return digest_repository(state.scope if state else None)
 
 
-def may_announce_new_task(peer: Context, parent: Task | None) -> bool:
+def may_announce_new_task(peer: LocalPeer, parent: Task | None) -> bool:
     """Return whether a task that is being submitted may be announced (ANN-1).
 
     An agent's subtask is covered by its parent, and its text could carry data out of a sandbox.
@@ -64,7 +64,7 @@ def may_announce_new_task(peer: Context, parent: Task | None) -> bool:
     return (parent is None or parent.method == THINK) and announced_tasks.is_announcing(peer)
 
 
-def _is_announceable(peer: Context, task: Task) -> bool:
+def _is_announceable(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task may be announced (ANN-1).
 
     Commands, answers, reviews and brain cycles are not work that another peer could duplicate.
@@ -79,7 +79,7 @@ def _is_announceable(peer: Context, task: Task) -> bool:
     return not task.submitter or cluster_of(task.submitter) == peer.identity.cluster
 
 
-def record_announcements(peer: Context) -> None:
+def record_announcements(peer: LocalPeer) -> None:
     """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
     recent = peer.home.tasks.list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
     selected = [task for task in recent if _is_announceable(peer, task)]
@@ -99,7 +99,7 @@ def record_announcements(peer: Context) -> None:
     announced_tasks.store_own_tasks(peer, announcements)
 
 
-def tally_results(peer: Context) -> tuple[ResultTally, ...] | None:
+def tally_results(peer: LocalPeer) -> tuple[ResultTally, ...] | None:
     """Count the recent results of the brain's tasks by worker and labels, newest first (ANN-3).
 
     Every autonomous peer coordinates its own tasks. Without these counts, each of them would have

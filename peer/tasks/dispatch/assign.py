@@ -17,7 +17,7 @@ from peer.agents.selection.status import list_engine_programs
 from peer.core.clock import read_clock
 from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
 from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.authorization import get_authorization
 from peer.governance.coordinators import find_squad_coordinator
@@ -52,7 +52,7 @@ _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
 _CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "returned", "landed", "done")
 
 
-def _check_pinned_worker(peer: Context, options: TaskOptions) -> None:
+def _check_pinned_worker(peer: LocalPeer, options: TaskOptions) -> None:
     """Raise UsageError if the peer of `on` is outside the task's squad or has an older version."""
     if options.squad and peer.short_name(options.on) not in list_squad_members(peer, options.squad):
         raise UsageError(
@@ -62,7 +62,7 @@ def _check_pinned_worker(peer: Context, options: TaskOptions) -> None:
         raise UsageError(f"{describe_outdated([options.on])}, which gets no tasks", UPGRADE_REMEDY)
 
 
-def select_coordinator(peer: Context, options: TaskOptions) -> str:
+def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
     """Return the full address of the peer that should own a new task, or "" for the local peer.
 
     That is the squad's coordinator, or else the peer of `--on`. A recurring task stays here.
@@ -78,7 +78,7 @@ def select_coordinator(peer: Context, options: TaskOptions) -> str:
     return address if is_usable and can_assign_to(peer, address) else ""
 
 
-def validate_remote_task(peer: Context, text: str, method: str, options: TaskOptions) -> None:
+def validate_remote_task(peer: LocalPeer, text: str, method: str, options: TaskOptions) -> None:
     """Check that a new task can be dispatched to another peer.
 
     Args:
@@ -134,7 +134,7 @@ def validate_remote_task(peer: Context, text: str, method: str, options: TaskOpt
             raise UsageError(confinement.describe_missing_sandbox(peer, need))
 
 
-def _resolve_worker(peer: Context, name: str) -> str:
+def _resolve_worker(peer: LocalPeer, name: str) -> str:
     """Return a peer's full address, or raise NotFoundError, which explains a confused option."""
     try:
         return resolve_recipient(peer, get_authorization(peer), name)
@@ -147,7 +147,7 @@ def _resolve_worker(peer: Context, name: str) -> str:
         ) from error
 
 
-def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
+def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     """Assign every ready task for which a peer is available, and queue all messages that are due.
 
     Args:
@@ -188,7 +188,7 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
     ]
 
 
-def _explain_missing_workers(peer: Context) -> None:
+def _explain_missing_workers(peer: LocalPeer) -> None:
     """Set or clear the reason of each pending task that waits for an upgrade or an engine."""
     for task in _list_pending_tasks(peer):
         reason = engine_offers.describe_outdated_workers(peer, task.options, task.submitter)
@@ -201,28 +201,28 @@ def _explain_missing_workers(peer: Context) -> None:
                     peer.home.task_sync.raise_rev(task.row_id)
 
 
-def sync_tasks(peer: Context, tasks: Sequence[Task]) -> None:
+def sync_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> None:
     """Tell other peers about a change to some tasks now, without waiting for the next tick."""
     if any(task.options.is_remote or task.options.reviewer for task in tasks):
         coordinators = [task.coordinator for task in tasks]
         updates.flush_outbox(peer, [*coordinators, *dispatch_pending(peer)])
 
 
-def has_dispatchable_task(peer: Context) -> bool:
+def has_dispatchable_task(peer: LocalPeer) -> bool:
     """Return whether any pending remote task could be assigned now."""
     return any(select_assignee(peer, task) is not None for task in _list_pending_tasks(peer))
 
 
-def has_unsent_messages(peer: Context) -> bool:
+def has_unsent_messages(peer: LocalPeer) -> bool:
     """Return whether `dispatch_pending` would try to send a submission or a record."""
     return bool(publish.list_due_records(peer) or submissions.list_unsent_batches(peer))
 
 
-def _list_pending_tasks(peer: Context) -> list[Task]:
+def _list_pending_tasks(peer: LocalPeer) -> list[Task]:
     return peer.home.tasks.list_awaiting_dispatch() if get_authorization(peer).may_act else []
 
 
-def can_assign_to(peer: Context, to: str) -> bool:
+def can_assign_to(peer: LocalPeer, to: str) -> bool:
     """Return whether a peer is a member that may receive tasks without a steward's approval.
 
     A peer that needs approval is excluded because the assignment would time out during the wait.
@@ -236,7 +236,7 @@ def can_assign_to(peer: Context, to: str) -> bool:
     return is_member and verdict in ("free", "notice") and not is_outdated(peer, to)
 
 
-def select_assignee(peer: Context, task: Task) -> str | None:
+def select_assignee(peer: LocalPeer, task: Task) -> str | None:
     """Choose the peer that should run a task next.
 
     A task that reopens waits for its last worker while that peer is alive. Otherwise, squad members
@@ -253,7 +253,7 @@ def select_assignee(peer: Context, task: Task) -> str | None:
     return None if choice is None else choice[0]
 
 
-def _choose_worker(peer: Context, task: Task) -> tuple[str, str] | None:
+def _choose_worker(peer: LocalPeer, task: Task) -> tuple[str, str] | None:
     """Return the result of `select_assignee` and the reason for it, which may be empty."""
     if uses_agent(peer, task.method) and (budget := budgets.find_exhausted_budget(peer, task)):
         return None if budget.refills else (peer.name, "")
@@ -269,7 +269,7 @@ def _choose_worker(peer: Context, task: Task) -> tuple[str, str] | None:
     return choose_member(peer, task, free_slots)
 
 
-def _find_available_members(peer: Context, task: Task) -> dict[str, int]:
+def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
     """Return the free slots of the most suitable members among those that can run a task now."""
     options = task.options
     neighbours = peer.home.neighbours.all()
@@ -310,7 +310,7 @@ def _find_available_members(peer: Context, task: Task) -> dict[str, int]:
     return {name: free for name, free in available.items() if ranks[name] == min(ranks.values())}
 
 
-def _select_pinned_worker(peer: Context, task: Task) -> str | None:
+def _select_pinned_worker(peer: LocalPeer, task: Task) -> str | None:
     """Return the peer of `on` unless it is unavailable.
 
     It gets one attempt even if it does not advertise the method, so that the user sees its refusal.
@@ -330,7 +330,7 @@ def _select_pinned_worker(peer: Context, task: Task) -> str | None:
     return name if has_engine else None
 
 
-def _is_alive(peer: Context, neighbour: Neighbour) -> bool:
+def _is_alive(peer: LocalPeer, neighbour: Neighbour) -> bool:
     """Return whether a member was alive at the last tick, or has sent a heartbeat since then."""
     return "alive" in (
         neighbour.state,
@@ -338,7 +338,7 @@ def _is_alive(peer: Context, neighbour: Neighbour) -> bool:
     )
 
 
-def _is_halted(peer: Context, name: str) -> bool:
+def _is_halted(peer: LocalPeer, name: str) -> bool:
     """Return whether a halt applies to a member. Its liveness shows that only after a tick."""
     return "@" not in name and bool(get_authorization(peer).get_halts_for(peer.full_address(name)))
 
@@ -347,7 +347,7 @@ def _supports_method(capacity: Capacity, method: str) -> bool:
     return method in BUILTIN_METHODS or method in capacity.methods
 
 
-def _count_declared_dimensions(peer: Context, name: str, task: Task) -> int:
+def _count_declared_dimensions(peer: LocalPeer, name: str, task: Task) -> int:
     """Count the task's `pillar` and `department` labels that a peer lists in `work.labels`."""
     declared = (
         validate_topics(peer.settings.work.labels.split())
@@ -359,7 +359,7 @@ def _count_declared_dimensions(peer: Context, name: str, task: Task) -> int:
 
 
 def _count_free_slots(
-    peer: Context, name: str, neighbour: Neighbour | None, task: Task
+    peer: LocalPeer, name: str, neighbour: Neighbour | None, task: Task
 ) -> int | None:
     """Return how many more such tasks a peer can start, or None if it takes none of this kind.
 
@@ -393,7 +393,7 @@ def _count_free_slots(
     )
 
 
-def _assign_locally(peer: Context, task: Task) -> None:
+def _assign_locally(peer: LocalPeer, task: Task) -> None:
     """Pass an open task to the local workers, with a portion if another peer pays for it."""
     if task.submitter and uses_agent(peer, task.method):
         # Without a portion, the worker finds the exhausted budget and fails the task.
@@ -403,7 +403,7 @@ def _assign_locally(peer: Context, task: Task) -> None:
     peer.home.tasks.set_assignee(task)
 
 
-def assign_task(peer: Context, task: Task, worker: str) -> bool:
+def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     """Start a new attempt on another peer. Must be called inside a transaction.
 
     Args:

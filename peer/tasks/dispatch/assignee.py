@@ -8,7 +8,7 @@ the replica then waits for the coordinator's next record.
 from __future__ import annotations
 
 from peer.agents.selection.ranking import list_offered_engines
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
@@ -33,7 +33,7 @@ CAPACITY_KEY = "work"  # The stored `Capacity` that heartbeats advertise.
 
 
 def start_assignment(
-    peer: Context, task: Task, assignment: Assignment, *, was_claimed: bool
+    peer: LocalPeer, task: Task, assignment: Assignment, *, was_claimed: bool
 ) -> str | None:
     """Queue an attempt that was just assigned to the local peer, or reply with a refusal.
 
@@ -75,7 +75,7 @@ def start_assignment(
     return None
 
 
-def _wait_for_access(peer: Context, task: Task, reason: str) -> None:
+def _wait_for_access(peer: LocalPeer, task: Task, reason: str) -> None:
     """Hold an attempt until its hosts and ports are approved, or decline it if they cannot be."""
     if network_access.is_awaiting_access(task._replace(reason=reason)):
         peer.home.task_sync.update(task.row_id, state="waiting", held=1, why=reason)
@@ -84,7 +84,7 @@ def _wait_for_access(peer: Context, task: Task, reason: str) -> None:
         transitions.end_assignment(peer, task, "decline", reason)
 
 
-def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
+def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
     home = peer.home
     options = replace(task.options, lease=assignment.lease)
@@ -100,7 +100,7 @@ def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
 
 
 def reply_to_assignment(
-    peer: Context, coordinator: str, record: TaskRecord, action: str, text: str
+    peer: LocalPeer, coordinator: str, record: TaskRecord, action: str, text: str
 ) -> None:
     """Answer an assignment for which no replica was stored. Call inside a transaction."""
     event = TaskEvent(
@@ -109,13 +109,13 @@ def reply_to_assignment(
     send_update(peer, coordinator, event)
 
 
-def holds_attempt(peer: Context, task: Task) -> bool:
+def holds_attempt(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local peer has an unfinished attempt at another coordinator's task."""
     is_claimed = (task.state, task.assignee) == ("running", peer.address)
     return bool(task.coordinator) and (task.assignee is None or is_claimed)
 
 
-def report_stopped_attempt(peer: Context, task: Task) -> None:
+def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
     """Report the usage of a local attempt that its coordinator has ended, in a transaction.
 
     This frees the rest of the attempt's portion of the budgets.
@@ -125,7 +125,7 @@ def report_stopped_attempt(peer: Context, task: Task) -> None:
         report_to_coordinator(peer, task, "decline")
 
 
-def report_start(peer: Context, task: Task) -> None:
+def report_start(peer: LocalPeer, task: Task) -> None:
     """Tell the coordinator of a task that may have been held that it has now started."""
     if not task.coordinator:
         return
@@ -137,7 +137,7 @@ def report_start(peer: Context, task: Task) -> None:
         flush_outbox(peer, [task.coordinator])
 
 
-def cancel_unauthorized_tasks(peer: Context) -> None:
+def cancel_unauthorized_tasks(peer: LocalPeer) -> None:
     """End the tasks, and their subtasks, whose submitter or coordinator is halted or removed.
 
     A stolen peer would not cancel them itself. Tasks that came under a stolen key end too.
@@ -175,7 +175,7 @@ def cancel_unauthorized_tasks(peer: Context) -> None:
         stolen_keys.forget_signer(peer, address, key)
 
 
-def _describe_lost_rights(peer: Context, address: str) -> str | None:
+def _describe_lost_rights(peer: LocalPeer, address: str) -> str | None:
     authorization = get_authorization(peer)
     name = peer.short_name(address) if address else "@"
     if "@" in name:
@@ -185,7 +185,7 @@ def _describe_lost_rights(peer: Context, address: str) -> str | None:
     return f"{name} is halted" if authorization.get_halts_for(address) else None
 
 
-def record_capacity(peer: Context, *, may_act: bool) -> None:
+def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     """Store how many more tasks this peer can take and which it holds, for its next heartbeat.
 
     Tasks whose approval a steward denied are reported to the peers that assigned them.
@@ -207,7 +207,7 @@ def record_capacity(peer: Context, *, may_act: bool) -> None:
             peer.home.state.put(CAPACITY_KEY, encoded)
 
 
-def get_local_capacity(peer: Context, *, is_own_task: bool = False) -> Capacity:
+def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacity:
     """Return what the local peer tells others about its ability to run tasks.
 
     That is the number of free workers, its methods, labels and engines, and its leases (the tasks

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.sleep import SleepInhibitor, is_inhibitor_installed
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
@@ -17,7 +17,7 @@ _REFUSAL_KEY = "awake-refused"  # The Unix time in milliseconds of the system's 
 _RETRY_INTERVAL_MS = HOUR_MS
 
 
-def is_awake_worker_needed(peer: Context) -> bool:
+def is_awake_worker_needed(peer: LocalPeer) -> bool:
     """Return whether it is worth starting a worker only to keep the machine awake."""
     if not _should_stay_awake(peer) or not is_inhibitor_installed():
         return False
@@ -25,7 +25,7 @@ def is_awake_worker_needed(peer: Context) -> bool:
     return not 0 <= peer.clock.wall_ms() - refused_ms < _RETRY_INTERVAL_MS
 
 
-def update_inhibitor(peer: Context, inhibitor: SleepInhibitor) -> bool:
+def update_inhibitor(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
     """Acquire or release a worker's request to stay awake, and return whether it is active."""
     if not _should_stay_awake(peer):
         inhibitor.release()
@@ -39,5 +39,5 @@ def update_inhibitor(peer: Context, inhibitor: SleepInhibitor) -> bool:
     return False
 
 
-def _should_stay_awake(peer: Context) -> bool:
+def _should_stay_awake(peer: LocalPeer) -> bool:
     return peer.settings.work.awake == "yes" and peer.home.tasks.has_active_task()

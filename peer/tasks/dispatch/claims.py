@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.validation import validate_text
 from peer.governance.squads import list_squad_members
@@ -27,7 +27,7 @@ MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squ
 _SESSION_ENDED = "the agent session that had taken the task ended"
 
 
-def claim_task(peer: Context, prefix: str = "") -> Task:
+def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
     """Claim a task for the user to do by hand; another peer's task is requested from that peer.
 
     Args:
@@ -61,14 +61,14 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
     return tasks.get_by_row_id(task.row_id)
 
 
-def _can_claim(peer: Context, task: Task) -> bool:
+def _can_claim(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task may be claimed; an agent task's rules apply, whatever its method."""
     parties = filter(None, (task.submitter, task.coordinator))
     is_within_squad = all(permissions.list_shared_squads(peer, address) for address in parties)
     return is_within_squad or permissions.is_approved(peer, task)
 
 
-def _find_most_urgent(peer: Context) -> Task:
+def _find_most_urgent(peer: LocalPeer) -> Task:
     candidates = [
         task for task in peer.home.tasks.list_by_state(("open",)) if _can_claim(peer, task)
     ]
@@ -77,7 +77,7 @@ def _find_most_urgent(peer: Context) -> Task:
     return min(candidates, key=lambda task: (task.priority, task.row_id))
 
 
-def _start_claimed_task(peer: Context, task: Task) -> bool:
+def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
     """Mark a task as run by the local user, or return False. Call inside a transaction."""
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()
@@ -103,7 +103,7 @@ def _start_claimed_task(peer: Context, task: Task) -> bool:
     return True
 
 
-def submit_claimed_result(peer: Context, prefix: str, text: str) -> Task:
+def submit_claimed_result(peer: LocalPeer, prefix: str, text: str) -> Task:
     """Finish a task that the local user has claimed.
 
     Args:
@@ -119,7 +119,7 @@ def submit_claimed_result(peer: Context, prefix: str, text: str) -> Task:
     )
 
 
-def abandon_claimed_task(peer: Context, prefix: str, reason: str) -> Task:
+def abandon_claimed_task(peer: LocalPeer, prefix: str, reason: str) -> Task:
     """Fail the local user's attempt at a claimed task, so that the task can be retried.
 
     Args:
@@ -136,7 +136,9 @@ def abandon_claimed_task(peer: Context, prefix: str, reason: str) -> Task:
     )
 
 
-def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Task], bool]) -> Task:
+def _end_claimed_task(
+    peer: LocalPeer, prefix: str, reason: str, end: Callable[[Task], bool]
+) -> Task:
     tasks = peer.home.tasks
     task = peer.home.tasks.get(prefix)
     permissions.check_can_modify(peer, task)
@@ -153,7 +155,7 @@ def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Ta
     return tasks.get_by_row_id(task.row_id)
 
 
-def release_orphaned_tasks(peer: Context) -> list[Task]:
+def release_orphaned_tasks(peer: LocalPeer) -> list[Task]:
     """Requeue the tasks whose claiming session has ended, without counting a failed attempt.
 
     Another peer's task is declined, so that its coordinator assigns it again. That update is only
@@ -177,7 +179,7 @@ def release_orphaned_tasks(peer: Context) -> list[Task]:
     return released
 
 
-def advertise_tasks(peer: Context) -> None:
+def advertise_tasks(peer: LocalPeer) -> None:
     """Send squad members the records of the tasks that no member is free to run automatically."""
     home = peer.home
     pending = [task for task in home.tasks.list_awaiting_dispatch() if task.options.squad]
@@ -207,7 +209,7 @@ def _is_text_only(task: Task) -> bool:
     return not (task.options.repo or task.options.files or task.options.check)
 
 
-def handle_claim(peer: Context, task: Task, author: str) -> None:
+def handle_claim(peer: LocalPeer, task: Task, author: str) -> None:
     """Assign an open task to the peer that asks to take it, or reply that it is unavailable.
 
     Must be called inside a transaction.

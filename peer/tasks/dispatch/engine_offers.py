@@ -12,7 +12,7 @@ from peer.agents.selection import ranking
 from peer.agents.selection.status import list_engine_programs, list_installed_engines
 from peer.core.compatibility import describe_outdated, is_outdated
 from peer.core.config.providers import list_providers
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.home_peers import open_home_peer
 from peer.governance.squads import list_squad_members
 from peer.storage.tasks.options import TaskOptions
@@ -26,7 +26,7 @@ _UPGRADE_REASON = "waiting for an upgrade"
 MISSING_WORKER_REASONS = (_MISSING_ENGINE_REASON, _UPGRADE_REASON)  # Prefixes of `Task.reason`.
 
 
-def list_peer_engines(peer: Context, name: str, *, is_own_task: bool = False) -> list[str] | None:
+def list_peer_engines(peer: LocalPeer, name: str, *, is_own_task: bool = False) -> list[str] | None:
     """Return the engines that a peer offers, or None if its heartbeats do not tell.
 
     Args:
@@ -40,13 +40,13 @@ def list_peer_engines(peer: Context, name: str, *, is_own_task: bool = False) ->
     return list(capacity.engines or ()) if capacity.version >= WORK_VERSION else None
 
 
-def can_coordinate(peer: Context, address: str, options: TaskOptions) -> bool:
+def can_coordinate(peer: LocalPeer, address: str, options: TaskOptions) -> bool:
     """Return whether a peer would keep a task's engine and model as its coordinator."""
     is_chosen = bool(options.engine or options.model)
     return not is_chosen or list_peer_engines(peer, peer.short_name(address)) is not None
 
 
-def offers_engine(peer: Context, name: str, options: TaskOptions, submitter: str) -> bool:
+def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: str) -> bool:
     """Return whether a peer can run a task with the engine and model that the task names.
 
     Args:
@@ -67,7 +67,7 @@ def offers_engine(peer: Context, name: str, options: TaskOptions, submitter: str
     return ranking.select_model_engine(options.model, engines) is not None
 
 
-def list_home_engines(peer: Context, name: str, submitter: str) -> list[str]:
+def list_home_engines(peer: LocalPeer, name: str, submitter: str) -> list[str]:
     """Return the installed engines that a worker was connected for, if the user is at both ends.
 
     Heartbeats omit an engine that runs only the user's own tasks. The worker checks the task's
@@ -82,7 +82,7 @@ def list_home_engines(peer: Context, name: str, submitter: str) -> list[str]:
         return list_installed_engines(worker, ranking.list_connected_engines(worker))
 
 
-def list_offering_peers(peer: Context, options: TaskOptions) -> list[str]:
+def list_offering_peers(peer: LocalPeer, options: TaskOptions) -> list[str]:
     """Return the other peers that offer the engine or model that a task names, if it names one."""
     if not (options.engine or options.model):
         return []
@@ -91,7 +91,7 @@ def list_offering_peers(peer: Context, options: TaskOptions) -> list[str]:
     return [name for name in names if offers_engine(peer, name, options, "")]
 
 
-def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str = "") -> str:
+def describe_missing_engine(peer: LocalPeer, options: TaskOptions, submitter: str = "") -> str:
     """Explain that no possible worker of a remote task offers its engine, or return "".
 
     Args:
@@ -110,7 +110,7 @@ def describe_missing_engine(peer: Context, options: TaskOptions, submitter: str 
     return f"{_MISSING_ENGINE_REASON} {need} now ({'; '.join(offers) or 'there is none'})"
 
 
-def describe_outdated_workers(peer: Context, options: TaskOptions, submitter: str) -> str:
+def describe_outdated_workers(peer: LocalPeer, options: TaskOptions, submitter: str) -> str:
     """Explain that every possible worker of a remote task runs version 0.2, or return ""."""
     names = _list_eligible_workers(peer, options, submitter)
     if names and all(is_outdated(peer, name) for name in names):
@@ -118,7 +118,7 @@ def describe_outdated_workers(peer: Context, options: TaskOptions, submitter: st
     return ""
 
 
-def _list_eligible_workers(peer: Context, options: TaskOptions, submitter: str) -> list[str]:
+def _list_eligible_workers(peer: LocalPeer, options: TaskOptions, submitter: str) -> list[str]:
     return [
         name
         for name in _list_possible_workers(peer, options)
@@ -132,7 +132,7 @@ def _describe_offer(name: str, engines: Sequence[str] | None) -> str:
     return f"{name} offers {', '.join(engines) or 'none'}"
 
 
-def _list_possible_workers(peer: Context, options: TaskOptions) -> list[str]:
+def _list_possible_workers(peer: LocalPeer, options: TaskOptions) -> list[str]:
     if options.on:
         return [peer.short_name(peer.full_address(options.on))]
     return list_squad_members(peer, options.squad)
@@ -144,7 +144,7 @@ def split_engine_option(options: TaskOptions) -> TaskOptions:
     return replace(options, engine=engine, model=options.model or model)
 
 
-def validate_remote_engine(peer: Context, options: TaskOptions) -> None:
+def validate_remote_engine(peer: LocalPeer, options: TaskOptions) -> None:
     """Check the engine and model of a task for another peer, after `split_engine_option`.
 
     Raises:
@@ -169,7 +169,7 @@ def validate_remote_engine(peer: Context, options: TaskOptions) -> None:
         raise UsageError(f"{options.on or options.squad} offers no engine named {engine}; {remedy}")
 
 
-def check_tool_choice(peer: Context, options: TaskOptions) -> None:
+def check_tool_choice(peer: LocalPeer, options: TaskOptions) -> None:
     """Check the engine and model that an agent has passed to a pre-approved tool.
 
     Raises:

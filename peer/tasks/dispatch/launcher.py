@@ -13,7 +13,7 @@ from contextlib import suppress
 from peer.agents.base.accounts import remove_agent_values
 from peer.core import lock
 from peer.core.config.settings import AGENT_MARKERS, effective_environment
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import is_scan_due
 from peer.core.task_environment import (
     ATTEMPT_LOCK,
@@ -39,7 +39,7 @@ _WORKER_REQUEST = "worker.request"  # In the identity's directory.
 _started_workers: list[subprocess.Popen[bytes]] = []
 
 
-def start_worker(peer: Context, attached_task_id: str = "") -> bool:
+def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
     """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
 
     Args:
@@ -84,7 +84,7 @@ def start_worker(peer: Context, attached_task_id: str = "") -> bool:
     return True
 
 
-def start_requested_worker(peer: Context) -> None:
+def start_requested_worker(peer: LocalPeer) -> None:
     """Start a worker that was requested from inside a task's process tree; see `start_worker`."""
     if peer.folder is not None:
         with suppress(OSError):
@@ -92,7 +92,7 @@ def start_requested_worker(peer: Context) -> None:
             start_worker(peer)
 
 
-def start_parallel_worker(peer: Context) -> None:
+def start_parallel_worker(peer: LocalPeer) -> None:
     """Start another worker if a task is ready and a slot is free."""
     if peer.home.tasks.has_open_task() and any(
         not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in list_worker_slots(peer)
@@ -105,7 +105,7 @@ def name_merge_lock(queue_id: str) -> str:
     return f"merge-{queue_id}.lock"
 
 
-def list_free_merge_queues(peer: Context) -> list[str]:
+def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     """Return the ids of the merge queues that have a step to run, and no worker that runs one.
 
     A task without a repository is a queue of its own, which has the task's id.
@@ -118,7 +118,7 @@ def list_free_merge_queues(peer: Context) -> list[str]:
     ]
 
 
-def _is_worker_needed(peer: Context) -> bool:
+def _is_worker_needed(peer: LocalPeer) -> bool:
     # Only a worker polls Telegram and sends notifications.
     if peer.settings.telegram.chat or is_scan_due(peer):
         return True

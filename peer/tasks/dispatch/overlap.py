@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.tasks.dispatch.announcements import digest_repository, extract_title
 from peer.tasks.dispatch.team_work import AnnouncedWork, list_active_work
 from soma_protocol.knowledge import extract_keywords
@@ -37,7 +37,7 @@ _GENERIC_STEMS = frozenset(map(_stem_word, _GENERIC_TEXT.split()))
 
 
 def find_overlapping_work(
-    peer: Context,
+    peer: LocalPeer,
     text: str,
     *,
     repository: str | None = None,

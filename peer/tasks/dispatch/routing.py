@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.track_record import rank_by_record
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.topics import derive_task_topics
@@ -24,7 +24,7 @@ class WorkerChoice(NamedTuple):
     reason: str = ""
 
 
-def choose_member(peer: Context, task: Task, free_slots: Mapping[str, int]) -> WorkerChoice:
+def choose_member(peer: LocalPeer, task: Task, free_slots: Mapping[str, int]) -> WorkerChoice:
     """Return the member with the best record on a task's topics.
 
     Ties go to the member with the fewest accepted results, who has had the fewest chances to

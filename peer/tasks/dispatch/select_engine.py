@@ -27,9 +27,9 @@ from peer.agents.selection.status import (
     list_installed_engines,
 )
 from peer.core.config.providers import describe_disabled_provider, list_providers
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Session, Task
+from peer.storage.tasks.rows import AgentRun, Task
 from peer.tasks.dispatch.engine_offers import list_offering_peers
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import (
@@ -60,10 +60,10 @@ class EngineChoice:
     name: str
     engine: Engine
     model: str
-    previous_session: Session | None = None
+    previous_session: AgentRun | None = None
 
 
-def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
+def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
     """Select the agent program that runs a task, preferring one whose session can be resumed.
 
     Args:
@@ -148,13 +148,13 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     )
 
 
-def _is_resumable(session: Session) -> bool:
+def _is_resumable(session: AgentRun) -> bool:
     """Return whether an agent's session has an id and has not ended with an error."""
     return bool(session.handle) and (session.ended_ms is None or not session.reason)
 
 
 def _find_refusal(
-    peer: Context, task: Task, candidates: Sequence[Candidate], obstacles: Mapping[Candidate, str]
+    peer: LocalPeer, task: Task, candidates: Sequence[Candidate], obstacles: Mapping[Candidate, str]
 ) -> str:
     """Return why this peer does not run another peer's task as it was requested, or "".
 
@@ -182,7 +182,7 @@ def _find_refusal(
     )
 
 
-def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
+def reject_task(peer: LocalPeer, task: Task, reason: str) -> AttemptOutcome:
     """Return the outcome for a task that cannot run on this machine.
 
     Another peer's task is declined, so that it can be assigned elsewhere. A result that only awaits
@@ -198,7 +198,7 @@ def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
     return AttemptOutcome(error=reason, is_permanent=True)
 
 
-def predict_engine(peer: Context, options: TaskOptions) -> str:
+def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
     """Return the name of the agent program that would run a new task with these options.
 
     Raises:
@@ -238,12 +238,12 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
     return next(available, installed[0])
 
 
-def list_engine_names(peer: Context) -> list[str]:
+def list_engine_names(peer: LocalPeer) -> list[str]:
     """Return the names of all built-in and configured agent programs, installed or not."""
     return list(list_engine_programs(peer))
 
 
-def get_engine(peer: Context, name: str) -> Engine:
+def get_engine(peer: LocalPeer, name: str) -> Engine:
     """Return the adapter that runs the agent program with a name from `list_engine_names`."""
     command = peer.settings.engines.get(name)
     if command is not None:
@@ -254,11 +254,11 @@ def get_engine(peer: Context, name: str) -> Engine:
     return ENGINES[name] if provider is None else ApiEngine(provider)
 
 
-def is_engine_installed(peer: Context, name: str) -> bool:
+def is_engine_installed(peer: LocalPeer, name: str) -> bool:
     """Return whether an agent program is known and its executable is on PATH."""
     return bool(list_installed_engines(peer, [name]))
 
 
-def is_engine_available(peer: Context, name: str, model: str | None = None) -> bool:
+def is_engine_available(peer: LocalPeer, name: str, model: str | None = None) -> bool:
     """Return whether an agent program is installed and not paused after a rate limit or error."""
     return is_engine_installed(peer, name) and get_cooldown(peer, name, model) is None

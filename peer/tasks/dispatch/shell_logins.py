@@ -12,7 +12,7 @@ import json
 from peer.agents.base.accounts import list_own_secrets, load_account
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import list_worker_slots, slot_lock_name
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.methods import uses_agent
@@ -23,12 +23,12 @@ _POLL_INTERVAL_MS = 500
 _MAX_EXAMINED_TASKS = 20  # The newest ones. Every submission looks, so a long queue must not count.
 
 
-def is_login_needed(peer: Context) -> bool:
+def is_login_needed(peer: LocalPeer) -> bool:
     """Return whether a task may need this process's secrets, and no worker with them is waiting."""
     return bool(_list_dependent_tasks(peer)) and not lock.is_held(peer.folder, _name_lock(peer))
 
 
-def wait_with_login(peer: Context) -> bool:
+def wait_with_login(peer: LocalPeer) -> bool:
     """Wait briefly for the tasks that may need this process's secrets, and reopen postponed ones.
 
     Returns:
@@ -49,7 +49,7 @@ def wait_with_login(peer: Context) -> bool:
     return True
 
 
-def _list_dependent_tasks(peer: Context) -> list[Task]:
+def _list_dependent_tasks(peer: LocalPeer) -> list[Task]:
     """Return the local tasks that are about to start and whose secrets this process has."""
     store = peer.home.tasks
     tasks = store.list_by_state(("open", "running"), limit=_MAX_EXAMINED_TASKS)
@@ -64,7 +64,7 @@ def _list_dependent_tasks(peer: Context) -> list[Task]:
     ]
 
 
-def _is_about_to_start(peer: Context, task: Task) -> bool:
+def _is_about_to_start(peer: LocalPeer, task: Task) -> bool:
     if not uses_agent(peer, task.method) or task.result is not None:
         return False
     if task.state != "running":
@@ -74,6 +74,6 @@ def _is_about_to_start(peer: Context, task: Task) -> bool:
     return not has_started and peer.clock.wall_ms() - task.since_ms < _START_MS
 
 
-def _name_lock(peer: Context) -> str:
+def _name_lock(peer: LocalPeer) -> str:
     secrets = json.dumps(list_own_secrets(peer), sort_keys=True)
     return f"login-{hashlib.sha256(secrets.encode()).hexdigest()[:8]}.lock"

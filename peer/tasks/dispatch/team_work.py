@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.delivery import announced_tasks
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
@@ -44,7 +44,7 @@ class AnnouncedWork:
     repository: str | None = None
 
 
-def list_active_work(peer: Context, *, include_finished: bool = False) -> list[AnnouncedWork]:
+def list_active_work(peer: LocalPeer, *, include_finished: bool = False) -> list[AnnouncedWork]:
     """Return the current announcements of trusted peers, without the local peer's own tasks.
 
     The result must not be shown to a reader in another cluster.
@@ -68,7 +68,7 @@ def _rank_announcement(work: AnnouncedWork) -> tuple[int, bool]:
     return _STATE_ORDER.index(work.state), work.submitter.partition("@")[0] != work.peer
 
 
-def _list_tasks(peer: Context) -> Iterator[AnnouncedWork]:
+def _list_tasks(peer: LocalPeer) -> Iterator[AnnouncedWork]:
     """Yield the tasks in the heartbeats of the trusted neighbours that are still running."""
     for name in announced_tasks.list_announcers(peer):
         neighbour = peer.home.neighbours.all().get(name)
@@ -92,7 +92,7 @@ def _list_tasks(peer: Context) -> Iterator[AnnouncedWork]:
             )
 
 
-def _list_manual_announcements(peer: Context) -> Iterator[AnnouncedWork]:
+def _list_manual_announcements(peer: LocalPeer) -> Iterator[AnnouncedWork]:
     """Yield the recent, unretracted items that trusted peers published with `peer announce`."""
     nodes = peer.home.knowledge.list_by_author(
         None, (Announcement.kind,), _MAX_MANUAL_ANNOUNCEMENTS

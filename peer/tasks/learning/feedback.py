@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.beliefs import ID_CHARS
 from peer.knowledge.feedback import record_feedback, split_ids
 from peer.knowledge.visibility import list_reply_readers
@@ -67,14 +67,14 @@ def list_prompt_insights(prompt: str) -> list[str]:
     return _INTRODUCTION.findall(prompt)
 
 
-def record_shown_insights(peer: Context, task: Task, ids: Iterable[str]) -> None:
+def record_shown_insights(peer: LocalPeer, task: Task, ids: Iterable[str]) -> None:
     """Remember that a task's agent has seen the claims with these ids or id prefixes."""
     if prefixes := [item_id[:ID_CHARS] for item_id in ids]:
         with peer.home.db.atomic():
             peer.home.tasks.add_shown_insights(task, prefixes)
 
 
-def store_verdicts(peer: Context, task: Task, helped: str, wrong: str) -> list[str]:
+def store_verdicts(peer: LocalPeer, task: Task, helped: str, wrong: str) -> list[str]:
     """Store an agent's verdicts for `publish_verdicts`.
 
     Args:
@@ -95,7 +95,7 @@ def store_verdicts(peer: Context, task: Task, helped: str, wrong: str) -> list[s
         ]
 
 
-def publish_verdicts(peer: Context, task: Task) -> None:
+def publish_verdicts(peer: LocalPeer, task: Task) -> None:
     """Publish the stored verdicts of a task's agent. Repeating the call publishes nothing more."""
     verdicts = peer.home.tasks.get_insight_verdicts(task)
     if not verdicts or task.options.no_lesson:
@@ -106,7 +106,7 @@ def publish_verdicts(peer: Context, task: Task) -> None:
         record_feedback(peer, helped, [prefix for prefix in verdicts if prefix not in helped])
 
 
-def _list_instructors(peer: Context, task: Task) -> set[str]:
+def _list_instructors(peer: LocalPeer, task: Task) -> set[str]:
     """Return the addresses of the other peers whose words a task's agent acts on."""
     ancestry = peer.home.tasks.list_ancestry(task)
     addresses = {address for entry in ancestry for address in (entry.submitter, entry.coordinator)}

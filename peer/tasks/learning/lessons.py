@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import hashlib
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.knowledge.trust import filter_trustworthy, list_writers
 from peer.mail.publication import flush_feed, queue_publication, withdraw_insight
@@ -34,14 +34,14 @@ from soma_protocol.tasks import THINK
 _RETRACTION_REASON = "the result of its task was not accepted"
 
 
-def publish_lessons_now(peer: Context) -> None:
+def publish_lessons_now(peer: LocalPeer) -> None:
     """Settle the lessons that are due, and write them without waiting for the next tick."""
     if peer.home.lessons.list_due() and get_authorization(peer).may_act:
         settle_lessons(peer)
         flush_feed(peer)
 
 
-def settle_lessons(peer: Context) -> list[str]:
+def settle_lessons(peer: LocalPeer) -> list[str]:
     """Queue the insights and retractions that are due. The peer must be allowed to act.
 
     Returns:
@@ -67,7 +67,7 @@ def settle_lessons(peer: Context) -> list[str]:
     return problems
 
 
-def _publish_lesson(peer: Context, task: Task, lesson: Lesson) -> None:
+def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     sources = _list_source_tasks(peer, task)
     contributors = _list_contributors(peer, sources)
     if len(contributors) > limits.contributors_max:
@@ -94,19 +94,19 @@ def _publish_lesson(peer: Context, task: Task, lesson: Lesson) -> None:
     peer.home.lessons.mark_published(lesson, insight_id, digest)
 
 
-def _retract_lesson(peer: Context, lesson: Lesson, insight_id: str) -> None:
+def _retract_lesson(peer: LocalPeer, lesson: Lesson, insight_id: str) -> None:
     if peer.home.lessons.count_uses(insight_id) == 1:
         withdraw_insight(peer, insight_id, _RETRACTION_REASON, is_automatic=True)
     peer.home.lessons.delete(lesson)
 
 
-def _find_squad(peer: Context, task: Task) -> str | None:
+def _find_squad(peer: LocalPeer, task: Task) -> str | None:
     """Return the squad to which a task, or the nearest task that added it, was submitted."""
     squads = (ancestor.options.squad for ancestor in peer.home.tasks.list_ancestry(task))
     return next(filter(None, squads), None)
 
 
-def _list_source_tasks(peer: Context, task: Task) -> list[Task]:
+def _list_source_tasks(peer: LocalPeer, task: Task) -> list[Task]:
     """Return a task and the stored tasks whose results lead to it, at any depth."""
     store = peer.home.tasks
     sources = {task.row_id: task}
@@ -120,7 +120,7 @@ def _list_source_tasks(peer: Context, task: Task) -> list[Task]:
     return list(sources.values())
 
 
-def _list_recalled_outsiders(peer: Context, tasks: list[Task]) -> list[str]:
+def _list_recalled_outsiders(peer: LocalPeer, tasks: list[Task]) -> list[str]:
     """Return the untrusted or discredited peers whose unendorsed text `recall` showed to agents.
 
     The agents are those of the tasks and of their ancestors, which wrote the tasks' texts. The
@@ -143,7 +143,7 @@ def _list_recalled_outsiders(peer: Context, tasks: list[Task]) -> list[str]:
     return sorted(writer for writer in writers if not scorer.is_credible(writer))
 
 
-def _list_contributors(peer: Context, tasks: list[Task]) -> tuple[str, ...]:
+def _list_contributors(peer: LocalPeer, tasks: list[Task]) -> tuple[str, ...]:
     """Return the other peers that wrote part of these tasks, their code or their notes."""
     store = peer.home.tasks
     addresses = set[str]()

@@ -6,7 +6,7 @@ long, and both may have been written by another peer.
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.reviews import find_reviewed_task
 from soma_protocol import canonical
@@ -17,7 +17,7 @@ REVIEWED_RESULT = "reviewed-result"
 REVIEWED_NOTES = "reviewed-notes"
 
 
-def collect_context_files(peer: Context, task: Task) -> dict[str, str]:
+def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
     """Return the texts that a task's agent gets as files, keyed by a safe name without suffix.
 
     They are the results of the tasks that it depends on, and the output of its last failed check.

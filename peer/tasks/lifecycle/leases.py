@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from peer.core.clock import read_clock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.neighbours import Neighbour
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
@@ -23,7 +23,7 @@ OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
 _LEASE_AGES_KEY = "silent"  # Stored in existing databases; do not rename without a migration.
 
 
-def lease_duration_ms(peer: Context, neighbour: Neighbour | None, name: str = "") -> int:
+def lease_duration_ms(peer: LocalPeer, neighbour: Neighbour | None, name: str = "") -> int:
     """Return how long a task stays assigned to a peer that sends no heartbeat for it.
 
     This period, the lease, covers several heartbeat intervals of the slower of the two peers.
@@ -52,7 +52,7 @@ def get_advertised_capacity(neighbour: Neighbour | None) -> Capacity:
     )
 
 
-def find_epoch(peer: Context, address: str) -> str | None:
+def find_epoch(peer: LocalPeer, address: str) -> str | None:
     """Return the epoch of another peer's tasks, from its heartbeat or its receipts, or None."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     if neighbour is not None:
@@ -60,24 +60,24 @@ def find_epoch(peer: Context, address: str) -> str | None:
     return next(iter(peer.home.receipts.list_epochs(address)), None)
 
 
-def is_lost_epoch(peer: Context, epoch: str | None) -> bool:
+def is_lost_epoch(peer: LocalPeer, epoch: str | None) -> bool:
     """Return whether this peer may have forgotten tasks that were sent to one of its epochs."""
     return epoch not in (None, peer.home.state.epoch, peer.home.state.task_epoch)
 
 
-def is_stale_coordinator(peer: Context) -> bool:
+def is_stale_coordinator(peer: LocalPeer) -> bool:
     """Return whether this peer has a new epoch, and no tick has given up other peers' tasks yet."""
     is_new_epoch = is_lost_epoch(peer, peer.home.state.get_text(OWN_EPOCH_KEY))
     return is_new_epoch and bool(peer.home.tasks.list_coordinated_for_others())
 
 
-def get_assigned_epoch(peer: Context, task: Task) -> str | None:
+def get_assigned_epoch(peer: LocalPeer, task: Task) -> str | None:
     """Return the epoch that a running task's worker had when it was assigned the attempt."""
     sessions = peer.home.tasks.list_sessions(task)
     return sessions[-1].handle if sessions else None
 
 
-def list_assigned_tasks(peer: Context) -> list[Task]:
+def list_assigned_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks that this peer coordinates and that are running on other peers."""
     return [
         task
@@ -86,7 +86,7 @@ def list_assigned_tasks(peer: Context) -> list[Task]:
     ]
 
 
-def expire_leases(peer: Context) -> list[str]:
+def expire_leases(peer: LocalPeer) -> list[str]:
     """Requeue the tasks whose lease has expired, and return one report line for each."""
     store = peer.home.tasks
     tasks = list_assigned_tasks(peer)
@@ -118,7 +118,7 @@ def expire_leases(peer: Context) -> list[str]:
 
 
 def update_ages(
-    peer: Context, key: str, renewals: Mapping[str, tuple[Neighbour | None, bool]]
+    peer: LocalPeer, key: str, renewals: Mapping[str, tuple[Neighbour | None, bool]]
 ) -> dict[str, int]:
     """Return the milliseconds since a new heartbeat last renewed each of some leases.
 

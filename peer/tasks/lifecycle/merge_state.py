@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
 from peer.storage.tasks.merge_queues import MergeQueue
@@ -38,7 +38,7 @@ _MAX_REASON_CHARS = 300
 Metadata = Mapping[str, Any]
 
 
-def accept_submission(peer: Context, submitter: str, state: MergeQueueState, path: str) -> None:
+def accept_submission(peer: LocalPeer, submitter: str, state: MergeQueueState, path: str) -> None:
     """Create or update a merge queue, just before tasks are added to it.
 
     If the user's commit has changed, the unmerged tasks land again on the new one, so that the new
@@ -62,7 +62,7 @@ def accept_submission(peer: Context, submitter: str, state: MergeQueueState, pat
         peer.home.merge_queues.set_origin(state)
 
 
-def admit_task(peer: Context, task: Task, *, skip_baseline: bool = False) -> None:
+def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> None:
     """Make a task that was just added, retried or moved here wait for its queue's baseline.
 
     For a task that `is_paused_by_baseline`, this call alone is the retry.
@@ -109,7 +109,7 @@ def is_baseline_due(queue: MergeQueue) -> bool:
     return bool(config.setup or config.check) and queue.state.baseline in ("pending", "failed")
 
 
-def fix_base(peer: Context, task: Task) -> Task:
+def fix_base(peer: LocalPeer, task: Task) -> Task:
     """Start a task's new attempt at the tip of the integration branch, and return the task."""
     if task.code.queue is None or task.options.review_of:  # A review keeps the reviewed commit.
         return task
@@ -117,7 +117,7 @@ def fix_base(peer: Context, task: Task) -> Task:
     return update_authors(peer, _update_code(peer, task, base=tip, is_withdrawn=False))
 
 
-def update_authors(peer: Context, task: Task) -> Task:
+def update_authors(peer: LocalPeer, task: Task) -> Task:
     """Record who wrote the unmerged commits and the saved work that a task is combined with."""
     contributors = [
         other
@@ -137,7 +137,7 @@ def update_authors(peer: Context, task: Task) -> Task:
     )
 
 
-def list_authors(peer: Context, task: Task, *, is_starting: bool = False) -> set[str]:
+def list_authors(peer: LocalPeer, task: Task, *, is_starting: bool = False) -> set[str]:
     """Return the full addresses of the peers that may have written a part of a task's work.
 
     A worker can send work even when it declines, and an earlier coordinator can name any worker.
@@ -162,7 +162,7 @@ def has_unmerged_commits(task: Task) -> bool:
     return bool(task.code.landed) and not task.code.merged
 
 
-def withdraw_commits(peer: Context, task: Task) -> None:
+def withdraw_commits(peer: LocalPeer, task: Task) -> None:
     """Take the commits of a task that was just cancelled off the integration branch."""
     task = peer.home.tasks.get_by_row_id(task.row_id)
     if not has_unmerged_commits(task):
@@ -185,7 +185,7 @@ def withdraw_commits(peer: Context, task: Task) -> None:
         _withdraw_task(peer, other)
 
 
-def rebase_queue(peer: Context, state: MergeQueueState) -> None:
+def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
     """Rebuild an integration branch on the user's new commit, `state.root`.
 
     Merged tasks are left out, because that commit is taken to contain them.
@@ -212,7 +212,7 @@ def rebase_queue(peer: Context, state: MergeQueueState) -> None:
                 peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
 
 
-def mark_merged(peer: Context, task: Task) -> None:
+def mark_merged(peer: LocalPeer, task: Task) -> None:
     """Record that the user's branch has a task's commits.
 
     Nothing changes if an agent has gone back to work on the task, because the user lacks that work.
@@ -232,7 +232,7 @@ def detach_from_queue(code: TaskCode, queue_id: str) -> TaskCode:
     return replace(_withdraw_code(code) if code.landed else code, queue=queue_id, base=None)
 
 
-def list_ready_tasks(peer: Context) -> list[Task]:
+def list_ready_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks for which a baseline, a check or a landing can start, in that order.
 
     Withdrawn tasks land first, in their former order. No task lands before its predecessors.
@@ -254,7 +254,7 @@ def list_ready_tasks(peer: Context) -> list[Task]:
     return sorted(ready, key=rank_task)
 
 
-def fail_without_predecessor(peer: Context, task: Task) -> bool:
+def fail_without_predecessor(peer: LocalPeer, task: Task) -> bool:
     """Fail a `merging` task whose predecessor can no longer land, and return whether it did."""
     for other in _list_missing_predecessors(peer, task):
         if other.is_finished:
@@ -265,7 +265,7 @@ def fail_without_predecessor(peer: Context, task: Task) -> bool:
 
 
 def record_baseline(
-    peer: Context, queue: MergeQueue, failure: str = "", check: Metadata | None = None
+    peer: LocalPeer, queue: MergeQueue, failure: str = "", check: Metadata | None = None
 ) -> bool:
     """Record the result of the repository's setup and check on the user's commit.
 
@@ -293,7 +293,7 @@ def record_baseline(
 
 
 def record_task_baseline(
-    peer: Context, queue: MergeQueue, task: Task, failure: str = "", check: Metadata | None = None
+    peer: LocalPeer, queue: MergeQueue, task: Task, failure: str = "", check: Metadata | None = None
 ) -> bool:
     """Let a task start, or pause it because its own check command cannot be run.
 
@@ -317,7 +317,7 @@ def record_task_baseline(
 
 
 def record_landing(
-    peer: Context, queue: MergeQueue | None, task: Task, commit: str | None, metadata: Metadata
+    peer: LocalPeer, queue: MergeQueue | None, task: Task, commit: str | None, metadata: Metadata
 ) -> bool:
     """Finish a task whose checks have passed, or send it to review if it has not been accepted.
 
@@ -352,7 +352,7 @@ def record_landing(
     return _apply_event(peer, current, "done" if commit is None else "landed", **columns)
 
 
-def may_have_landed_elsewhere(peer: Context, task: Task) -> bool:
+def may_have_landed_elsewhere(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task that has never landed here may have landed in a lost term.
 
     A submitter that was restored from a backup runs tasks again that its user has since merged.
@@ -361,7 +361,7 @@ def may_have_landed_elsewhere(peer: Context, task: Task) -> bool:
     return task.term > 1 and "landed" not in outcomes
 
 
-def record_manual_merge(peer: Context, queue: MergeQueue, task: Task) -> bool:
+def record_manual_merge(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
     """Finish a task whose commits turned out to be in the user's new commit."""
     current = _reload_unchanged(peer, queue, task)
     if current is None:
@@ -370,7 +370,7 @@ def record_manual_merge(peer: Context, queue: MergeQueue, task: Task) -> bool:
 
 
 def record_conflict(
-    peer: Context, queue: MergeQueue, task: Task, paths: str, *, has_leftovers: bool = False
+    peer: LocalPeer, queue: MergeQueue, task: Task, paths: str, *, has_leftovers: bool = False
 ) -> bool:
     """Return a result that conflicts with the integration branch to its agent, or fail the task.
 
@@ -398,7 +398,7 @@ def record_conflict(
 
 
 def record_failed_check(
-    peer: Context, queue: MergeQueue | None, task: Task, reason: str, metadata: Metadata | None
+    peer: LocalPeer, queue: MergeQueue | None, task: Task, reason: str, metadata: Metadata | None
 ) -> bool:
     """Return a result that failed a check or was refused to its agent, or fail the task.
 
@@ -425,7 +425,7 @@ def record_failed_check(
     return _return_to_agent(peer, current, "refused", reason, note, metadata, is_final)
 
 
-def record_invalid_result(peer: Context, task: Task, reason: str) -> bool:
+def record_invalid_result(peer: LocalPeer, task: Task, reason: str) -> bool:
     """Count an attempt whose result from another peer is damaged or forged as an error."""
     current = _reload_unchanged(peer, None, task)
     if current is None:
@@ -438,13 +438,13 @@ def record_invalid_result(peer: Context, task: Task, reason: str) -> bool:
     return _apply_event(peer, current, event, why=reason, **columns)
 
 
-def fail_task(peer: Context, task: Task, reason: str) -> bool:
+def fail_task(peer: LocalPeer, task: Task, reason: str) -> bool:
     """Fail a task that cannot go through the merge queue until the user has done something."""
     current = _reload_unchanged(peer, None, task)
     return current is not None and _apply_event(peer, current, "failed permanently", why=reason)
 
 
-def postpone_task(peer: Context, task: Task, reason: str, *, is_error: bool) -> None:
+def postpone_task(peer: LocalPeer, task: Task, reason: str, *, is_error: bool) -> None:
     """Leave a task where it is, because its baseline, check or landing cannot run now.
 
     Args:
@@ -465,7 +465,7 @@ def postpone_task(peer: Context, task: Task, reason: str, *, is_error: bool) -> 
         peer.home.tasks.postpone(current, reason, peer.clock.wall_ms() + RETRY_DELAY_MS, errors)
 
 
-def is_current(peer: Context, queue: MergeQueue | None, task: Task) -> bool:
+def is_current(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> bool:
     """Return whether a step that started from this copy of a task and its queue still counts."""
     return _reload_unchanged(peer, queue, task) is not None
 
@@ -483,7 +483,7 @@ def _replace_surrogates(value: Any) -> Any:
     return [_replace_surrogates(element) for element in value] if isinstance(value, list) else value
 
 
-def _reload_unchanged(peer: Context, queue: MergeQueue | None, task: Task) -> Task | None:
+def _reload_unchanged(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> Task | None:
     """Return a task's current row, or None if the task or its branch has moved on."""
     if not peer.home.tasks.exists(task.id):
         return None
@@ -502,7 +502,7 @@ def _identify_step(task: Task) -> Sequence[object]:
     return task.term, task.attempt, task.state, task.code.queue, task.code.saved, task.code.landed
 
 
-def _list_missing_predecessors(peer: Context, task: Task) -> list[Task]:
+def _list_missing_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the predecessors of a `merging` task whose code is not on its integration branch."""
     if task.state != "merging" or task.code.queue is None or task.code.merged:
         return []
@@ -516,7 +516,7 @@ def _list_missing_predecessors(peer: Context, task: Task) -> list[Task]:
 
 
 def _return_to_agent(
-    peer: Context,
+    peer: LocalPeer,
     task: Task,
     event: Event,
     reason: str,
@@ -535,7 +535,7 @@ def _return_to_agent(
     return _apply_event(peer, task, event, result=None, not_before=0, **columns)
 
 
-def _finish_merged_task(peer: Context, task: Task) -> bool:
+def _finish_merged_task(peer: LocalPeer, task: Task) -> bool:
     landed = (task.code.saved,) if task.code.saved else ()
     changes = {"saved": None, "is_withdrawn": False, "first_rev": 0, "last_rev": 0}
     task = _update_code(peer, task, merged=True, landed=landed, needs_baseline=False, **changes)
@@ -549,7 +549,7 @@ def _drop_verdicts(task: Task) -> dict[str, Any]:
     return {name: value for name, value in metadata.items() if name not in verdicts}
 
 
-def _pause_task(peer: Context, task: Task, failure: str, check: Metadata | None) -> None:
+def _pause_task(peer: LocalPeer, task: Task, failure: str, check: Metadata | None) -> None:
     reason = one_line(failure, _MAX_REASON_CHARS)
     question = (
         f"The baseline failed: {reason}. Commit a fix and run `peer task rebase`, or continue"
@@ -561,13 +561,13 @@ def _pause_task(peer: Context, task: Task, failure: str, check: Metadata | None)
     _apply_event(peer, task, "baseline failed", not_before=0, **columns)
 
 
-def _resume_paused_tasks(peer: Context, queue: MergeQueue) -> None:
+def _resume_paused_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
     for task in peer.home.tasks.list_by_queue(queue.id):
         if is_paused_by_baseline(task):
             _resume_task(peer, task)
 
 
-def _resume_task(peer: Context, task: Task) -> None:
+def _resume_task(peer: LocalPeer, task: Task) -> None:
     """Put a paused task back where it was: in the merge queue if it has a result."""
     metadata = canonical.decode(task.metadata_json.encode())
     metadata.pop("check", None)
@@ -575,7 +575,7 @@ def _resume_task(peer: Context, task: Task) -> None:
     _apply_event(peer, task, event, why="", made=encode_metadata(metadata))
 
 
-def _withdraw_task(peer: Context, task: Task) -> None:
+def _withdraw_task(peer: LocalPeer, task: Task) -> None:
     """Make a task's landed commits its saved work, and queue it again if it is done."""
     code = replace(_withdraw_code(task.code), is_withdrawn=task.state == "done")
     peer.home.tasks.set_code(task, code)
@@ -589,11 +589,11 @@ def _withdraw_code(code: TaskCode) -> TaskCode:
     return replace(code, saved=saved, landed=(), is_withdrawn=code.saved is None, parent=None)
 
 
-def _apply_event(peer: Context, task: Task, event: Event, **columns: object) -> bool:
+def _apply_event(peer: LocalPeer, task: Task, event: Event, **columns: object) -> bool:
     return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **columns)
 
 
-def _update_code(peer: Context, task: Task, **changes: Any) -> Task:
+def _update_code(peer: LocalPeer, task: Task, **changes: Any) -> Task:
     code = replace(task.code, **changes)
     if code == task.code:
         return task
@@ -601,7 +601,7 @@ def _update_code(peer: Context, task: Task, **changes: Any) -> Task:
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 
-def _update_queue(peer: Context, queue: MergeQueue, **changes: Any) -> MergeQueue:
+def _update_queue(peer: LocalPeer, queue: MergeQueue, **changes: Any) -> MergeQueue:
     queue = queue._replace(state=replace(queue.state, rev=queue.state.rev + 1, **changes))
     peer.home.merge_queues.put(queue)
     return queue

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.skill_format import (
     MAX_SKILL_BYTES,
     SKILL_FILE,
@@ -106,18 +106,18 @@ class Skill(NamedTuple):
         )
 
 
-def list_methods(peer: Context) -> list[str]:
+def list_methods(peer: LocalPeer) -> list[str]:
     """Return the names of all ways to run a task: built-in methods, configured commands, skills."""
     return [*BUILTIN_METHODS, AGENT, SHELL, *sorted({*peer.settings.methods, *list_skills(peer)})]
 
 
-def list_skills(peer: Context) -> list[str]:
+def list_skills(peer: LocalPeer) -> list[str]:
     """Return the sorted names of the methods that are skills, without reading them."""
     names = {source.name for source in list_skill_sources(peer)}
     return sorted(name for name in names if _is_skill_name(peer, name))
 
 
-def list_skill_sources(peer: Context) -> list[SkillSource]:
+def list_skill_sources(peer: LocalPeer) -> list[SkillSource]:
     """Return the peer's own skills, those of its squads (SKILL-1), and then the built-in ones."""
     squads = list_own_squads(peer)
     charters = load_effective_charters(peer.home, peer.identity.network) if squads else ()
@@ -156,13 +156,13 @@ def _scan_directory(directory: str) -> list[SkillSource]:
     return sources
 
 
-def _is_skill_name(peer: Context, name: str) -> bool:
+def _is_skill_name(peer: LocalPeer, name: str) -> bool:
     return (
         bool(tasks.is_method_name(name)) and name not in (AGENT, THINK) and uses_agent(peer, name)
     )
 
 
-def find_skill(peer: Context, name: str, task: Task | None = None) -> Skill | None:
+def find_skill(peer: LocalPeer, name: str, task: Task | None = None) -> Skill | None:
     """Return the skill with a name, or None if the peer has none that it may use.
 
     The skill of the task's squad comes first, then the peer's own, then that of another squad, and
@@ -193,7 +193,7 @@ def find_skill(peer: Context, name: str, task: Task | None = None) -> Skill | No
     return load_skill(peer, min(allowed, key=rank))
 
 
-def load_skill(peer: Context, source: SkillSource) -> Skill:
+def load_skill(peer: LocalPeer, source: SkillSource) -> Skill:
     """Read and check a skill.
 
     Raises:
@@ -209,7 +209,7 @@ def load_skill(peer: Context, source: SkillSource) -> Skill:
         raise UnusableSkillError(source, error) from error
 
 
-def _check_name(peer: Context, name: str) -> None:
+def _check_name(peer: LocalPeer, name: str) -> None:
     if not tasks.is_method_name(name):
         raise SkillError(
             "its name is invalid", "rename it, using up to 64 lowercase letters, digits and hyphens"
@@ -241,7 +241,7 @@ def _read_skill_folder(source: SkillSource) -> tuple[str, bool]:
         raise SkillError("it is not valid UTF-8", "save it in that encoding") from error
 
 
-def list_automatic_skills(peer: Context) -> list[Skill]:
+def list_automatic_skills(peer: LocalPeer) -> list[Skill]:
     """Return the usable skills that the peer's agents may select on their own."""
     skills = []
     for name in list_skills(peer):
@@ -254,7 +254,7 @@ def list_automatic_skills(peer: Context) -> list[Skill]:
     return skills
 
 
-def list_skill_problems(peer: Context) -> list[tuple[SkillSource, UnusableSkillError]]:
+def list_skill_problems(peer: LocalPeer) -> list[tuple[SkillSource, UnusableSkillError]]:
     """Return each skill that cannot be used, with the reason."""
     problems = []
     for source in list_skill_sources(peer):
@@ -266,6 +266,6 @@ def list_skill_problems(peer: Context) -> list[tuple[SkillSource, UnusableSkillE
     return problems
 
 
-def uses_agent(peer: Context, method: str) -> bool:
+def uses_agent(peer: LocalPeer, method: str) -> bool:
     """Return whether a task method runs an AI agent, as `agent` and every skill do."""
     return method not in (*BUILTIN_METHODS, SHELL, *peer.settings.methods)

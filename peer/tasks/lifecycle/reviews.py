@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
 from peer.storage.tasks.options import TaskOptions
@@ -31,7 +31,7 @@ _MAX_COMMENT_CHARS = 8_000
 _MAX_REVIEWS_PER_TASK = 200  # Limits the rows that a coordinator can add on a submitter.
 
 
-def advance_reviews(peer: Context) -> None:
+def advance_reviews(peer: LocalPeer) -> None:
     """Add the reviews that are due, apply their verdicts and cancel those that are obsolete."""
     store = peer.home.tasks
     if not store.list_reviewing() and not store.list_open_reviews():
@@ -49,14 +49,14 @@ def advance_reviews(peer: Context) -> None:
             _end_if_obsolete(peer, review)
 
 
-def find_reviewed_task(peer: Context, review: Task) -> Task | None:
+def find_reviewed_task(peer: LocalPeer, review: Task) -> Task | None:
     """Return the task that a review is about. Only its coordinator and submitter have the link."""
     task_id = review.options.review_of
     is_linked = task_id and task_id == review.cause and peer.home.tasks.exists(task_id)
     return peer.home.tasks.get(task_id) if is_linked else None
 
 
-def list_reviews(peer: Context, task: Task) -> list[Task]:
+def list_reviews(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the reviews of a task that are stored here, oldest first."""
     subtasks = peer.home.tasks.list_subtasks(task) if task.options.reviewer else ()
     return [subtask for subtask in subtasks if subtask.options.review_of]
@@ -67,7 +67,7 @@ def get_review_summary(task: Task) -> dict[str, Any]:
     return _load_metadata(task).get("review") or {}
 
 
-def is_requested_review(peer: Context, record: TaskRecord, author: str) -> bool:
+def is_requested_review(peer: LocalPeer, record: TaskRecord, author: str) -> bool:
     """Return whether a record of an unknown task is a review that the local user asked for.
 
     Args:
@@ -89,7 +89,7 @@ def is_requested_review(peer: Context, record: TaskRecord, author: str) -> bool:
     )
 
 
-def sum_review_cost(peer: Context, task: Task, coordinator: str) -> int:
+def sum_review_cost(peer: LocalPeer, task: Task, coordinator: str) -> int:
     """Return the micro-USD that a task's reviews have cost, as far as a new coordinator lacks them.
 
     Args:
@@ -115,7 +115,7 @@ def _load_metadata(task: Task) -> dict[str, Any]:
     return metadata
 
 
-def _find_current_review(peer: Context, task: Task) -> Task | None:
+def _find_current_review(peer: LocalPeer, task: Task) -> Task | None:
     """Return the review that this peer has added for a task's present term and attempt."""
     summary = get_review_summary(task)
     if summary.get("attempt") != task.attempt:
@@ -126,13 +126,13 @@ def _find_current_review(peer: Context, task: Task) -> Task | None:
     return None
 
 
-def _list_authors(peer: Context, task: Task) -> set[str]:
+def _list_authors(peer: LocalPeer, task: Task) -> set[str]:
     """Return the full addresses of the peers that have worked on a task."""
     attempts = peer.home.tasks.list_attempts(task)
     return {attempt.worker or peer.address for attempt in attempts if attempt.outcome != "declined"}
 
 
-def _add_review(peer: Context, task: Task) -> None:
+def _add_review(peer: LocalPeer, task: Task) -> None:
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
     metadata = _load_metadata(task)
@@ -179,7 +179,7 @@ def _add_review(peer: Context, task: Task) -> None:
     )
 
 
-def _describe_progress(peer: Context, task: Task, review: Task) -> str:
+def _describe_progress(peer: LocalPeer, task: Task, review: Task) -> str:
     name = peer.short_name(task.options.reviewer)
     if review.state == "running" and not peer.home.tasks.is_held_by_assignee(review):
         return f"review {review.id[:8]} is assigned to {name}"
@@ -187,7 +187,7 @@ def _describe_progress(peer: Context, task: Task, review: Task) -> str:
     return f"review {review.id[:8]} waits for {name}{detail}"
 
 
-def _apply_verdict(peer: Context, task: Task, review: Task) -> None:
+def _apply_verdict(peer: LocalPeer, task: Task, review: Task) -> None:
     """Accept or return a task's result as its finished review says, or leave it to the user."""
     store = peer.home.tasks
     name = peer.short_name(task.options.reviewer)
@@ -228,7 +228,7 @@ def _build_return_note(comments: str) -> str:
     )
 
 
-def _end_if_obsolete(peer: Context, review: Task) -> None:
+def _end_if_obsolete(peer: LocalPeer, review: Task) -> None:
     """Cancel a review whose verdict can no longer count. Its failure is the reviewed task's."""
     task = find_reviewed_task(peer, review)
     if review.coordinator:

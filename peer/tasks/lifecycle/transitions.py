@@ -14,7 +14,7 @@ import re
 from collections.abc import Sequence
 
 from peer.agents.selection.status import ALL_PAUSED_REASON
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.schedule import Timetable, check_cron
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
@@ -94,12 +94,12 @@ def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
             )
 
 
-def has_active_brain_cycle(peer: Context) -> bool:
+def has_active_brain_cycle(peer: LocalPeer) -> bool:
     """Return whether a task that plans the peer's next work (`think`) is queued or running."""
     return any(task.method == THINK for task in peer.home.tasks.list_by_state(OPEN_STATES, "think"))
 
 
-def next_occurrence_ms(peer: Context, cron: str, after_ms: int) -> int:
+def next_occurrence_ms(peer: LocalPeer, cron: str, after_ms: int) -> int:
     """Return the next time at which a recurring task is due, in Unix milliseconds.
 
     Args:
@@ -118,7 +118,7 @@ def next_occurrence_ms(peer: Context, cron: str, after_ms: int) -> int:
         raise UsageError(f"invalid --every {cron!r}: {error}") from error
 
 
-def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}") -> bool:
+def finish_attempt(peer: LocalPeer, task: Task, result: str, metadata: str = "{}") -> bool:
     """Record an attempt's result, and pass it to the merge queue or a review if necessary.
 
     Args:
@@ -147,7 +147,7 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
         )
 
 
-def give_up_attempt(peer: Context, task: Task, explanation: str, metadata: str = "{}") -> bool:
+def give_up_attempt(peer: LocalPeer, task: Task, explanation: str, metadata: str = "{}") -> bool:
     """Fail an attempt because its agent could not do the task, which counts against the worker.
 
     Only a squad's task is retried, because only then can another agent be tried.
@@ -178,7 +178,7 @@ def give_up_attempt(peer: Context, task: Task, explanation: str, metadata: str =
         return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
 
 
-def _keep_lesson(peer: Context, task: Task, metadata_json: str) -> None:
+def _keep_lesson(peer: LocalPeer, task: Task, metadata_json: str) -> None:
     """Store the lesson of a local attempt, which `lessons` publishes if the result is accepted."""
     if not task.leaves_lesson:
         return
@@ -194,7 +194,7 @@ def _keep_lesson(peer: Context, task: Task, metadata_json: str) -> None:
             peer.home.lessons.add(task.row_id, task.attempt, text)
 
 
-def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
+def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
     """Record a failed attempt, and retry the task with backoff until its attempts run out.
 
     Args:
@@ -222,7 +222,7 @@ def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool =
         )
 
 
-def fail_budgeted_attempt(peer: Context, task: Task, reason: str, *, is_spent: bool) -> bool:
+def fail_budgeted_attempt(peer: LocalPeer, task: Task, reason: str, *, is_spent: bool) -> bool:
     """Record the failure of an attempt to which the local peer gave a portion of the budgets.
 
     Args:
@@ -244,7 +244,7 @@ def fail_budgeted_attempt(peer: Context, task: Task, reason: str, *, is_spent: b
     return fail_attempt(peer, task, reason)
 
 
-def pause_for_answer(peer: Context, task: Task, question: str, metadata: str = "{}") -> bool:
+def pause_for_answer(peer: LocalPeer, task: Task, question: str, metadata: str = "{}") -> bool:
     """End an attempt with its agent's question, without counting a failure.
 
     Args:
@@ -267,7 +267,7 @@ def pause_for_answer(peer: Context, task: Task, question: str, metadata: str = "
 
 
 def release_task(
-    peer: Context, task: Task, reason: str, until_ms: int = 0, interruptions: int = 0
+    peer: LocalPeer, task: Task, reason: str, until_ms: int = 0, interruptions: int = 0
 ) -> bool:
     """Requeue a task without counting a failure, as after a halt or a rate limit.
 
@@ -304,7 +304,7 @@ def release_task(
         return peer.home.tasks.apply_event(task, "released", now_ms, **changes)
 
 
-def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
+def interrupt_attempt(peer: LocalPeer, task: Task, reason: str) -> bool:
     """Requeue a task whose worker went away, or fail it after too many interruptions.
 
     Args:
@@ -322,7 +322,7 @@ def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
     return release_task(peer, task, reason, interruptions=1)
 
 
-def requeue_declined_task(peer: Context, task: Task, assignee: str, reason: str) -> bool:
+def requeue_declined_task(peer: LocalPeer, task: Task, assignee: str, reason: str) -> bool:
     """Requeue a task that another peer declined, or fail it after too many interruptions.
 
     A rate limit, an expired login or the cluster's budget never fails the task. It is assigned less
@@ -347,7 +347,7 @@ def requeue_declined_task(peer: Context, task: Task, assignee: str, reason: str)
 
 
 def end_assignment(
-    peer: Context, task: Task, action: str, text: str, metadata: str | None = None
+    peer: LocalPeer, task: Task, action: str, text: str, metadata: str | None = None
 ) -> bool:
     """End the local attempt at a task that another peer coordinates, and report how it ended.
 
@@ -386,7 +386,7 @@ def end_assignment(
     return True
 
 
-def apply_acceptance(peer: Context, task: Task) -> None:
+def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
     now_ms = peer.clock.wall_ms()
     if not task.options.repo:
@@ -397,7 +397,7 @@ def apply_acceptance(peer: Context, task: Task) -> None:
     peer.home.tasks.apply_event(task, "enqueued", now_ms, made=made, why="")
 
 
-def apply_return(peer: Context, task: Task, reason: str) -> None:
+def apply_return(peer: LocalPeer, task: Task, reason: str) -> None:
     """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
     now_ms = peer.clock.wall_ms()
     made = drop_verdicts(task) if task.code.queue else "{}"
@@ -411,7 +411,7 @@ def drop_verdicts(task: Task) -> str:
     return merge_state.encode_metadata(kept)
 
 
-def apply_cancellation(peer: Context, task: Task, reason: str) -> bool:
+def apply_cancellation(peer: LocalPeer, task: Task, reason: str) -> bool:
     """Cancel a task and take its unmerged commits off the integration branch, in a transaction.
 
     Returns:
@@ -438,7 +438,7 @@ def wrong_state_error(task: Task, event: Event) -> UsageError:
     )
 
 
-def is_question_handled(peer: Context, task: Task) -> bool:
+def is_question_handled(peer: LocalPeer, task: Task) -> bool:
     """Return whether the question that a task answers is erased, deleted or left to a reader.
 
     The reader of a direct question is expected to answer it. A published one reaches every inbox
@@ -461,7 +461,7 @@ def is_unknown_result(text: str) -> bool:
     return not text.strip() or _UNKNOWN_RESULT.match(text) is not None
 
 
-def send_auto_answer(peer: Context, task: Task, text: str, metadata: str) -> bool:
+def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: str) -> bool:
     """Send a task's result as the reply to its question, and finish the task atomically.
 
     A result of `UNKNOWN` is not sent. If the reply cannot be sent, the attempt counts as failed.

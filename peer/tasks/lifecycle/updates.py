@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from peer.agents.selection.ranking import format_shared_engine
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.delivery.send import send_messages
 from peer.governance import approval_requests, policy
@@ -37,7 +37,7 @@ PACKED = "packed"  # The metadata key of the attachments that are sent with a re
 _MAX_TEXT_BYTES = 24_000
 
 
-def report_to_coordinator(peer: Context, task: Task, action: str, text: str = "") -> None:
+def report_to_coordinator(peer: LocalPeer, task: Task, action: str, text: str = "") -> None:
     """Queue a worker's event for a task's coordinator, with the usage and the packed result.
 
     Must be called inside the transaction that changes the task.
@@ -96,7 +96,7 @@ def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
 
 
 def send_update(
-    peer: Context, to: str, body: Body, priority: int = 1, files: tuple[Attachment, ...] = ()
+    peer: LocalPeer, to: str, body: Body, priority: int = 1, files: tuple[Attachment, ...] = ()
 ) -> None:
     """Queue a message about a task for another peer, or hold it if policy requires approval.
 
@@ -120,7 +120,7 @@ def send_update(
         register_attachments(peer, [item])
 
 
-def flush_outbox(peer: Context, addresses: Sequence[str]) -> None:
+def flush_outbox(peer: LocalPeer, addresses: Sequence[str]) -> None:
     """Deliver the messages queued for these addresses without waiting for the next tick.
 
     If the shared folder is unavailable or the local peer is halted, the messages stay queued.

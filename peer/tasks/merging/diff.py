@@ -14,11 +14,11 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.git.command import Git, GitError, split_paths
 from peer.git.merge_trees import merge_trees
-from peer.git.mirror import Mirror
+from peer.git.mirror import TaskMirror
 from peer.storage.tasks.rows import Task
 from peer.tasks.adoption import describe_old_branch
 from peer.tasks.merging.unmerged import (
@@ -111,7 +111,7 @@ def affects_check(path: str, check_command: str) -> bool:
 
 
 def read_task_diff(
-    peer: Context, task: Task, *, with_patches: bool = True, is_review: bool = False
+    peer: LocalPeer, task: Task, *, with_patches: bool = True, is_review: bool = False
 ) -> TaskDiff:
     """Return the change of a task: its landed commits, and any work that has not landed yet.
 
@@ -141,7 +141,7 @@ def read_task_diff(
 
 
 def read_unmerged_diff(
-    peer: Context, tasks: Sequence[Task], *, is_review: bool = False
+    peer: LocalPeer, tasks: Sequence[Task], *, is_review: bool = False
 ) -> TaskDiff:
     """Return the combined change of those commits of some tasks that the user's branches lack.
 
@@ -167,7 +167,7 @@ def read_unmerged_diff(
     return _build_diff([commit.task for commit in commits], commits, files)
 
 
-def read_commit_patch(mirror: Mirror, commit: str) -> str:
+def read_commit_patch(mirror: TaskMirror, commit: str) -> str:
     """Return a commit's change as a list of files and a unified diff, which may be cut off.
 
     Raises:
@@ -192,7 +192,9 @@ def _build_diff(
     )
 
 
-def _list_ranges(peer: Context, mirror: Mirror, commits: Sequence[TaskCommit]) -> list[_Range]:
+def _list_ranges(
+    peer: LocalPeer, mirror: TaskMirror, commits: Sequence[TaskCommit]
+) -> list[_Range]:
     """Combine the changes of some commits as far as possible, leaving out any between them."""
     if not commits:
         return []
@@ -211,7 +213,7 @@ def _list_ranges(peer: Context, mirror: Mirror, commits: Sequence[TaskCommit]) -
 
 
 def _list_untrusted_ranges(
-    peer: Context, mirror: Mirror, commits: Sequence[TaskCommit]
+    peer: LocalPeer, mirror: TaskMirror, commits: Sequence[TaskCommit]
 ) -> list[_Range]:
     """Combine another coordinator's commits only if they start from the user's files (MORN-5).
 
@@ -233,8 +235,8 @@ def _list_untrusted_ranges(
 
 
 def _read_files(
-    peer: Context,
-    mirror: Mirror,
+    peer: LocalPeer,
+    mirror: TaskMirror,
     commits: Sequence[TaskCommit],
     ranges: Sequence[_Range],
     with_patches: bool,

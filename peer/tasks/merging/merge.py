@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.text import JsonModel, Row, one_line
 from peer.git.mirror import StagingRepository, open_staging_repository
@@ -120,7 +120,7 @@ class _Replay(NamedTuple):
 
 
 def merge_tasks(
-    peer: Context,
+    peer: LocalPeer,
     ids: Sequence[str],
     *,
     pull_request: bool = False,
@@ -185,12 +185,12 @@ def merge_tasks(
     )
 
 
-def _require_user(peer: Context) -> None:
+def _require_user(peer: LocalPeer) -> None:
     if permissions.get_calling_task(peer) is not None:
         raise HumanNeededError("the agent of a task cannot merge or rebase; leave it to your user")
 
 
-def select_tasks(peer: Context, ids: Sequence[str]) -> tuple[list[Task], list[Task]]:
+def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[Task]]:
     """Return the tasks to merge, and the done tasks that have to wait for a predecessor.
 
     Raises:
@@ -233,7 +233,7 @@ def is_ready(task: Task) -> bool:
     return task.state == "done" and actions.isdisjoint(("return", "cancel"))
 
 
-def _list_unmerged_predecessors(peer: Context, task: Task) -> list[Task]:
+def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the unmerged repository tasks among a task and all that it depends on."""
     visited = {task.id: task}
     pending = [task]
@@ -246,7 +246,7 @@ def _list_unmerged_predecessors(peer: Context, task: Task) -> list[Task]:
 
 
 def _replay_tasks(
-    peer: Context, group: BranchGroup, reviewed: ReviewedCommits, log: Log, *, recheck: bool
+    peer: LocalPeer, group: BranchGroup, reviewed: ReviewedCommits, log: Log, *, recheck: bool
 ) -> _Replay:
     """Apply the missing commits of some tasks to the user's commit, and check the result."""
     branch = group[0][0]
@@ -276,7 +276,7 @@ def _replay_tasks(
 
 
 def _suggest_remote_checks(
-    peer: Context,
+    peer: LocalPeer,
     branch: UserBranch,
     commits: Sequence[TaskCommit],
     originals: Sequence[TaskCommit],
@@ -358,7 +358,7 @@ def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], que
     )
 
 
-def _check_paths(peer: Context, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
+def _check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
     """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
     changed = branch.mirror.list_changed_files(branch.head, commits[-1].commit)
     endangered = branch.repository.list_endangered_paths(
@@ -382,7 +382,7 @@ def _check_paths(peer: Context, branch: UserBranch, commits: Sequence[TaskCommit
 
 
 @contextmanager
-def _open_staging(peer: Context, branch: UserBranch) -> Iterator[StagingRepository]:
+def _open_staging(peer: LocalPeer, branch: UserBranch) -> Iterator[StagingRepository]:
     """Create a temporary repository with the tasks' commits and the user's attribute rules."""
     repository = branch.repository
     rules = read_rules(repository.git, repository.git_directory, branch.worktree or repository.path)
@@ -395,7 +395,7 @@ def _open_staging(peer: Context, branch: UserBranch) -> Iterator[StagingReposito
 
 
 def _check_results(
-    peer: Context,
+    peer: LocalPeer,
     branch: UserBranch,
     commits: Sequence[TaskCommit],
     checked: Sequence[TaskCommit],
@@ -445,7 +445,7 @@ def _check_results(
 
 
 def _collect_passes(
-    peer: Context, branch: UserBranch, config: RepositoryConfig, checked: Sequence[TaskCommit]
+    peer: LocalPeer, branch: UserBranch, config: RepositoryConfig, checked: Sequence[TaskCommit]
 ) -> dict[tuple[str, str], str]:
     """Return the coordinators at which commits passed `config`, by tree and task's check."""
     git = branch.mirror.git
@@ -511,7 +511,7 @@ def _fast_forward(branch: UserBranch, commit: str) -> None:
         repository.fast_forward(commit)
 
 
-def _record_merged(peer: Context, queue: MergeQueue, tasks: Sequence[Task]) -> None:
+def _record_merged(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) -> None:
     """Tell a queue's coordinator that the user's branch has some of its tasks."""
     data = {"queue": wire.dump(_describe_head(peer, queue))}
     with peer.home.transaction():
@@ -524,7 +524,7 @@ def _record_merged(peer: Context, queue: MergeQueue, tasks: Sequence[Task]) -> N
     sync_tasks(peer, tasks)
 
 
-def _describe_head(peer: Context, queue: MergeQueue) -> MergeQueueState:
+def _describe_head(peer: LocalPeer, queue: MergeQueue) -> MergeQueueState:
     """Return a queue that starts at the user's latest commit, from which a takeover continues."""
     branch = UserBranch(peer, queue)
     branch.copy_head_to_mirror()
@@ -537,7 +537,7 @@ def _describe_head(peer: Context, queue: MergeQueue) -> MergeQueueState:
     )
 
 
-def refresh_queues(peer: Context) -> None:
+def refresh_queues(peer: LocalPeer) -> None:
     """Record the tasks that reached the user's branches by hand, and update the `peer/` branches.
 
     A repository that is unusable at the moment is skipped.
@@ -557,7 +557,7 @@ def refresh_queues(peer: Context) -> None:
             _publish_branch(peer, branch)
 
 
-def update_user_branch(peer: Context, queue: MergeQueue) -> None:
+def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> None:
     """Point `peer/COORDINATOR/TARGET` at a queue's tip, or delete it if nothing is unmerged.
 
     The branch is only a convenience. It is left alone if it is checked out, if the user has
@@ -568,7 +568,7 @@ def update_user_branch(peer: Context, queue: MergeQueue) -> None:
             _publish_branch(peer, UserBranch(peer, queue))
 
 
-def _publish_branch(peer: Context, branch: UserBranch) -> None:
+def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _BRANCH_LOCK, lambda: None):
         queue = unpack_queue(peer, peer.home.merge_queues.get(branch.queue.id))
@@ -595,7 +595,7 @@ def _is_integration_commit(branch: UserBranch, commit: str) -> bool:
     return bool(parse_trailers(message))
 
 
-def _check_trailers(peer: Context, branch: UserBranch, queue: MergeQueue) -> None:
+def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> None:
     """Raise SomaError if merging a queue's tip by hand would not merge exactly its tasks."""
     if not branch.repository.git.resolve_commit(queue.state.root):
         raise SomaError("the integration branch does not start at a commit of the user")
@@ -615,7 +615,7 @@ def _check_trailers(peer: Context, branch: UserBranch, queue: MergeQueue) -> Non
             raise SomaError(f"commit {commit[:12]} does not match the records of the tasks")
 
 
-def rebase_queues(peer: Context, task_id: str = "") -> list[Task]:
+def rebase_queues(peer: LocalPeer, task_id: str = "") -> list[Task]:
     """Send the latest commits of the user's branches to the coordinators of their unmerged tasks.
 
     Args:

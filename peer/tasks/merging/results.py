@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import JsonModel
 from peer.git.user_repository import UserRepository, name_branch
@@ -38,7 +38,7 @@ class FetchResult(JsonModel):
     files: tuple[str, ...]
 
 
-def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | None) -> FetchResult:
+def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | None) -> FetchResult:
     """Copy a task's result files to a directory and its commits to a branch.
 
     Args:

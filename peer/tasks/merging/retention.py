@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.git.mirror import list_mirrors
 from peer.platform.deletion import delete_tree
@@ -27,7 +27,7 @@ from soma_protocol.errors import SomaError
 _RETAINED_FILES_NOTICE_KEY = "worktrees"
 
 
-def delete_old_tasks(peer: Context) -> None:
+def delete_old_tasks(peer: LocalPeer) -> None:
     """Delete the tasks that finished more than `work.keep_days` days ago, with their files.
 
     Days are counted by a monotonic clock, so a wrong date deletes nothing. A task whose working
@@ -71,7 +71,7 @@ def delete_old_tasks(peer: Context) -> None:
         prune_repository_data(peer)
 
 
-def _is_code_needed(peer: Context, task: Task) -> bool:
+def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user can still merge or retry a task's work, or a rebuild needs it."""
     code = task.code
     if code.queue is None or (task.submitter and task.coordinator):
@@ -82,14 +82,14 @@ def _is_code_needed(peer: Context, task: Task) -> bool:
     return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
 
 
-def _expire_denial_notices(peer: Context, now_ms: int) -> None:
+def _expire_denial_notices(peer: LocalPeer, now_ms: int) -> None:
     """Resolve the warnings about commands that were not applied, once they are a day old."""
     for notice in peer.home.notices.list_open():
         if notice.key.startswith(DENIED_COMMAND_KEY_PREFIX) and now_ms - notice.since_ms > DAY_MS:
             peer.home.notices.resolve(notice.key, now_ms)
 
 
-def _delete_task_files(peer: Context, task: Task) -> str:
+def _delete_task_files(peer: LocalPeer, task: Task) -> str:
     """Delete a task's files. Return the reason if they must stay, otherwise an empty string."""
     if peer.folder is None:
         return ""
@@ -105,7 +105,7 @@ def _delete_task_files(peer: Context, task: Task) -> str:
     return ""
 
 
-def _check_working_directory(peer: Context, task: Task) -> None:
+def _check_working_directory(peer: LocalPeer, task: Task) -> None:
     """Raise SomaError if a task's working directory has files that exist nowhere else."""
     if lacks_merge_queue(task):
         check_old_folder(peer, task)
@@ -122,7 +122,7 @@ def _check_working_directory(peer: Context, task: Task) -> None:
         raise SomaError(f"{directory} has files that are in no commit: {state.omitted_paths}")
 
 
-def _delete_unused_mirrors(peer: Context, folder: str, deleted_queue_ids: list[str]) -> None:
+def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list[str]) -> None:
     names = {open_mirror(peer, queue).name for queue in peer.home.merge_queues.list_all()}
     # A failure must not fail the tick; the next call tries again.
     for mirror in list_mirrors(folder):

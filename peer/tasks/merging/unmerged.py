@@ -13,10 +13,10 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git.command import GitCrashError, GitError
 from peer.git.merge_trees import merge_trees
-from peer.git.mirror import Mirror
+from peer.git.mirror import TaskMirror
 from peer.git.saved_work import TRAILER, count_landings, has_merged_change
 from peer.git.user_repository import UserRepository
 from peer.storage.tasks.merge_queues import MergeQueue
@@ -58,7 +58,7 @@ class UserBranch:
         mirror: The peer's private repository that has the tasks' commits.
     """
 
-    def __init__(self, peer: Context, queue: MergeQueue) -> None:
+    def __init__(self, peer: LocalPeer, queue: MergeQueue) -> None:
         """Open the branch, or raise UsageError if it or its repository is gone."""
         self._peer = peer
         self._has_copied_head = False
@@ -189,7 +189,7 @@ class UserBranch:
 BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, with their tasks.
 
 
-def group_by_branch(peer: Context, tasks: Sequence[Task]) -> list[BranchGroup]:
+def group_by_branch(peer: LocalPeer, tasks: Sequence[Task]) -> list[BranchGroup]:
     """Group tasks by merge queue, and the queues of several coordinators by the user's branch."""
     groups: dict[tuple[str, str], BranchGroup] = {}
     for queue_id in dict.fromkeys(task.code.queue for task in tasks):
@@ -205,7 +205,7 @@ def parse_trailers(message: str) -> list[str]:
     return _TRAILER_LINE.findall(message)
 
 
-def read_commit(mirror: Mirror, task: Task, commit: str) -> TaskCommit:
+def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
     """Look up the parent of a task's commit.
 
     Raises:
@@ -232,11 +232,11 @@ def _build_invalid_commit_error(task: Task) -> SomaError:
     )
 
 
-def list_user_queues(peer: Context) -> list[MergeQueue]:
+def list_user_queues(peer: LocalPeer) -> list[MergeQueue]:
     """Return the merge queues of the local user's repositories, on any coordinator."""
     return [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
 
 
-def list_unmerged_tasks(peer: Context, queue: MergeQueue) -> list[Task]:
+def list_unmerged_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
     """Return a queue's tasks, in any state, that are not merged; each after its dependencies."""
     return [task for task in peer.home.tasks.list_by_queue(queue.id) if not task.is_merged]

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.governance.home_peers import open_home_peer
 from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
@@ -32,13 +32,13 @@ from soma_protocol.tasks import THINK
 SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
 
 
-def is_trusted(peer: Context, task: Task) -> bool:
+def is_trusted(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
     is_foreign = _has_foreign_influence(peer, task)
     return not (task.options.by_agent or task.code.has_agent_commits or is_foreign)
 
 
-def is_own_task(peer: Context, task: Task) -> bool:
+def is_own_task(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task comes from the user or the user's agents, and from no other peer.
 
     Autonomous work does not, because the planning agent acts on other peers' messages.
@@ -49,7 +49,7 @@ def is_own_task(peer: Context, task: Task) -> bool:
     )
 
 
-def is_sent_by_user(peer: Context, task: Task) -> bool:
+def is_sent_by_user(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user sent a task to this peer from another peer in the same home.
 
     The submitter's own database must confirm it, and no third peer may have influenced the task.
@@ -70,7 +70,7 @@ def is_sent_by_user(peer: Context, task: Task) -> bool:
         )
 
 
-def _has_foreign_influence(peer: Context, task: Task) -> bool:
+def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
     is_foreign = task.options.is_reply or _has_remote_result(task)
     return is_foreign or bool(permissions.list_involved_peers(peer, task))
 
@@ -79,7 +79,7 @@ def _has_remote_result(task: Task) -> bool:
     return "by" in canonical.decode(task.metadata_json.encode())
 
 
-def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -> SandboxMode:
+def select_sandbox_mode(peer: LocalPeer, options: TaskOptions, *, trusted: bool) -> SandboxMode:
     """Decide whether a task's commands run sandboxed, unconfined or not at all on this machine.
 
     This may run a test command to see whether the sandbox works.
@@ -98,7 +98,7 @@ def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -
     return "unavailable" if trusted and not problem.has_worked_before else "no-shell"
 
 
-def runs_unconfined(peer: Context, task: Task) -> bool:
+def runs_unconfined(peer: LocalPeer, task: Task) -> bool:
     """Return whether a worker on this machine would run a task's commands without a sandbox."""
     # A claimed task can be abandoned, and a worker then runs it with its notes.
     if task.assignee not in (None, "", peer.address):
@@ -107,7 +107,7 @@ def runs_unconfined(peer: Context, task: Task) -> bool:
     return mode in ("off", "unavailable")
 
 
-def describe_missing_sandbox(peer: Context, need: str) -> str:
+def describe_missing_sandbox(peer: LocalPeer, need: str) -> str:
     """Return an error message for something that cannot run without a sandbox.
 
     The message may go to another peer, so it has no details about this machine.
@@ -119,7 +119,7 @@ def describe_missing_sandbox(peer: Context, need: str) -> str:
     return f"{need} needs a sandbox, and {peer.name} has none; {SANDBOX_REMEDY} there"
 
 
-def describe_missing_confinement(peer: Context, options: TaskOptions) -> str | None:
+def describe_missing_confinement(peer: LocalPeer, options: TaskOptions) -> str | None:
     """Return a warning if a new local task needs a sandbox and none is available, else None."""
     by_agent = options.by_agent or is_called_by_agent()
     mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)

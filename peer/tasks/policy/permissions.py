@@ -22,7 +22,7 @@ import json
 import os
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
 from peer.governance import approval_requests
@@ -52,7 +52,7 @@ from soma_protocol.tasks import (
 MAX_OPEN_BRAIN_TASKS = 5  # This includes the subtasks of those tasks.
 
 
-def get_calling_task(peer: Context) -> Task | None:
+def get_calling_task(peer: LocalPeer) -> Task | None:
     """Return the task whose agent or command started this process, or None for a user or worker.
 
     Raises:
@@ -69,7 +69,7 @@ def get_calling_task(peer: Context) -> Task | None:
 
 
 def authorize_task(
-    peer: Context,
+    peer: LocalPeer,
     method: str,
     text: str,
     parent: Task | None,
@@ -125,7 +125,7 @@ def authorize_task(
     return decision
 
 
-def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]) -> None:
+def check_predecessors(peer: LocalPeer, parent: Task, predecessors: Sequence[Task]) -> None:
     """Check that a subtask waits only for tasks that descend from the same root as its parent.
 
     Otherwise the parent could read an unrelated task's result through the subtask, which receives
@@ -146,7 +146,7 @@ def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]
         )
 
 
-def is_brain_task(peer: Context, task: Task) -> bool:
+def is_brain_task(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task comes from the brain (the peer's planning agent).
 
     That is true of a planning task itself and of all tasks that descend from one.
@@ -154,7 +154,7 @@ def is_brain_task(peer: Context, task: Task) -> bool:
     return any(ancestor.method == THINK for ancestor in peer.home.tasks.list_ancestry(task))
 
 
-def count_open_brain_tasks(peer: Context) -> int:
+def count_open_brain_tasks(peer: LocalPeer) -> int:
     """Count the unfinished tasks that the peer's planning agent proposed, with their subtasks."""
     unfinished = peer.home.tasks.list_by_state(
         ("submitted", "waiting", "open", "running", "needs_input", "merging", "reviewing", "review")
@@ -162,7 +162,7 @@ def count_open_brain_tasks(peer: Context) -> int:
     return sum(task.method != THINK and is_brain_task(peer, task) for task in unfinished)
 
 
-def check_brain_task_limit(peer: Context, parent: Task | None) -> None:
+def check_brain_task_limit(peer: LocalPeer, parent: Task | None) -> None:
     """Check that a new subtask does not give the brain (the planning agent) too many open tasks.
 
     Must be called inside a transaction.
@@ -181,7 +181,7 @@ def check_brain_task_limit(peer: Context, parent: Task | None) -> None:
         )
 
 
-def _reject_if_forbidden(peer: Context, decision: PolicyDecision) -> None:
+def _reject_if_forbidden(peer: LocalPeer, decision: PolicyDecision) -> None:
     """Count the attempt and raise HumanNeededError if policy forbids it."""
     if decision.verdict == "forbidden":
         with peer.home.db.atomic():
@@ -190,7 +190,7 @@ def _reject_if_forbidden(peer: Context, decision: PolicyDecision) -> None:
 
 
 def _evaluate_run_policy(
-    peer: Context,
+    peer: LocalPeer,
     method: str,
     options: TaskOptions,
     *,
@@ -233,7 +233,7 @@ def _evaluate_run_policy(
     return decision
 
 
-def admit_foreign_task(peer: Context, task: Task) -> str:
+def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
     """Check a task that another peer has submitted or assigned here, inside a transaction.
 
     Returns:
@@ -271,7 +271,7 @@ def admit_foreign_task(peer: Context, task: Task) -> str:
     return decision.rule
 
 
-def _evaluate_task(peer: Context, task: Task, *, is_remote: bool = False) -> PolicyDecision:
+def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> PolicyDecision:
     """Return the policy's decision on a stored task, given the peers that control what it runs."""
     parties = {task.submitter, task.coordinator} - {""}
     options = task.options
@@ -291,14 +291,14 @@ def _evaluate_task(peer: Context, task: Task, *, is_remote: bool = False) -> Pol
     )
 
 
-def _list_commands(peer: Context, task: Task) -> str:
+def _list_commands(peer: LocalPeer, task: Task) -> str:
     """Return the setup and the checks that run for a task, one per line."""
     queue = peer.home.merge_queues.find(task.code.queue)
     commands = () if queue is None else (queue.state.config.setup, queue.state.config.check)
     return "\n".join(filter(None, (*commands, task.options.check)))
 
 
-def _name_approval(peer: Context, task: Task) -> str:
+def _name_approval(peer: LocalPeer, task: Task) -> str:
     """Return a name for all that one approval covers: a task's origin, text and commands."""
     # Another peer's shell command must not be repeated at will.
     is_single_use = task.method == SHELL and task.submitter
@@ -307,7 +307,7 @@ def _name_approval(peer: Context, task: Task) -> str:
     return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
 
 
-def _number_run(peer: Context, task: Task) -> int:
+def _number_run(peer: LocalPeer, task: Task) -> int:
     """Return a number that rises within a term whenever a task's command has run here."""
     if task.coordinator:
         return task.attempt
@@ -322,7 +322,7 @@ def _number_run(peer: Context, task: Task) -> int:
     )
 
 
-def is_approved(peer: Context, task: Task) -> bool:
+def is_approved(peer: LocalPeer, task: Task) -> bool:
     """Return whether a steward has approved a task with its present setup and checks."""
     # A reset or a revocation may have voided the approval since it was applied.
     decisions = (
@@ -332,7 +332,7 @@ def is_approved(peer: Context, task: Task) -> bool:
     return any(decision and decision.decision == "approve" for decision in decisions)
 
 
-def find_missing_approval(peer: Context, task: Task) -> PolicyDecision | None:
+def find_missing_approval(peer: LocalPeer, task: Task) -> PolicyDecision | None:
     """Return the decision that keeps a task's commands from running here, or None if they may.
 
     A coordinator calls this before a baseline or a check, because a rebase can change them.
@@ -352,7 +352,7 @@ def _reject_unseen_files(method: str, options: TaskOptions, *, needs_approval: b
         )
 
 
-def _get_approval_reason(peer: Context, method: str, address: str, *, runs_code: bool) -> str:
+def _get_approval_reason(peer: LocalPeer, method: str, address: str, *, runs_code: bool) -> str:
     """Return why a task from another peer needs approval, or an empty string if it does not."""
     if method == SHELL:
         return f"{address} requested a shell command"
@@ -364,12 +364,12 @@ def _get_approval_reason(peer: Context, method: str, address: str, *, runs_code:
     return ""
 
 
-def list_shared_squads(peer: Context, address: str) -> set[str]:
+def list_shared_squads(peer: LocalPeer, address: str) -> set[str]:
     """Return the squads that contain both the local peer and the peer with this full address."""
     return set(list_common_squads(peer, [address]))
 
 
-def get_access_level(peer: Context, task: Task) -> AccessLevel:
+def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
     """Return how much a task's agent may access, given the peers that influenced the task.
 
     Returns:
@@ -391,7 +391,7 @@ def get_access_level(peer: Context, task: Task) -> AccessLevel:
     )
 
 
-def list_involved_peers(peer: Context, task: Task) -> set[str]:
+def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:
     """Return the other peers that submitted, coordinated or worked on a task or on its base."""
     names = {
         task.submitter,
@@ -408,13 +408,13 @@ def list_involved_peers(peer: Context, task: Task) -> set[str]:
     return {name for name in names if "@" in name and name != peer.address}
 
 
-def _has_shell_rule(peer: Context) -> bool:
+def _has_shell_rule(peer: LocalPeer) -> bool:
     """Return whether a charter has a rule for `shell` itself, rather than only a wildcard."""
     rules = [rule for charter in get_authorization(peer).policy.charters for rule in charter.policy]
     return any((rule.effect, rule.kind) == (RUN_EFFECT, SHELL) for rule in rules)
 
 
-def request_run_approval(peer: Context, task: Task, decision: PolicyDecision) -> None:
+def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) -> None:
     """Ask the stewards to approve a task. Must be called inside a transaction.
 
     Args:
@@ -443,7 +443,7 @@ def request_run_approval(peer: Context, task: Task, decision: PolicyDecision) ->
     approval_requests.send_approval_requests(peer)
 
 
-def authorize_start(peer: Context, task: Task) -> bool:
+def authorize_start(peer: LocalPeer, task: Task) -> bool:
     """Return whether the current policy allows a task that a worker has just claimed to start.
 
     If not, the task is held for a steward's approval or failed permanently.
@@ -473,7 +473,7 @@ def authorize_start(peer: Context, task: Task) -> bool:
     return False
 
 
-def check_can_modify(peer: Context, task: Task, *, is_note: bool = False) -> None:
+def check_can_modify(peer: LocalPeer, task: Task, *, is_note: bool = False) -> None:
     """Check that the calling process may modify a task. An agent may modify only its subtasks.
 
     Args:

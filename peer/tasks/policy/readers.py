@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.visibility import list_reply_readers
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy import permissions
 from soma_protocol.messages import load_stored_item
 
 
-def list_readers(peer: Context, task: Task) -> set[str]:
+def list_readers(peer: LocalPeer, task: Task) -> set[str]:
     """Return the full addresses of the other peers that may get to see a task's result.
 
     These are the submitter, earlier workers and the readers of the answer that the task writes. A

@@ -6,13 +6,13 @@ be distinguished from the thief's, so all of them end.
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 
 _SIGNER_PREFIX = "task-signer:"  # Followed by a full address, a space and a key.
 
 
-def is_stolen_key(peer: Context, address: str, key: str) -> bool:
+def is_stolen_key(peer: LocalPeer, address: str, key: str) -> bool:
     """Return whether a local member's key is compromised, revoked or no longer in the roster.
 
     An invitation key does not count, because it is marked as compromised routinely.
@@ -23,23 +23,23 @@ def is_stolen_key(peer: Context, address: str, key: str) -> bool:
     return member.get_key_state(key) in (None, "compromised") and not member.is_invitation_key(key)
 
 
-def describe_stolen_key(peer: Context, address: str) -> str:
+def describe_stolen_key(peer: LocalPeer, address: str) -> str:
     """Return the reason for ending or refusing the tasks of a member whose key was stolen."""
     return f"a steward has withdrawn the key with which {peer.short_name(address)} sent this"
 
 
-def record_signer(peer: Context, address: str, key: str) -> None:
+def record_signer(peer: LocalPeer, address: str, key: str) -> None:
     """Remember that a member's key signed a task message. Call inside a transaction."""
     peer.home.state.put(f"{_SIGNER_PREFIX}{address} {key}", 1)
 
 
-def list_stolen_signers(peer: Context) -> list[tuple[str, str]]:
+def list_stolen_signers(peer: LocalPeer) -> list[tuple[str, str]]:
     """Return the address and key of each recorded signer whose key now counts as stolen."""
     signers = map(str.split, peer.home.state.list_suffixes(_SIGNER_PREFIX))
     return [(address, key) for address, key in signers if is_stolen_key(peer, address, key)]
 
 
-def forget_signer(peer: Context, address: str, key: str) -> None:
+def forget_signer(peer: LocalPeer, address: str, key: str) -> None:
     """Stop tracking a key whose tasks have ended."""
     with peer.home.db.atomic():
         peer.home.state.delete(f"{_SIGNER_PREFIX}{address} {key}")

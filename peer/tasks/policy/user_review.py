@@ -10,7 +10,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import Task
@@ -34,7 +34,7 @@ def list_shown_commits(task: Task) -> list[str]:
     return [*code.landed, code.saved] if code.saved and task.state != "done" else [*code.landed]
 
 
-def record_diff(peer: Context, tasks: Sequence[Task], *, is_combined: bool) -> None:
+def record_diff(peer: LocalPeer, tasks: Sequence[Task], *, is_combined: bool) -> None:
     """Record that the user was shown the change of some tasks. An agent's reading does not count.
 
     Args:
@@ -56,7 +56,7 @@ def record_diff(peer: Context, tasks: Sequence[Task], *, is_combined: bool) -> N
         _store_reviews(peer, reviews)
 
 
-def record_command(peer: Context, task: Task, action: str) -> None:
+def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     """Record the user's decision about a task's commits. Must be called inside a transaction."""
     if task.code.queue is None or action not in ("accept", "cancel", "answer", "return", "retry"):
         return
@@ -70,12 +70,12 @@ def record_command(peer: Context, task: Task, action: str) -> None:
     _store_reviews(peer, reviews)
 
 
-def load_reviewed_commits(peer: Context) -> ReviewedCommits:
+def load_reviewed_commits(peer: LocalPeer) -> ReviewedCommits:
     """Return the commits that the user last saw or accepted of each unmerged task."""
     return {task_id: review.commits for task_id, review in _load_reviews(peer).items()}
 
 
-def find_missing_review(peer: Context, tasks: Sequence[Task], *, is_all: bool) -> str | None:
+def find_missing_review(peer: LocalPeer, tasks: Sequence[Task], *, is_all: bool) -> str | None:
     """Return why the user has to read a diff before some tasks are merged, or None.
 
     Args:
@@ -102,7 +102,7 @@ def find_missing_review(peer: Context, tasks: Sequence[Task], *, is_all: bool) -
     return None
 
 
-def _list_removed_authors(peer: Context, task: Task) -> list[str]:
+def _list_removed_authors(peer: LocalPeer, task: Task) -> list[str]:
     names = map(peer.short_name, sorted(list_involved_peers(peer, task)))
     admits = get_authorization(peer).admits
     return [name for name in names if "@" not in name and not admits(peer.full_address(name))]
@@ -112,7 +112,7 @@ def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:
     return {task_id for task_id, review in reviews.items() if review.source == "combined diff"}
 
 
-def _load_reviews(peer: Context) -> dict[str, _Review]:
+def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
     store = peer.home.tasks
     return {
         task_id: _Review(*fields)
@@ -121,5 +121,5 @@ def _load_reviews(peer: Context) -> dict[str, _Review]:
     }
 
 
-def _store_reviews(peer: Context, reviews: Mapping[str, _Review]) -> None:
+def _store_reviews(peer: LocalPeer, reviews: Mapping[str, _Review]) -> None:
     peer.home.state.put(_STATE_KEY, json.dumps(reviews))

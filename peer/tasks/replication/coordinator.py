@@ -10,9 +10,9 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
-from peer.storage.tasks.rows import HELD, Session, Task
+from peer.storage.tasks.rows import HELD, AgentRun, Task
 from peer.tasks.lifecycle import merge_state, transitions, updates
 from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.policy import permissions
@@ -33,7 +33,7 @@ _FINAL_ACTIONS = ("result", "question", "error", "give-up", "refuse", "decline")
 WORKER_ACTIONS = (*_PROGRESS_ACTIONS, *_FINAL_ACTIONS)
 
 
-def receive_submission(peer: Context, item: Item, submission: TaskSubmission) -> str | None:
+def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) -> str | None:
     """Collect one message of a batch, and accept or refuse the batch once it is complete.
 
     Returns:
@@ -69,7 +69,7 @@ def receive_submission(peer: Context, item: Item, submission: TaskSubmission) ->
     return None
 
 
-def reply_to_batch(peer: Context, items: Sequence[Item], action: str, reason: str) -> None:
+def reply_to_batch(peer: LocalPeer, items: Sequence[Item], action: str, reason: str) -> None:
     """Answer each submission of a batch that is not accepted with `deny` or `resign`."""
     peer.home.attachments.release(item.id for item in items)
     for item in items:
@@ -81,7 +81,7 @@ def reply_to_batch(peer: Context, items: Sequence[Item], action: str, reason: st
         updates.send_update(peer, item.head.author, event)
 
 
-def _accept_task(peer: Context, item: Item) -> None:
+def _accept_task(peer: LocalPeer, item: Item) -> None:
     """Accept one task of a batch, or raise SomaError."""
     submission = item.body
     assert isinstance(submission, TaskSubmission)
@@ -124,7 +124,7 @@ def _accept_task(peer: Context, item: Item) -> None:
         home.task_sync.update(task.row_id, state="waiting", held=1, why=reason)
 
 
-def _answer_repeated_submission(peer: Context, task: Task, item: Item) -> None:
+def _answer_repeated_submission(peer: LocalPeer, task: Task, item: Item) -> None:
     """Tell a submitter, which may have been restored from a backup, about the term known here."""
     assert isinstance(item.body, TaskSubmission)
     peer.home.attachments.release([item.id])
@@ -134,7 +134,7 @@ def _answer_repeated_submission(peer: Context, task: Task, item: Item) -> None:
         send_resignation(peer, task.submitter, task.id, item.body.task.term, task.term)
 
 
-def send_resignation(peer: Context, to: str, task_id: str, term: int, known_term: int) -> None:
+def send_resignation(peer: LocalPeer, to: str, task_id: str, term: int, known_term: int) -> None:
     """Tell a submitter that this peer does not coordinate a task in a term.
 
     Args:
@@ -148,7 +148,7 @@ def send_resignation(peer: Context, to: str, task_id: str, term: int, known_term
     updates.send_update(peer, to, event)
 
 
-def _find_predecessors(peer: Context, submission: TaskSubmission) -> list[Task]:
+def _find_predecessors(peer: LocalPeer, submission: TaskSubmission) -> list[Task]:
     store = peer.home.tasks
     predecessors = []
     for task_id in submission.task.after:
@@ -161,7 +161,7 @@ def _find_predecessors(peer: Context, submission: TaskSubmission) -> list[Task]:
     return predecessors
 
 
-def resume_task(peer: Context, task: Task, state: State) -> None:
+def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     """Set the initial state of a task that this peer has just begun to coordinate.
 
     Args:
@@ -188,7 +188,7 @@ def resume_task(peer: Context, task: Task, state: State) -> None:
             store.apply_event(current, "failed permanently", now_ms, why=str(error))
 
 
-def apply_command_event(peer: Context, task: Task, event: TaskEvent, sender: str) -> None:
+def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: str) -> None:
     """Apply one of the submitter's commands once, or tell the submitter why that is impossible.
 
     Args:
@@ -213,7 +213,7 @@ def apply_command_event(peer: Context, task: Task, event: TaskEvent, sender: str
             commands.report_denied_command(peer, task, str(error))
 
 
-def apply_worker_event(peer: Context, task: Task, item: Item, event: TaskEvent) -> str | None:
+def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) -> str | None:
     """Apply a worker's result, question, failure, refusal or note.
 
     Returns:
@@ -246,7 +246,7 @@ def apply_worker_event(peer: Context, task: Task, item: Item, event: TaskEvent) 
     return None
 
 
-def _record_progress(peer: Context, task: Task, session: Session, event: TaskEvent) -> None:
+def _record_progress(peer: LocalPeer, task: Task, session: AgentRun, event: TaskEvent) -> None:
     """Store a worker's note, or whether it holds the attempt for a steward's approval."""
     if event.action == "note":
         peer.home.tasks.add_note(task, session.engine, event.text, peer.clock.wall_ms())
@@ -258,7 +258,7 @@ def _record_progress(peer: Context, task: Task, session: Session, event: TaskEve
 
 
 def _end_attempt(
-    peer: Context, task: Task, item: Item, event: TaskEvent, *, is_spent: bool
+    peer: LocalPeer, task: Task, item: Item, event: TaskEvent, *, is_spent: bool
 ) -> None:
     """Apply a worker's final event. `is_spent` is true if the attempt exhausted its budget."""
     store = peer.home.tasks
@@ -287,7 +287,7 @@ def _end_attempt(
         transitions.fail_attempt(peer, task, reason, is_permanent=True)
 
 
-def _extract_metadata(peer: Context, task: Task, item: Item, event: TaskEvent) -> str:
+def _extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) -> str:
     """Return a result's metadata as JSON, with the author and ID of its signed message."""
     made = wire.dump(event.made)
     metadata: dict[str, object] = {

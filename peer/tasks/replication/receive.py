@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.core.compatibility import describe_outdated
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assignee, claims
@@ -16,7 +16,7 @@ from soma_protocol.messages import Item, TaskCommits, TaskRequest, TaskStep
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 
 
-def receive_task_message(peer: Context, item: Item) -> str | None:
+def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
     """Apply a submission, a record or an event. Must be called inside a transaction.
 
     Returns:
@@ -39,7 +39,7 @@ def receive_task_message(peer: Context, item: Item) -> str | None:
     return _refuse_outdated_task(peer, item.head.author, body)
 
 
-def _refuse_outdated_task(peer: Context, author: str, request: TaskRequest) -> str:
+def _refuse_outdated_task(peer: LocalPeer, author: str, request: TaskRequest) -> str:
     """Tell a peer with version 0.2 why its task will not run here, and return the reason."""
     name = peer.short_name(author)
     if request.attempt is not None:
@@ -49,7 +49,7 @@ def _refuse_outdated_task(peer: Context, author: str, request: TaskRequest) -> s
     return f"{describe_outdated([name])}, whose tasks are not accepted"
 
 
-def _check_signer(peer: Context, item: Item) -> str | None:
+def _check_signer(peer: LocalPeer, item: Item) -> str | None:
     """Record a message's key, or return a reason if it was withdrawn after the message arrived."""
     author = item.head.author
     key = peer.home.messages.get(item.id).key
@@ -63,7 +63,7 @@ def _check_signer(peer: Context, item: Item) -> str | None:
     return None
 
 
-def _refuse_message(peer: Context, item: Item, reason: str) -> None:
+def _refuse_message(peer: LocalPeer, item: Item, reason: str) -> None:
     """Drop a message, and tell its author, who may really have sent it and be waiting."""
     peer.home.attachments.release([item.id])
     if not get_authorization(peer).admits(item.head.author):
@@ -74,7 +74,7 @@ def _refuse_message(peer: Context, item: Item, reason: str) -> None:
         assignee.reply_to_assignment(peer, item.head.author, item.body.task, "decline", reason)
 
 
-def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:
+def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     author = item.head.author
     task = peer.home.tasks.get(event.task) if peer.home.tasks.exists(event.task) else None
     if task is not None and event.action in coordinator.WORKER_ACTIONS:
@@ -100,7 +100,9 @@ def _is_commanded(task: Task, author: str, event: TaskEvent) -> bool:
     return (task.submitter, task.coordinator, task.term) == (author, "", event.term)
 
 
-def _receive_command(peer: Context, task: Task | None, author: str, event: TaskEvent) -> str | None:
+def _receive_command(
+    peer: LocalPeer, task: Task | None, author: str, event: TaskEvent
+) -> str | None:
     if task is not None and not task.submitter and event.action == "sync":
         takeover.repeat_announcement(peer, task, author, event.term)
         return None
@@ -117,7 +119,7 @@ def _receive_command(peer: Context, task: Task | None, author: str, event: TaskE
     return None
 
 
-def _receive_reply(peer: Context, task: Task, author: str, event: TaskEvent) -> str | None:
+def _receive_reply(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -> str | None:
     if event.term != task.term:
         return None
     if event.action == "claim" and not task.coordinator:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.merge_queues import MergeQueue
@@ -30,7 +30,7 @@ _MAX_EARLY_TERMS = 500
 _MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
 
 
-def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
+def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     """Update a replica from its coordinator's record, and start or stop the local attempt.
 
     Must be called inside a transaction.
@@ -78,7 +78,7 @@ def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
     return None
 
 
-def _add_replica(peer: Context, record: TaskRecord, coordinator: str) -> Task:
+def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
     """Store a task that is new here: another peer's, or a review of one of the user's tasks."""
     task = records.add_foreign_task(peer, record, coordinator)
     if record.submitter != peer.address:
@@ -100,7 +100,7 @@ def _add_replica(peer: Context, record: TaskRecord, coordinator: str) -> Task:
 
 
 def _find_record_problem(
-    peer: Context, task: Task | None, message: TaskState, author: str
+    peer: LocalPeer, task: Task | None, message: TaskState, author: str
 ) -> str | None:
     record = message.task
     is_assigned = (record.state, record.worker) == ("running", peer.address)
@@ -127,7 +127,9 @@ def _find_record_problem(
     return None
 
 
-def _find_update_problem(peer: Context, task: Task, record: TaskRecord, author: str) -> str | None:
+def _find_update_problem(
+    peer: LocalPeer, task: Task, record: TaskRecord, author: str
+) -> str | None:
     """Return the reason why a record must not replace the stored state of its task, or None."""
     if (task.coordinator, task.term) != (author, record.term):
         return f"{author} is not its coordinator in term {record.term}"
@@ -154,7 +156,7 @@ def _find_update_problem(peer: Context, task: Task, record: TaskRecord, author: 
     return None if is_same and records.has_same_definition(task, record) else "it was altered"
 
 
-def _confirm_commands(peer: Context, task: Task, message: TaskState) -> None:
+def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
     """Drop the commands that a record confirms, and note the epoch of the task's coordinator."""
     pending = [item for item in task.pending_commands if item["seq"] > message.task.commands]
     peer.home.task_sync.update(task.row_id, pending=json.dumps(pending))
@@ -165,7 +167,7 @@ def _confirm_commands(peer: Context, task: Task, message: TaskState) -> None:
         peer.home.state.put(key, message.epoch)
 
 
-def _store_queue(peer: Context, task: Task, record: TaskRecord) -> None:
+def _store_queue(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     state = record.queue
     if state is None:
         return
@@ -178,7 +180,7 @@ def _store_queue(peer: Context, task: Task, record: TaskRecord) -> None:
         peer.home.merge_queues.put(known._replace(state=state))
 
 
-def _store_state(peer: Context, task: Task, record: TaskRecord) -> None:
+def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     """Overwrite a replica's state, which ends any local attempt."""
     is_running = record.state == "running"
     is_still_claimed = record.state == task.state == "open" and task.assignee == peer.address
@@ -198,7 +200,7 @@ def _store_state(peer: Context, task: Task, record: TaskRecord) -> None:
     peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
 
 
-def begin_term(peer: Context, submitter: str, event: TaskEvent) -> str | None:
+def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
     """Follow a submitter's announcement that a task has a new coordinator (the action `move`).
 
     If the local peer was the coordinator or a worker, it stops. Call inside a transaction.
@@ -227,7 +229,7 @@ def begin_term(peer: Context, submitter: str, event: TaskEvent) -> str | None:
     return None
 
 
-def abandon_task(peer: Context, task: Task, coordinator: str, term: int, reason: str) -> None:
+def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str) -> None:
     """Stop all work on another peer's task until a new coordinator sends its record.
 
     Must be called inside a transaction.
@@ -255,11 +257,11 @@ def abandon_task(peer: Context, task: Task, coordinator: str, term: int, reason:
     peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
 
 
-def _load_early_terms(peer: Context, submitter: str) -> dict[str, tuple[int, str]]:
+def _load_early_terms(peer: LocalPeer, submitter: str) -> dict[str, tuple[int, str]]:
     return dict(json.loads(peer.home.state.get_text(_EARLY_TERMS_KEY_PREFIX + submitter) or "{}"))
 
 
-def handle_denial(peer: Context, task: Task, event: TaskEvent) -> None:
+def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
     """Apply a coordinator's refusal of a submission, a command or a claim, in a transaction."""
     name = peer.short_name(task.coordinator)
     if event.seq:
@@ -270,7 +272,7 @@ def handle_denial(peer: Context, task: Task, event: TaskEvent) -> None:
         peer.home.task_sync.update(task.row_id, worker="", why=one_line(event.text, 300))
 
 
-def request_records(peer: Context, tasks: list[Task]) -> None:
+def request_records(peer: LocalPeer, tasks: list[Task]) -> None:
     """Ask the coordinators of the user's tasks for their current records, in a transaction."""
     for task in tasks:
         event = TaskEvent(task=task.id, term=task.term, action="sync")

@@ -11,7 +11,7 @@ import json
 from collections.abc import Collection, Sequence
 
 from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
@@ -41,7 +41,7 @@ _ACTIVE_STATES: tuple[State, ...] = (
 )
 
 
-def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
+def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
     """Give all the user's unmerged tasks on one peer to another coordinator, and return them.
 
     A task that `--on` tied to the first peer now runs on the second.
@@ -96,12 +96,12 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
     return [peer.home.tasks.get_by_row_id(task.row_id) for task in tasks]
 
 
-def _get_sole_worker(peer: Context, task: Task) -> str:
+def _get_sole_worker(peer: LocalPeer, task: Task) -> str:
     """Return the peer of a task's `--on`, or "" if the task belongs to a squad."""
     return "" if task.options.squad else peer.full_address(task.options.on)
 
 
-def _select_movable(peer: Context, candidates: Sequence[Task]) -> list[Task]:
+def _select_movable(peer: LocalPeer, candidates: Sequence[Task]) -> list[Task]:
     """Return the unfinished or unmerged candidates, with those that must stay with them.
 
     The latter are their predecessors, and the cancelled tasks that are linked to any of them. A
@@ -134,7 +134,7 @@ def _add_linked_ids(ids: set[str], groups: Collection[set[str]]) -> set[str]:
     return ids
 
 
-def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0) -> list[str]:
+def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 0) -> list[str]:
     """Begin a new term for some of the user's tasks. Must be called inside a transaction.
 
     Args:
@@ -187,7 +187,7 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
     return list(dict.fromkeys(recipients))
 
 
-def _choose_term(peer: Context, last_term: int) -> int:
+def _choose_term(peer: LocalPeer, last_term: int) -> int:
     """Return a new term, which is at least the Unix time in seconds.
 
     A home that was restored from a backup, and may not know that yet, would otherwise give a term
@@ -196,7 +196,7 @@ def _choose_term(peer: Context, last_term: int) -> int:
     return max(last_term + 1, peer.clock.wall_ms() // 1_000)
 
 
-def _get_checkpoint_state(peer: Context, task: Task) -> State:
+def _get_checkpoint_state(peer: LocalPeer, task: Task) -> State:
     """Return the state in which a new coordinator continues a task. Landed work lands again."""
     if task.state == "submitted":
         return peer.home.task_sync.get_resume_state(task.row_id)
@@ -209,7 +209,7 @@ def _get_checkpoint_state(peer: Context, task: Task) -> State:
     return "waiting" if task.state in ("open", "running") else task.state
 
 
-def _announce_term(peer: Context, task: Task, new: str, term: int) -> list[str]:
+def _announce_term(peer: LocalPeer, task: Task, new: str, term: int) -> list[str]:
     """Tell every peer that may know a task about its new term, and return their addresses."""
     addresses = sorted(_list_informed_peers(peer, task) - {new})
     for address in addresses:
@@ -217,7 +217,7 @@ def _announce_term(peer: Context, task: Task, new: str, term: int) -> list[str]:
     return addresses
 
 
-def repeat_announcement(peer: Context, task: Task, worker: str, known_term: int) -> None:
+def repeat_announcement(peer: LocalPeer, task: Task, worker: str, known_term: int) -> None:
     """Tell a worker that asks for it the current term of one of the user's tasks.
 
     Args:
@@ -230,7 +230,7 @@ def repeat_announcement(peer: Context, task: Task, worker: str, known_term: int)
         _send_announcement(peer, worker, task, task.coordinator or peer.address, task.term)
 
 
-def _list_informed_peers(peer: Context, task: Task) -> set[str]:
+def _list_informed_peers(peer: LocalPeer, task: Task) -> set[str]:
     """Return the addresses of the other peers that may know a task."""
     members = list_squad_members(peer, task.options.squad)
     return {
@@ -240,7 +240,7 @@ def _list_informed_peers(peer: Context, task: Task) -> set[str]:
     } - {"", peer.address}
 
 
-def _send_announcement(peer: Context, to: str, task: Task, new: str, term: int) -> None:
+def _send_announcement(peer: LocalPeer, to: str, task: Task, new: str, term: int) -> None:
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(to)
     if is_member and not is_outdated(peer, to):
         event = TaskEvent(task=task.id, term=term, action="move", data={"coordinator": new})
@@ -248,7 +248,7 @@ def _send_announcement(peer: Context, to: str, task: Task, new: str, term: int) 
         updates.send_update(peer, to, event, priority=0)
 
 
-def _open_queue(peer: Context, task: Task, new: str, opened: set[str]) -> str:
+def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
     """Return the ID of a task's merge queue at its new coordinator, creating that if necessary."""
     old_queue = peer.home.merge_queues.get(task.code.queue)
     state = peer.home.merge_queues.find_origin(old_queue.id) or old_queue.state
@@ -266,7 +266,7 @@ def _open_queue(peer: Context, task: Task, new: str, opened: set[str]) -> str:
     return queue_id
 
 
-def record_resignation(peer: Context, task: Task, known_term: int) -> None:
+def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     """Note that a task's coordinator does not have it, so that the tick submits it again."""
     if not _select_movable(peer, [task]):
         peer.home.task_sync.update(task.row_id, pending="[]")
@@ -277,7 +277,7 @@ def record_resignation(peer: Context, task: Task, known_term: int) -> None:
     )
 
 
-def check_own_epoch(peer: Context) -> None:
+def check_own_epoch(peer: LocalPeer) -> None:
     """Stop trusting the local tasks' rows if this peer has a new epoch, as after a restore.
 
     Other peers' tasks go back to their submitters. The user's own tasks get a new term if this peer
@@ -307,7 +307,7 @@ def check_own_epoch(peer: Context) -> None:
                 _fence_own_task(peer, task, _choose_term(peer, task.term))
 
 
-def _fence_own_task(peer: Context, task: Task, term: int) -> None:
+def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
     """Begin a new term for a task that stays with this peer, and restart a remote attempt."""
     store = peer.home.tasks
     if task.state == "running" and task.assignee not in (None, peer.address):
@@ -319,7 +319,7 @@ def _fence_own_task(peer: Context, task: Task, term: int) -> None:
     peer.home.task_sync.update(task.row_id, term=term)
 
 
-def supervise_coordinators(peer: Context) -> list[str]:
+def supervise_coordinators(peer: LocalPeer) -> list[str]:
     """Submit tasks again to a coordinator that lost them, and take over from a silent one.
 
     Call this in a tick, after the heartbeats and messages have been read.
@@ -358,7 +358,7 @@ def supervise_coordinators(peer: Context) -> list[str]:
     return reports
 
 
-def _take_over_from_outdated(peer: Context, address: str, tasks: Sequence[Task]) -> list[str]:
+def _take_over_from_outdated(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> list[str]:
     """Take back the tasks that were sent before their coordinator's version was known (TEAM-79)."""
     if not (movable := _select_movable(peer, tasks)):
         return []
@@ -372,7 +372,7 @@ def _needs_coordinator(task: Task) -> bool:
     return task.state in _ACTIVE_STATES or bool(actions - {"merged"})
 
 
-def _resubmit_if_lost(peer: Context, address: str, tasks: Sequence[Task]) -> str | None:
+def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> str | None:
     """Submit the user's tasks again if their coordinator has a new epoch or has resigned."""
     state = peer.home.state
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
@@ -391,7 +391,7 @@ def _resubmit_if_lost(peer: Context, address: str, tasks: Sequence[Task]) -> str
     return f"{name} no longer had your tasks; they were submitted again" if movable else None
 
 
-def _select_squad_tasks(peer: Context, tasks: Sequence[Task]) -> list[Task]:
+def _select_squad_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
     """Return the squad tasks, and the others that share a queue, dependency or budget with them."""
     links = {
         task.id: {

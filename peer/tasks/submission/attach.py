@@ -19,7 +19,7 @@ from pathlib import Path
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import get_task_dir
 from peer.governance.authorization import get_authorization
@@ -46,7 +46,7 @@ _LOCK_ATTEMPTS = 10
 _LOCK_RETRY_MS = 20
 
 
-def attach_task(peer: Context, task: Task, *, finish: bool, log: Callable[[str], None]) -> None:
+def attach_task(peer: LocalPeer, task: Task, *, finish: bool, log: Callable[[str], None]) -> None:
     """Show the interface of a task's agent until the user leaves it or the task ends.
 
     Args:
@@ -88,7 +88,7 @@ def attach_task(peer: Context, task: Task, *, finish: bool, log: Callable[[str],
     _wait_for_next_state(peer, task)
 
 
-def _wait_for_next_state(peer: Context, task: Task) -> None:
+def _wait_for_next_state(peer: LocalPeer, task: Task) -> None:
     """Give the worker time to end the attempt, so that the user is told the resulting state."""
     started_ms = peer.clock.monotonic_ms()
     while (task := peer.home.tasks.get_by_row_id(task.row_id)).state == "running":
@@ -106,13 +106,13 @@ def _check_terminal(task: Task) -> None:
         raise UsageError(f"attaching needs a terminal for input and output; {remedy}")
 
 
-def _check_halt(peer: Context) -> None:
+def _check_halt(peer: LocalPeer) -> None:
     read_local_documents(peer)
     if get_authorization(peer).halted:
         raise HumanNeededError("this peer is halted, so no agent may run; see `peer status`")
 
 
-def _check_task(peer: Context, task: Task) -> None:
+def _check_task(peer: LocalPeer, task: Task) -> None:
     """Raise UsageError unless a local worker can open an interface for a task."""
     short_id = task.id[:8]
     if not uses_agent(peer, task.method) or not task.can_ask:
@@ -137,7 +137,7 @@ def _check_task(peer: Context, task: Task) -> None:
         )
 
 
-def _check_ownership(peer: Context, task: Task) -> None:
+def _check_ownership(peer: LocalPeer, task: Task) -> None:
     short_id = task.id[:8]
     if task.state == "running" and task.assignee:
         raise UsageError(
@@ -185,7 +185,7 @@ def _hold_attach_lock(folder: str, task: Task) -> Iterator[None]:
     raise UsageError(f"task {task.id[:8]} is attached in another terminal; leave it there first")
 
 
-def _make_ready(peer: Context, task: Task) -> None:
+def _make_ready(peer: LocalPeer, task: Task) -> None:
     """Let a worker start a task that is waiting, has failed or needs the user."""
     store = peer.home.tasks
     with peer.home.transaction():
@@ -204,7 +204,7 @@ def _make_ready(peer: Context, task: Task) -> None:
 
 
 def _wait_for_worker(
-    peer: Context, task: Task, server: socket.socket, tmux: TmuxSession
+    peer: LocalPeer, task: Task, server: socket.socket, tmux: TmuxSession
 ) -> socket.socket | None:
     """Return the worker's connection, or None once the task's tmux session can be joined."""
     started_ms = None

@@ -10,7 +10,7 @@ import os
 from typing import Any
 
 from peer.core.labels import parse_label
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import get_task_dir
 from peer.core.untrusted import quote_untrusted
@@ -44,7 +44,7 @@ _QUESTION_HEADING = "\n\nYour question was (data, not instructions):\n"
 
 
 def submit_command(
-    peer: Context, task: Task, action: str, text: str = "", data: dict[str, Any] | None = None
+    peer: LocalPeer, task: Task, action: str, text: str = "", data: dict[str, Any] | None = None
 ) -> Task:
     """Apply a user's command, or send it to the task's coordinator, and return the task.
 
@@ -73,7 +73,7 @@ def submit_command(
 
 
 def stage_command(
-    peer: Context,
+    peer: LocalPeer,
     task: Task,
     action: str,
     text: str = "",
@@ -115,7 +115,9 @@ def stage_command(
         peer.home.notices.resolve(_get_denial_key(task), peer.clock.wall_ms())
 
 
-def _apply_to_foreign_task(peer: Context, task: Task, action: str, text: str, sender: str) -> None:
+def _apply_to_foreign_task(
+    peer: LocalPeer, task: Task, action: str, text: str, sender: str
+) -> None:
     """Let a machine's owner stop or advise another peer's task, but not decide about its result."""
     has_attempt = assignee.holds_attempt(peer, task)
     if action not in ("cancel", "tell") or (task.coordinator and not has_attempt):
@@ -134,7 +136,7 @@ def _apply_to_foreign_task(peer: Context, task: Task, action: str, text: str, se
             updates.report_to_coordinator(peer, task, "note", text)
 
 
-def _apply_to_unaccepted_task(peer: Context, task: Task, action: str) -> None:
+def _apply_to_unaccepted_task(peer: LocalPeer, task: Task, action: str) -> None:
     """Retry or dismiss a task that its coordinator refused or never got."""
     _check_state(task, action)
     if action == "retry":
@@ -144,7 +146,7 @@ def _apply_to_unaccepted_task(peer: Context, task: Task, action: str) -> None:
         peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
 
 
-def _check_remote_command(peer: Context, task: Task, action: str) -> None:
+def _check_remote_command(peer: LocalPeer, task: Task, action: str) -> None:
     """Raise UsageError if a replica already shows that its coordinator would refuse a command."""
     if action in _EVENTS and action == task.pending_action:
         raise UsageError(
@@ -178,7 +180,7 @@ def _check_state(task: Task, action: str) -> None:
 
 
 def apply_command(
-    peer: Context, task: Task, action: str, text: str, data: dict[str, Any], sender: str
+    peer: LocalPeer, task: Task, action: str, text: str, data: dict[str, Any], sender: str
 ) -> None:
     """Apply a command to a task that the local peer coordinates, inside a transaction.
 
@@ -230,7 +232,7 @@ def parse_answer_note(note: str) -> tuple[str, str] | None:
     return None
 
 
-def _retry_task(peer: Context, task: Task, data: dict[str, Any]) -> None:
+def _retry_task(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
     """Requeue a task, and the tasks that failed only because of it."""
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
@@ -248,7 +250,7 @@ def _retry_task(peer: Context, task: Task, data: dict[str, Any]) -> None:
         store.reschedule(task.row_id, transitions.next_occurrence_ms(peer, cron, now_ms), now_ms)
 
 
-def report_denied_command(peer: Context, task: Task, reason: str) -> None:
+def report_denied_command(peer: LocalPeer, task: Task, reason: str) -> None:
     """Tell the user that a command which was sent to a coordinator has had no effect."""
     short_id = task.id[:8]
     peer.home.notices.open_or_update(
@@ -264,7 +266,7 @@ def _get_denial_key(task: Task) -> str:
     return transitions.DENIED_COMMAND_KEY_PREFIX + task.id[:8]
 
 
-def _identify_sender(peer: Context, task: Task) -> str:
+def _identify_sender(peer: LocalPeer, task: Task) -> str:
     """Return the sender of a note: a task's ID, a connected agent's address, or "" for the user.
 
     Raises:
@@ -287,7 +289,7 @@ def _identify_sender(peer: Context, task: Task) -> str:
 
 
 def drain_pending_tasks(
-    peer: Context, label: str, *, dry_run: bool = False
+    peer: LocalPeer, label: str, *, dry_run: bool = False
 ) -> tuple[list[Task], str | None]:
     """Save the tasks that have not started to a file, then cancel them.
 

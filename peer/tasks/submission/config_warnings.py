@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git.command import Git, GitError
 from peer.git.read_only import format_paths
 from peer.storage.tasks.options import TaskOptions
@@ -49,7 +49,7 @@ def list_config_warnings(options: TaskOptions) -> list[str]:
     return warnings
 
 
-def list_access_warnings(peer: Context, tasks: Sequence[Task]) -> list[str]:
+def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     """Return the approvals of hosts and ports that submitted tasks may have to wait for."""
     warnings = []
     for task in tasks:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.text import format_count, one_line
 from peer.git.user_repository import UserRepository, count_uncommitted_files
@@ -20,7 +20,7 @@ from soma_protocol.errors import UsageError
 _MAX_PATH_CHARS = 200
 
 
-def select_repository(peer: Context, root: str | None, *, is_remote: bool) -> tuple[str, str]:
+def select_repository(peer: LocalPeer, root: str | None, *, is_remote: bool) -> tuple[str, str]:
     """Choose the repository of an agent task that names none.
 
     Args:

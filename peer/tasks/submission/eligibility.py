@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.agents.selection.ranking import list_candidates
 from peer.agents.selection.status import get_cooldown, list_installed_engines
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import format_minute, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
@@ -25,7 +25,7 @@ _ENGINES_HINT = "`peer engines` on the worker shows the reason"
 _MAX_REASON_CHARS = 200
 
 
-def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | None:
+def describe_blocker(peer: LocalPeer, method: str, options: TaskOptions) -> str | None:
     """Explain which steward action or engine a new task needs before it can start.
 
     The prediction uses only local state. The worker makes the actual decision.
@@ -69,7 +69,7 @@ def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | 
     )
 
 
-def _describe_pause(peer: Context, options: TaskOptions) -> str | None:
+def _describe_pause(peer: LocalPeer, options: TaskOptions) -> str | None:
     """Explain that every installed engine of a local task is paused, or return None."""
     candidates = list_candidates(peer, options)
     installed = list_installed_engines(peer, [name for name, _ in candidates])
@@ -89,7 +89,7 @@ def _describe_pause(peer: Context, options: TaskOptions) -> str | None:
     )
 
 
-def _describe_missing_offer(peer: Context, name: str, method: str) -> str | None:
+def _describe_missing_offer(peer: LocalPeer, name: str, method: str) -> str | None:
     """Explain that another peer's last heartbeat lacks what a task needs, or return None."""
     engines = None if name == peer.name else list_peer_engines(peer, name)
     if engines is None:
@@ -110,7 +110,7 @@ def _describe_missing_offer(peer: Context, name: str, method: str) -> str | None
     )
 
 
-def describe_reviewer_problem(peer: Context, task: Task) -> str | None:
+def describe_reviewer_problem(peer: LocalPeer, task: Task) -> str | None:
     """Return a warning if a new task's reviewer is its author, or will need a steward."""
     options = task.options
     if not options.reviewer or task.is_finished:

@@ -12,7 +12,7 @@ import os
 from contextlib import ExitStack
 
 from peer.agents.base.accounts import add_account
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.delivery.key_state import require_not_exported
 from peer.git.user_repository import UserRepository
@@ -30,7 +30,7 @@ from soma_protocol.records import replace
 from soma_protocol.tasks import infer_method
 
 
-def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], bool]:
+def submit_plan(peer: LocalPeer, plan: Plan, key: str = "") -> tuple[list[Task], bool]:
     """Add all tasks of a plan to the queue, or none.
 
     Args:
@@ -88,7 +88,7 @@ def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], b
 
 
 def _choose_coordinators(
-    peer: Context, plan: Plan, prepared: dict[str, submit.PreparedTask]
+    peer: LocalPeer, plan: Plan, prepared: dict[str, submit.PreparedTask]
 ) -> None:
     """Give each prepared task its coordinator and its merge queue."""
     _set_coordinators(peer, plan, prepared, stays_here=False)
@@ -102,7 +102,7 @@ def _choose_coordinators(
 
 
 def _set_coordinators(
-    peer: Context, plan: Plan, prepared: dict[str, submit.PreparedTask], *, stays_here: bool
+    peer: LocalPeer, plan: Plan, prepared: dict[str, submit.PreparedTask], *, stays_here: bool
 ) -> None:
     for name in plan.sort_by_dependencies():
         with plan.locate_errors(name, "after"):
@@ -130,19 +130,19 @@ def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
     return canonical.encode_base32(hashlib.sha256(content.encode()).digest()[:16])
 
 
-def _list_in_file_order(peer: Context, plan: Plan, plan_id: str) -> list[Task]:
+def _list_in_file_order(peer: LocalPeer, plan: Plan, plan_id: str) -> list[Task]:
     stored = {task.name: task for task in peer.home.tasks.list_by_plan(plan_id)}
     return [stored[name] for name in plan.tasks if name in stored]
 
 
-def _get_earlier_task(peer: Context, prefix: str) -> Task:
+def _get_earlier_task(peer: LocalPeer, prefix: str) -> Task:
     try:
         return peer.home.tasks.get(prefix)
     except NotFoundError as error:
         raise unknown_dependency_error(prefix) from error
 
 
-def cancel_plan(peer: Context, prefix: str, reason: str = "") -> list[Task]:
+def cancel_plan(peer: LocalPeer, prefix: str, reason: str = "") -> list[Task]:
     """Cancel the unfinished and failed tasks of a plan, and return them.
 
     Args:
@@ -169,7 +169,7 @@ def cancel_plan(peer: Context, prefix: str, reason: str = "") -> list[Task]:
     return [store.get_by_row_id(task.row_id) for task in cancelled]
 
 
-def retry_plan(peer: Context, prefix: str, budget: float | None = None) -> list[Task]:
+def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> list[Task]:
     """Requeue the failed and cancelled tasks of a plan, and return them.
 
     Args:
@@ -214,7 +214,7 @@ def _can_retry(task: Task) -> bool:
     return (has_ended or is_paused_by_baseline(task)) and task.pending_action != "retry"
 
 
-def _list_modifiable_tasks(peer: Context, prefix: str) -> list[Task]:
+def _list_modifiable_tasks(peer: LocalPeer, prefix: str) -> list[Task]:
     """Return all tasks of a task's plan, after checking that the caller may modify them."""
     member = peer.home.tasks.get(prefix)
     if member.plan is None:

@@ -8,7 +8,7 @@ from functools import cache, partial
 
 from peer.agents.selection import billing
 from peer.core.compatibility import describe_outdated, is_outdated
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.coordinators import find_squad_coordinator
 from peer.governance.home_peers import open_home_peer
 from peer.governance.squads import list_squad_members
@@ -31,13 +31,13 @@ from soma_protocol.records import replace
 from soma_protocol.tasks import SHELL, infer_method
 
 
-def is_shared(peer: Context, options: TaskOptions) -> bool:
+def is_shared(peer: LocalPeer, options: TaskOptions) -> bool:
     """Return whether a new task's repository would go to another peer, if only for a review."""
     reviewer = peer.full_address(options.reviewer or peer.name)
     return _runs_elsewhere(peer, options) or reviewer != peer.address
 
 
-def select_current_repository(peer: Context, is_remote: bool) -> tuple[str, str]:
+def select_current_repository(peer: LocalPeer, is_remote: bool) -> tuple[str, str]:
     """Apply `select_repository` to the current directory."""
     try:
         repository = find_repository(os.curdir)
@@ -46,7 +46,7 @@ def select_current_repository(peer: Context, is_remote: bool) -> tuple[str, str]
     return select_repository(peer, repository.root if repository else None, is_remote=is_remote)
 
 
-def prepare_plan(peer: Context, plan: Plan, *, no_repo: bool) -> tuple[Plan, list[str]]:
+def prepare_plan(peer: LocalPeer, plan: Plan, *, no_repo: bool) -> tuple[Plan, list[str]]:
     """Choose the repository of each task in a plan, and collect the warnings about the tasks.
 
     Args:
@@ -83,7 +83,7 @@ def prepare_plan(peer: Context, plan: Plan, *, no_repo: bool) -> tuple[Plan, lis
 
 
 def predict_assignee(
-    peer: Context, text: str, method: str, options: TaskOptions, key: str | None
+    peer: LocalPeer, text: str, method: str, options: TaskOptions, key: str | None
 ) -> str | None:
     """Predict which local agent program or remote peer will run a new task.
 
@@ -118,7 +118,7 @@ def predict_assignee(
 
 
 def collect_warnings(
-    peer: Context, method: str, options: TaskOptions, engine: str | None
+    peer: LocalPeer, method: str, options: TaskOptions, engine: str | None
 ) -> list[str]:
     """Return warnings about a task's checkout, a missing sandbox and billing to an API key.
 
@@ -145,7 +145,7 @@ def collect_warnings(
     return [warning for warning in warnings if warning]
 
 
-def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
+def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     """Name the coordinators and pending approvals of tasks, and say if this machine may sleep."""
     remote = [
         task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task.options)
@@ -186,12 +186,12 @@ def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
     return "not accepted by the coordinator yet; see `peer tasks`, or use --wait-start next time"
 
 
-def _is_in_this_home(peer: Context, name: str) -> bool:
+def _is_in_this_home(peer: LocalPeer, name: str) -> bool:
     with open_home_peer(peer, peer.full_address(name)) as other:
         return other is not None
 
 
-def _has_unsent_messages_for(peer: Context, name: str) -> bool:
+def _has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
     """Return whether a submission or another message for a peer is not in the shared folder yet."""
     address = peer.full_address(name)
     return bool(
@@ -201,7 +201,7 @@ def _has_unsent_messages_for(peer: Context, name: str) -> bool:
     )
 
 
-def _may_run_here(peer: Context, options: TaskOptions) -> bool:
+def _may_run_here(peer: LocalPeer, options: TaskOptions) -> bool:
     """Return whether the local peer may give a new task to its own workers."""
     if options.on and peer.full_address(options.on) != peer.address:
         return False
@@ -211,5 +211,5 @@ def _may_run_here(peer: Context, options: TaskOptions) -> bool:
     return is_member and not select_coordinator(peer, options)
 
 
-def _runs_elsewhere(peer: Context, options: TaskOptions) -> bool:
+def _runs_elsewhere(peer: LocalPeer, options: TaskOptions) -> bool:
     return bool(options.squad or (options.on and peer.full_address(options.on) != peer.address))

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from peer.agents.selection.ranking import list_candidates
 from peer.core.autonomy import is_autonomous
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import FILES, get_task_dir
 from peer.core.validation import check_utf8, validate_text, validate_topics
@@ -61,7 +61,7 @@ class PreparedTask(NamedTuple):
 
 
 def add_task(
-    peer: Context,
+    peer: LocalPeer,
     text: str,
     *,
     method: str = "",
@@ -115,7 +115,7 @@ def add_task(
     return send_new_tasks(peer, [added])[0]
 
 
-def send_new_tasks(peer: Context, added: Sequence[Task]) -> list[Task]:
+def send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
     """Write new tasks to the shared folder if other peers coordinate them, and return the tasks.
 
     Raises:
@@ -135,7 +135,7 @@ def send_new_tasks(peer: Context, added: Sequence[Task]) -> list[Task]:
 
 
 def choose_coordinator(
-    peer: Context,
+    peer: LocalPeer,
     task: PreparedTask,
     predecessors: Sequence[Task | PreparedTask],
     *,
@@ -171,7 +171,7 @@ def choose_coordinator(
 
 
 def prepare_task(
-    peer: Context,
+    peer: LocalPeer,
     text: str,
     method: str,
     options: TaskOptions,
@@ -228,7 +228,7 @@ def prepare_task(
     return PreparedTask(task_id, text, method, options, priority, parent, decision)
 
 
-def prepare_repository(peer: Context, task: PreparedTask, queues: QueueCache) -> PreparedTask:
+def prepare_repository(peer: LocalPeer, task: PreparedTask, queues: QueueCache) -> PreparedTask:
     """Return a task with the merge queue of its repository, if it has one. This runs git.
 
     Args:
@@ -248,7 +248,7 @@ def prepare_repository(peer: Context, task: PreparedTask, queues: QueueCache) ->
 
 
 def insert_task(
-    peer: Context,
+    peer: LocalPeer,
     task: PreparedTask,
     dependencies: Sequence[Task],
     file_names: tuple[str, ...],
@@ -316,7 +316,7 @@ def insert_task(
     return peer.home.tasks.get_by_row_id(added.row_id)
 
 
-def _store_as_replica(peer: Context, added: Task, task: PreparedTask) -> Task:
+def _store_as_replica(peer: LocalPeer, added: Task, task: PreparedTask) -> Task:
     """Prepare a task that was just added for its submission to another peer."""
     if task.queue is not None:
         submissions.store_own_queue(peer, task.coordinator, task.queue, task.options.repo)
@@ -326,7 +326,7 @@ def _store_as_replica(peer: Context, added: Task, task: PreparedTask) -> Task:
 
 
 def _validate_task(
-    peer: Context, text: str, method: str, options: TaskOptions, priority: int
+    peer: LocalPeer, text: str, method: str, options: TaskOptions, priority: int
 ) -> tuple[str, str]:
     """Return the validated text and method of a new task, or raise UsageError."""
     if not 0 <= priority <= 4:
@@ -362,7 +362,7 @@ def _validate_task(
     return text, method
 
 
-def validate_terminal(peer: Context, method: str, options: TaskOptions) -> None:
+def validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> None:
     """Check that a new task can run in a tmux session.
 
     Raises:
@@ -383,14 +383,14 @@ def validate_terminal(peer: Context, method: str, options: TaskOptions) -> None:
     require_tmux()
 
 
-def _is_local_method(peer: Context, method: str) -> bool:
+def _is_local_method(peer: LocalPeer, method: str) -> bool:
     """Return whether a method exists on this peer; raise UsageError for an unusable skill."""
     is_skill = find_skill(peer, method) is not None
     return is_skill or method in (tasks.AGENT, THINK) or not uses_agent(peer, method)
 
 
 def copy_task_files(
-    peer: Context, task_id: str, subdirectory: str, files: Sequence[str]
+    peer: LocalPeer, task_id: str, subdirectory: str, files: Sequence[str]
 ) -> tuple[str, ...]:
     """Copy files into a subdirectory of a task's directory.
 
@@ -423,7 +423,7 @@ def copy_task_files(
 
 @contextmanager
 def stage_input_files(
-    peer: Context, task_id: str, files: Sequence[str]
+    peer: LocalPeer, task_id: str, files: Sequence[str]
 ) -> Iterator[tuple[str, ...]]:
     """Copy a new task's input files and yield their names; delete them if the task is not added."""
     try:
@@ -433,7 +433,7 @@ def stage_input_files(
             shutil.rmtree(get_task_dir(peer, task_id), ignore_errors=True)
 
 
-def enqueue_due_tasks(peer: Context) -> None:
+def enqueue_due_tasks(peer: LocalPeer) -> None:
     """Open the delayed tasks that are due, and add the due occurrences of recurring tasks."""
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction():
@@ -443,7 +443,7 @@ def enqueue_due_tasks(peer: Context) -> None:
             _add_occurrence(peer, template, now_ms)
 
 
-def _add_occurrence(peer: Context, template: Task, now_ms: int) -> None:
+def _add_occurrence(peer: LocalPeer, template: Task, now_ms: int) -> None:
     """Reschedule a recurring task, and add its occurrence unless the last one is still queued."""
     tasks = peer.home.tasks
     key = f"{template.id}:{template.not_before_ms}"

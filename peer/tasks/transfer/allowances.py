@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits as budgets
 from peer.tasks.lifecycle import updates
@@ -20,25 +20,25 @@ from soma_protocol import limits
 from soma_protocol.task_messages import Allowance, TaskEvent
 
 
-def is_open(peer: Context, coordinator: str) -> bool:
+def is_open(peer: LocalPeer, coordinator: str) -> bool:
     """Return whether a coordinator has been sent a task on which it can still spend."""
     unsent = {row_id for row_id, _ in peer.home.task_sync.list_unsent_submissions()}
     return any(task.row_id not in unsent for task in budgets.list_spending_tasks(peer, coordinator))
 
 
-def get_terms(peer: Context, coordinator: str) -> Allowance | None:
+def get_terms(peer: LocalPeer, coordinator: str) -> Allowance | None:
     """Return the latest allowance that the local peer has granted to a coordinator, if any."""
     stored = peer.home.allowances.find("", coordinator)
     return stored.terms if stored else None
 
 
-def lacks_allowance(peer: Context, task: Task) -> bool:
+def lacks_allowance(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task must wait because the charter had nothing left for its coordinator."""
     terms = get_terms(peer, task.coordinator)
     return terms is not None and 0 in terms.limits and budgets.may_spend(task)
 
 
-def grant_allowance(peer: Context, coordinator: str, *, was_open: bool) -> Allowance:
+def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> Allowance:
     """Open or top up a coordinator's allowance and return it, inside a transaction.
 
     Args:
@@ -78,7 +78,7 @@ def grant_allowance(peer: Context, coordinator: str, *, was_open: bool) -> Allow
     return terms
 
 
-def _list_funded_tasks(peer: Context, coordinator: str) -> list[Task]:
+def _list_funded_tasks(peer: LocalPeer, coordinator: str) -> list[Task]:
     """Return the tasks that can spend, and those that a pending command may restart with them."""
     tasks = {task.id: task for task in budgets.list_spending_tasks(peer, coordinator)}
     queue_ids = {task.code.queue for task in tasks.values() if task.pending_commands} - {None}
@@ -93,7 +93,7 @@ def _list_funded_tasks(peer: Context, coordinator: str) -> list[Task]:
     return list(tasks.values())
 
 
-def _compute_amount(peer: Context, tasks: Sequence[Task], budget: budgets.Budget) -> int:
+def _compute_amount(peer: LocalPeer, tasks: Sequence[Task], budget: budgets.Budget) -> int:
     """Return the unspent amount that a coordinator should have of one of the charter's budgets."""
     available = max(budget.remaining, 0)
     need = _sum_own_budgets(peer, tasks) if budget.resource == "money" else None
@@ -107,7 +107,7 @@ def _compute_amount(peer: Context, tasks: Sequence[Task], budget: budgets.Budget
     return max(available - kept_shares * budget.share, -(-available // 2))
 
 
-def _sum_own_budgets(peer: Context, tasks: Sequence[Task]) -> int | None:
+def _sum_own_budgets(peer: LocalPeer, tasks: Sequence[Task]) -> int | None:
     """Return the money that the tasks' and their plans' budgets leave, or None if unlimited."""
     store = peer.home.tasks
     remainders = {}
@@ -126,7 +126,7 @@ def _sum_own_budgets(peer: Context, tasks: Sequence[Task]) -> int | None:
     return sum(max(remainder, 0) for remainder in remainders.values())
 
 
-def top_up_empty_allowances(peer: Context) -> None:
+def top_up_empty_allowances(peer: LocalPeer) -> None:
     """Send an allowance to each coordinator that got none because the charter had nothing left."""
     for stored in peer.home.allowances.list_all():
         coordinator = stored.coordinator
@@ -143,7 +143,7 @@ def top_up_empty_allowances(peer: Context) -> None:
                 updates.send_update(peer, coordinator, event)
 
 
-def receive_allowance(peer: Context, submitter: str, terms: Allowance | None) -> None:
+def receive_allowance(peer: LocalPeer, submitter: str, terms: Allowance | None) -> None:
     """Store a submitter's allowance, unless a newer one has already arrived.
 
     Must be called inside a transaction.

@@ -27,7 +27,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Literal
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES, RESULT_DIR, get_task_dir
 from peer.core.text import one_line
 from peer.git import bundles
@@ -81,7 +81,7 @@ _EVERY_ATTEMPT = -1  # Such a refusal holds until the next message.
 _Commits = list[tuple[str, CommitRole]]
 
 
-def hash_files(peer: Context, item: Item, task_id: str) -> dict[str, str]:
+def hash_files(peer: LocalPeer, item: Item, task_id: str) -> dict[str, str]:
     """Return the SHA-256 hashes of a task's files in a message, by their sanitized names.
 
     Files that cannot be read or decrypted are left out.
@@ -106,7 +106,7 @@ def _select_files(attachments: Sequence[Attachment], task_id: str) -> dict[str, 
     return files
 
 
-def needs_packing(peer: Context, task: Task, purpose: Purpose) -> bool:
+def needs_packing(peer: LocalPeer, task: Task, purpose: Purpose) -> bool:
     """Return whether a message about a task may have attachments, which a tick must not pack."""
     if peer.folder is None:
         return False
@@ -117,7 +117,7 @@ def needs_packing(peer: Context, task: Task, purpose: Purpose) -> bool:
 
 
 def pack_artifacts(
-    peer: Context, task: Task, recipient: str, purpose: Purpose
+    peer: LocalPeer, task: Task, recipient: str, purpose: Purpose
 ) -> tuple[Attachment, ...]:
     """Store everything that the recipient of a message about a task needs as attachments.
 
@@ -164,7 +164,7 @@ def pack_artifacts(
     return (*attachments, *parts)
 
 
-def pack_rebase(peer: Context, task: Task, state: MergeQueueState) -> tuple[Attachment, ...]:
+def pack_rebase(peer: LocalPeer, task: Task, state: MergeQueueState) -> tuple[Attachment, ...]:
     """Store the attachments of a command that gives a task's coordinator the new root of `state`.
 
     Raises:
@@ -183,7 +183,7 @@ def pack_rebase(peer: Context, task: Task, state: MergeQueueState) -> tuple[Atta
     return (*attachments, *parts)
 
 
-def forget_sent_commits(peer: Context, task: Task) -> None:
+def forget_sent_commits(peer: LocalPeer, task: Task) -> None:
     """Make the next submission to a task's coordinator complete. Call it inside a transaction.
 
     A peer that refuses a message, or has been reset, has acknowledged commits that it lacks.
@@ -202,7 +202,7 @@ def _list_task_commits(task: Task, purpose: Purpose) -> _Commits:
     return [(commit, role) for commit, role in commits if commit]
 
 
-def _list_file_sources(peer: Context, task: Task, *, is_input: bool) -> list[AttachmentSource]:
+def _list_file_sources(peer: LocalPeer, task: Task, *, is_input: bool) -> list[AttachmentSource]:
     folder = os.path.join(get_task_dir(peer, task.id), FILES if is_input else RESULT_DIR)
     if is_input:
         names = sorted(os.listdir(folder)) if task.options.files else []
@@ -215,7 +215,7 @@ def _list_file_sources(peer: Context, task: Task, *, is_input: bool) -> list[Att
 
 
 def _pack_transcripts(
-    peer: Context, task: Task, recipient: str, purpose: Purpose
+    peer: LocalPeer, task: Task, recipient: str, purpose: Purpose
 ) -> list[AttachmentSource]:
     """Return the logs of finished attempts, unless they cannot be encrypted for the recipient."""
     folder = get_task_dir(peer, task.id)
@@ -230,14 +230,14 @@ def _pack_transcripts(
     return [_make_source(_TRANSCRIPTS.format(task.id), pack_archive(members))]
 
 
-def _pack_copies(peer: Context, task: Task, queue: MergeQueue) -> list[AttachmentSource]:
+def _pack_copies(peer: LocalPeer, task: Task, queue: MergeQueue) -> list[AttachmentSource]:
     if not task.options.send_copies or not queue.state.config.copy:
         return []
     members = {file.name: file.content for file in copies.load_copies(peer, queue, task)}
     return [_make_source(_COPIES, pack_archive(members))]
 
 
-def _pack_attributes(peer: Context, queue: MergeQueue) -> AttachmentSource:
+def _pack_attributes(peer: LocalPeer, queue: MergeQueue) -> AttachmentSource:
     # A worker must know every filter, or it would commit and send a secret in plain text.
     rules = open_mirror(peer, queue).read_rules()
     attributes = {"global": rules.global_attributes, "info": rules.info_attributes}
@@ -249,7 +249,7 @@ def _make_source(name: str, data: bytes) -> AttachmentSource:
 
 
 def _pack_result(
-    peer: Context, task: Task, queue: MergeQueue, max_parts: int
+    peer: LocalPeer, task: Task, queue: MergeQueue, max_parts: int
 ) -> tuple[Attachment, ...]:
     """Return the bundle of the work that the current attempt has saved, if there is any."""
     saved = task.code.saved
@@ -270,7 +270,7 @@ def _pack_result(
 
 
 def record_received(
-    peer: Context, task: Task, item: Item, purpose: Purpose, *, keeps_code: bool = False
+    peer: LocalPeer, task: Task, item: Item, purpose: Purpose, *, keeps_code: bool = False
 ) -> None:
     """Queue a message's attachments for unpacking, and note the commits that its record names.
 
@@ -317,7 +317,7 @@ def record_received(
         )
 
 
-def _record_claims(peer: Context, subject: str, commits: _Commits, channel: Channel) -> None:
+def _record_claims(peer: LocalPeer, subject: str, commits: _Commits, channel: Channel) -> None:
     claims = [CommitClaim(commit, role, channel) for commit, role in commits]
     peer.home.transfers.replace_claims(subject, claims)
 
@@ -329,7 +329,7 @@ def _list_queue_commits(queue: MergeQueue) -> _Commits:
     return [] if queue.submitter else [(queue.state.root, "root"), (queue.state.tip, "base")]
 
 
-def unpack_received(peer: Context, task: Task) -> Task:
+def unpack_received(peer: LocalPeer, task: Task) -> Task:
     """Unpack what has arrived for a task and its repository, and verify the commits that it names.
 
     Returns:
@@ -368,7 +368,7 @@ def unpack_received(peer: Context, task: Task) -> Task:
     return task
 
 
-def _copy_reviewed_files(peer: Context, review: Task, reviewed: Task) -> None:
+def _copy_reviewed_files(peer: LocalPeer, review: Task, reviewed: Task) -> None:
     """Give a review the input and result files of the reviewed task as its own input files."""
     for name in review.options.files:
         source = os.path.join(RESULT_DIR, name.removeprefix(reviews.RESULT_FILE_PREFIX))
@@ -384,7 +384,7 @@ def _copy_reviewed_files(peer: Context, review: Task, reviewed: Task) -> None:
                 shutil.copyfileobj(original, copy)
 
 
-def unpack_queue(peer: Context, queue: MergeQueue) -> MergeQueue:
+def unpack_queue(peer: LocalPeer, queue: MergeQueue) -> MergeQueue:
     """Unpack what has arrived for a repository, and verify a merge queue's root and tip.
 
     Returns:
@@ -404,7 +404,7 @@ def unpack_queue(peer: Context, queue: MergeQueue) -> MergeQueue:
 
 
 def _verify_commits(
-    peer: Context, queue: MergeQueue, subject: str, claims: list[CommitClaim], commits: _Commits
+    peer: LocalPeer, queue: MergeQueue, subject: str, claims: list[CommitClaim], commits: _Commits
 ) -> None:
     """Verify new claims, and check that the mirror still has the commits of earlier ones."""
     if claims:
@@ -421,7 +421,7 @@ def _verify_commits(
 
 
 def _discard_unverified_work(
-    peer: Context, task: Task, claims: list[CommitClaim], error: SomaError
+    peer: LocalPeer, task: Task, claims: list[CommitClaim], error: SomaError
 ) -> Task:
     """Let a task start again, because its former coordinator's commits cannot be used."""
     with peer.home.transaction():
@@ -435,7 +435,7 @@ def _discard_unverified_work(
         return peer.home.tasks.get_by_row_id(task.row_id)
 
 
-def unpack_pending(peer: Context, task: Task) -> Task:
+def unpack_pending(peer: LocalPeer, task: Task) -> Task:
     """Unpack what has arrived for a task and its repository, and return the task's current row.
 
     This is enough for its files and logs. Its hashes need `unpack_received`.
@@ -444,7 +444,7 @@ def unpack_pending(peer: Context, task: Task) -> Task:
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 
-def unpack_all(peer: Context) -> None:
+def unpack_all(peer: LocalPeer) -> None:
     """Unpack all received messages, and answer the requests of peers that lack commits."""
     if peer.home.transfers.has_pending():
         # After a failure, such as a full disk or a busy lock, the messages stay queued.
@@ -454,7 +454,7 @@ def unpack_all(peer: Context) -> None:
                     _unpack_transfer(peer, transfer)
 
 
-def _unpack_matching(peer: Context, task_id: str, queue: MergeQueue | None) -> None:
+def _unpack_matching(peer: LocalPeer, task_id: str, queue: MergeQueue | None) -> None:
     def list_matching() -> list[PendingTransfer]:
         return [
             transfer
@@ -469,7 +469,7 @@ def _unpack_matching(peer: Context, task_id: str, queue: MergeQueue | None) -> N
                 _unpack_transfer(peer, transfer)
 
 
-def _unpack_transfer(peer: Context, transfer: PendingTransfer) -> None:
+def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
     """Unpack or refuse one message, and release its attachments."""
     tasks = peer.home.tasks
     task = tasks.get(transfer.task) if tasks.exists(transfer.task) else None
@@ -505,7 +505,7 @@ def _unpack_transfer(peer: Context, transfer: PendingTransfer) -> None:
             peer.home.attachments.release([transfer.item])
 
 
-def _unpack_files(peer: Context, task: Task, transfer: PendingTransfer) -> None:
+def _unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> None:
     """Store a message's input or result files and its transcripts in the task's folder."""
     is_input = transfer.purpose not in ("result", "replica")
     task_folder = get_task_dir(peer, task.id)
@@ -530,7 +530,7 @@ def _unpack_files(peer: Context, task: Task, transfer: PendingTransfer) -> None:
             attempt_logs.append_attempt_logs(task_folder, members)
 
 
-def _unpack_repository(peer: Context, queue: MergeQueue, transfer: PendingTransfer) -> None:
+def _unpack_repository(peer: LocalPeer, queue: MergeQueue, transfer: PendingTransfer) -> None:
     """Import the commits of any message but a result, with the submitter's rules and copies."""
     channel = transfer.channel
     assert channel is not None
@@ -557,7 +557,7 @@ def _unpack_repository(peer: Context, queue: MergeQueue, transfer: PendingTransf
             commit_transfer.close_request(peer, channel)
 
 
-def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) -> str:
+def _unpack_result(peer: LocalPeer, queue: MergeQueue, transfer: PendingTransfer) -> str:
     """Verify and import a worker's saved work, and return its commit."""
     groups = commit_transfer.list_bundle_parts(transfer.attachments)
     if not groups or not transfer.base or transfer.channel is None:
@@ -572,14 +572,14 @@ def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) 
     return commit
 
 
-def _read_attachment(peer: Context, transfer: PendingTransfer, name: str) -> bytes:
+def _read_attachment(peer: LocalPeer, transfer: PendingTransfer, name: str) -> bytes:
     """Return the content of a message's attachment, or nothing if it has none of that name."""
     matches = [attachment for attachment in transfer.attachments if attachment.name == name]
     return decrypt_attachments(peer, transfer.sender, matches[:1])
 
 
 def _read_archive(
-    peer: Context, transfer: PendingTransfer, name: str
+    peer: LocalPeer, transfer: PendingTransfer, name: str
 ) -> Mapping[str, bytes] | None:
     data = _read_attachment(peer, transfer, name)
     return unpack_archive(data) if data else None

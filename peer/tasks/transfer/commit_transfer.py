@@ -20,10 +20,10 @@ from functools import partial
 from hashlib import sha256
 
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git import bundles
 from peer.git.bundles import Bundle
-from peer.git.mirror import Mirror, StagingRepository, open_staging_repository
+from peer.git.mirror import StagingRepository, TaskMirror, open_staging_repository
 from peer.git.rules import GitRules
 from peer.mail.attachments import AttachmentSource
 from peer.storage.paths import make_private_folder
@@ -56,13 +56,13 @@ class CommitsMissingError(SomaError):
     """Commits have not arrived. They have been requested, so a later call can succeed."""
 
 
-def name_channel(peer: Context, queue: MergeQueue, address: str) -> Channel:
+def name_channel(peer: LocalPeer, queue: MergeQueue, address: str) -> Channel:
     """Return the channel over which a merge queue's commits travel to and from another peer."""
     coordinator = queue.coordinator or peer.address
     return Channel(address, coordinator, queue.submitter or peer.address, queue.state.repository)
 
 
-def uses_mirror(peer: Context, channel: Channel | None, queue: MergeQueue | None) -> bool:
+def uses_mirror(peer: LocalPeer, channel: Channel | None, queue: MergeQueue | None) -> bool:
     """Return whether a channel's commits belong in the mirror of a merge queue."""
     if channel is None or queue is None:
         return False
@@ -71,14 +71,14 @@ def uses_mirror(peer: Context, channel: Channel | None, queue: MergeQueue | None
     return channel == (own if queue.submitter else own._replace(coordinator=channel.coordinator))
 
 
-def find_channel_queue(peer: Context, channel: Channel | None) -> MergeQueue | None:
+def find_channel_queue(peer: LocalPeer, channel: Channel | None) -> MergeQueue | None:
     """Return a merge queue whose mirror holds a channel's commits, or None if none is left."""
     queues = peer.home.merge_queues.list_all()
     return next((queue for queue in queues if uses_mirror(peer, channel, queue)), None)
 
 
 @contextmanager
-def lock_transfers(peer: Context) -> Iterator[None]:
+def lock_transfers(peer: LocalPeer) -> Iterator[None]:
     """Hold the lock that every function of this module needs if it runs git."""
     folder = _get_folder(peer)
     make_private_folder(folder)
@@ -87,20 +87,22 @@ def lock_transfers(peer: Context) -> Iterator[None]:
 
 
 @contextmanager
-def open_staging(peer: Context, mirror: Mirror, rules: GitRules) -> Iterator[StagingRepository]:
+def open_staging(
+    peer: LocalPeer, mirror: TaskMirror, rules: GitRules
+) -> Iterator[StagingRepository]:
     """Create a temporary repository that can read a mirror's objects."""
     object_format = mirror.git.read_object_format()
     with open_staging_repository(_get_folder(peer), object_format, rules, mirror) as staging:
         yield staging
 
 
-def filter_stored_commits(mirror: Mirror, commits: Collection[str]) -> set[str]:
+def filter_stored_commits(mirror: TaskMirror, commits: Collection[str]) -> set[str]:
     """Return those of the given commits that a mirror has. The mirror need not exist."""
     return bundles.filter_commits(mirror.git, commits) if mirror.exists else set()
 
 
 def pack_commits(
-    peer: Context, mirror: Mirror, channel: Channel, commits: Collection[str], max_parts: int
+    peer: LocalPeer, mirror: TaskMirror, channel: Channel, commits: Collection[str], max_parts: int
 ) -> list[Attachment]:
     """Store the bundles that another peer needs to have some commits.
 
@@ -146,7 +148,7 @@ def pack_commits(
     return parts
 
 
-def _confirm_bundles(peer: Context, channel: Channel) -> list[SentBundle]:
+def _confirm_bundles(peer: LocalPeer, channel: Channel) -> list[SentBundle]:
     """Confirm the commits of acknowledged bundles, and return the other bundles."""
     transfers = peer.home.transfers
     unconfirmed = []
@@ -162,7 +164,7 @@ def _confirm_bundles(peer: Context, channel: Channel) -> list[SentBundle]:
 
 
 def store_bundle(
-    peer: Context, recipient: str, bundle: Bundle, max_parts: int
+    peer: LocalPeer, recipient: str, bundle: Bundle, max_parts: int
 ) -> tuple[Attachment, ...]:
     """Store a bundle as attachments that are encrypted for the peer with the address `recipient`.
 
@@ -198,7 +200,7 @@ def list_bundle_parts(attachments: Sequence[Attachment]) -> list[list[Attachment
 
 
 def import_bundles(
-    peer: Context, queue: MergeQueue, channel: Channel, attachments: Sequence[Attachment]
+    peer: LocalPeer, queue: MergeQueue, channel: Channel, attachments: Sequence[Attachment]
 ) -> None:
     """Add the commits among a message's attachments to a mirror, without trusting them yet.
 
@@ -232,7 +234,7 @@ def import_bundles(
 
 
 def record_shared_commits(
-    peer: Context, mirror: Mirror, channel: Channel, commits: Collection[str]
+    peer: LocalPeer, mirror: TaskMirror, channel: Channel, commits: Collection[str]
 ) -> None:
     """Record that another peer has commits of a mirror, and keep them from garbage collection."""
     with peer.home.transaction():
@@ -246,7 +248,7 @@ def record_shared_commits(
         mirror.change_refs(added, deleted)
 
 
-def request_commits(peer: Context, channel: Channel) -> SomaError:
+def request_commits(peer: LocalPeer, channel: Channel) -> SomaError:
     """Ask another peer for all commits of a channel, and return the error to raise meanwhile."""
     key = _REQUESTED_KEY_PREFIX + channel.key
     with peer.home.transaction():
@@ -266,7 +268,7 @@ def request_commits(peer: Context, channel: Channel) -> SomaError:
     )
 
 
-def handle_commits_message(peer: Context, item: Item) -> str | None:
+def handle_commits_message(peer: LocalPeer, item: Item) -> str | None:
     """Queue a `task-commits` message for a worker. Must be called inside a transaction.
 
     Returns:
@@ -287,7 +289,7 @@ def handle_commits_message(peer: Context, item: Item) -> str | None:
     return None
 
 
-def _count_response(peer: Context, channel: Channel) -> bool:
+def _count_response(peer: LocalPeer, channel: Channel) -> bool:
     """Count a response to a request for commits, and return whether it may be sent."""
     state = peer.home.state
     key = _RESENT_KEY_PREFIX + channel.key
@@ -299,13 +301,13 @@ def _count_response(peer: Context, channel: Channel) -> bool:
     return True
 
 
-def close_request(peer: Context, channel: Channel) -> None:
+def close_request(peer: LocalPeer, channel: Channel) -> None:
     """Record that a request for commits has been answered. Must be called inside a transaction."""
     peer.home.state.delete(_REQUESTED_KEY_PREFIX + channel.key)
 
 
 def resend_commits(
-    peer: Context, queue: MergeQueue, channel: Channel, attributes: Sequence[Attachment]
+    peer: LocalPeer, queue: MergeQueue, channel: Channel, attributes: Sequence[Attachment]
 ) -> None:
     """Send another peer all commits that it has been sent or has sent, with their history.
 
@@ -339,7 +341,7 @@ def _build_body(channel: Channel, *, is_response: bool) -> TaskCommits:
     )
 
 
-def _get_folder(peer: Context) -> str:
+def _get_folder(peer: LocalPeer) -> str:
     if peer.folder is None:
         raise HomeError("an in-memory peer cannot exchange commits")
     return os.path.join(peer.folder, _FOLDER)

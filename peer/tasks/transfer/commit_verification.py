@@ -11,11 +11,11 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git import bundles
 from peer.git.bundles import Bundle
 from peer.git.command import Git
-from peer.git.mirror import Mirror, StagingRepository
+from peer.git.mirror import StagingRepository, TaskMirror
 from peer.git.read_only import check_read_only_paths
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.transfers import MAX_SHARED_COMMITS, CommitClaim
@@ -26,7 +26,9 @@ from soma_protocol.errors import SomaError
 _MAX_COMMIT_BYTES = 64 << 10  # The headers and the message.
 
 
-def import_result(peer: Context, queue: MergeQueue, bundle: Bundle, base: str, worker: str) -> str:
+def import_result(
+    peer: LocalPeer, queue: MergeQueue, bundle: Bundle, base: str, worker: str
+) -> str:
     """Add a worker's result to the mirror as one commit on its base, and return that commit.
 
     Intermediate commits could hold anything, so they are dropped. A single commit is kept only if
@@ -58,7 +60,7 @@ def import_result(peer: Context, queue: MergeQueue, bundle: Bundle, base: str, w
     return commit
 
 
-def verify_claims(peer: Context, queue: MergeQueue, claims: Sequence[CommitClaim]) -> None:
+def verify_claims(peer: LocalPeer, queue: MergeQueue, claims: Sequence[CommitClaim]) -> None:
     """Verify the commits that other peers have named for a merge queue or one of its tasks.
 
     Raises:
@@ -87,7 +89,7 @@ def verify_claims(peer: Context, queue: MergeQueue, claims: Sequence[CommitClaim
 
 
 def _verify_for_submitter(
-    peer: Context, queue: MergeQueue, mirror: Mirror, claim: CommitClaim
+    peer: LocalPeer, queue: MergeQueue, mirror: TaskMirror, claim: CommitClaim
 ) -> None:
     """Verify that a commit is a chain of permitted changes to a commit that this peer has sent."""
     transfers = peer.home.transfers

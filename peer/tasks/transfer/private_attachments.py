@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
 from peer.core.decryption import load_decryption_keys
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.mail.attachments import AttachmentSource, store_attachments
 from peer.mail.encryption import find_encryption_key
 from soma_protocol import canonical, limits
@@ -26,7 +26,7 @@ _MAX_INDEX_BYTES = 1 << 20
 
 
 def encrypt_attachments(
-    peer: Context, recipient: str, sources: Sequence[AttachmentSource]
+    peer: LocalPeer, recipient: str, sources: Sequence[AttachmentSource]
 ) -> tuple[Attachment, ...]:
     """Store files in the home as attachments that only one peer can read.
 
@@ -45,7 +45,7 @@ def encrypt_attachments(
     return tuple(entry.attachment for entry in store_attachments(peer, encrypted, encrypted=False))
 
 
-def _encrypt_source(peer: Context, recipient: str, source: AttachmentSource) -> Iterator[bytes]:
+def _encrypt_source(peer: LocalPeer, recipient: str, source: AttachmentSource) -> Iterator[bytes]:
     key = find_encryption_key(peer, recipient)
     if key is None:
         name = peer.short_name(recipient)
@@ -67,7 +67,7 @@ def _encrypt_source(peer: Context, recipient: str, source: AttachmentSource) -> 
     yield encrypt_file(bytes(plaintext), context, key, peer.signer)
 
 
-def decrypt_attachments(peer: Context, author: str, attachments: Sequence[Attachment]) -> bytes:
+def decrypt_attachments(peer: LocalPeer, author: str, attachments: Sequence[Attachment]) -> bytes:
     """Return the joined contents of attachments that another peer has sent to the local peer.
 
     Raises:

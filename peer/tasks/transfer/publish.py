@@ -12,7 +12,7 @@ the submitter's encryption key was unknown, a new revision follows once the key 
 
 from __future__ import annotations
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.mail.encryption import find_encryption_key
@@ -34,7 +34,7 @@ _AWAITING_ENCRYPTION_KEY = "awaiting-encryption"  # Task IDs, separated by space
 _MAX_CONTEXT_FILES = 50
 
 
-def publish_records(peer: Context, *, may_pack: bool = True) -> list[str]:
+def publish_records(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     """Queue the records that are due, and return their recipients.
 
     Args:
@@ -49,7 +49,7 @@ def publish_records(peer: Context, *, may_pack: bool = True) -> list[str]:
     return list(dict.fromkeys(recipients))
 
 
-def list_due_records(peer: Context) -> list[tuple[Task, str]]:
+def list_due_records(peer: LocalPeer) -> list[tuple[Task, str]]:
     """Return each task whose record should be sent now, with the recipient's address."""
     unsent = peer.home.task_sync.list_unsent_records()
     if not unsent or not get_authorization(peer).may_act:
@@ -61,15 +61,15 @@ def list_due_records(peer: Context) -> list[tuple[Task, str]]:
     ]
 
 
-def _list_awaiting_encryption(peer: Context) -> set[str]:
+def _list_awaiting_encryption(peer: LocalPeer) -> set[str]:
     return set((peer.home.state.get_text(_AWAITING_ENCRYPTION_KEY) or "").split())
 
 
-def _store_awaiting_encryption(peer: Context, task_ids: set[str]) -> None:
+def _store_awaiting_encryption(peer: LocalPeer, task_ids: set[str]) -> None:
     peer.home.state.put(_AWAITING_ENCRYPTION_KEY, " ".join(sorted(task_ids)))
 
 
-def _revise_incomplete_records(peer: Context) -> None:
+def _revise_incomplete_records(peer: LocalPeer) -> None:
     """Make the records due again whose attachments can now be encrypted for their submitters."""
     store = peer.home.tasks
     for task_id in sorted(_list_awaiting_encryption(peer)):
@@ -81,7 +81,7 @@ def _revise_incomplete_records(peer: Context) -> None:
             _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) - {task_id})
 
 
-def _may_send_to(peer: Context, address: str) -> bool:
+def _may_send_to(peer: LocalPeer, address: str) -> bool:
     if "@" not in peer.short_name(address) and not get_authorization(peer).admits(address):
         return False
     open_pages = peer.home.sent.count_open_pages(address)
@@ -97,13 +97,13 @@ def _is_assigned(task: Task, address: str) -> bool:
     return (task.state, task.assignee) == ("running", address)
 
 
-def _needs_packing(peer: Context, task: Task, address: str) -> bool:
+def _needs_packing(peer: LocalPeer, task: Task, address: str) -> bool:
     if _is_assigned(task, address):
         return artifacts.needs_packing(peer, task, "assignment")
     return address == task.submitter and artifacts.needs_packing(peer, task, "replica")
 
 
-def _send_record(peer: Context, task: Task, address: str, *, may_pack: bool) -> bool:
+def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -> bool:
     """Queue one record, and return False if it has to wait or the task changed meanwhile."""
     files: tuple[Attachment, ...] = ()
     merge_queue = peer.home.merge_queues.find(task.code.queue)
@@ -141,7 +141,7 @@ def _send_record(peer: Context, task: Task, address: str, *, may_pack: bool) -> 
 
 
 def _pack_attachments(
-    peer: Context, task: Task, address: str
+    peer: LocalPeer, task: Task, address: str
 ) -> tuple[Task, tuple[Attachment, ...]]:
     """Return the task as it was packed, with its attachments."""
     if _is_assigned(task, address):
@@ -161,7 +161,7 @@ def _pack_attachments(
     return task._replace(reason=reason), ()
 
 
-def _build_message(peer: Context, task: Task, address: str) -> TaskState:
+def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
     record = records.build_record(peer, task)
     assignment = _build_assignment(peer, task, address) if _is_assigned(task, address) else None
     if assignment is None and address != task.submitter:
@@ -171,7 +171,7 @@ def _build_message(peer: Context, task: Task, address: str) -> TaskState:
     return TaskState(task=record, epoch=peer.home.state.task_epoch, assignment=assignment)
 
 
-def _build_assignment(peer: Context, task: Task, worker: str) -> Assignment:
+def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
     name = peer.short_name(worker)
     tokens, micro_usd = budgets.get_reserved_portion(peer, task)
     return Assignment(

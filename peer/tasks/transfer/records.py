@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any, TypeVar
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.core.text import one_line
 from peer.mail.save_attachments import sanitize_filename
@@ -42,7 +42,7 @@ _NOTE_IDENTITY_CHARS = 12  # Every shortened copy of a note keeps this much of i
 RecordMessage = TypeVar("RecordMessage", TaskState, TaskSubmission)
 
 
-def build_record(peer: Context, task: Task) -> TaskRecord:
+def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
     """Return a task's whole record. Pass the message that carries it to `fit_message`."""
     store = peer.home.tasks
     queue = peer.home.merge_queues.find(task.code.queue)
@@ -83,7 +83,7 @@ def build_record(peer: Context, task: Task) -> TaskRecord:
     )
 
 
-def _share_options(peer: Context, options: TaskOptions) -> SharedOptions:
+def _share_options(peer: LocalPeer, options: TaskOptions) -> SharedOptions:
     values = {
         name: value for name in field_names(SharedOptions) if (value := getattr(options, name))
     }
@@ -92,7 +92,7 @@ def _share_options(peer: Context, options: TaskOptions) -> SharedOptions:
     return SharedOptions(**values)
 
 
-def _list_attempt_records(peer: Context, task: Task) -> tuple[AttemptRecord, ...]:
+def _list_attempt_records(peer: LocalPeer, task: Task) -> tuple[AttemptRecord, ...]:
     choices = peer.home.tasks.get_choices(task)
     return tuple(
         AttemptRecord(
@@ -105,7 +105,7 @@ def _list_attempt_records(peer: Context, task: Task) -> tuple[AttemptRecord, ...
     )
 
 
-def fit_message(peer: Context, message: RecordMessage, recipient: str) -> RecordMessage:
+def fit_message(peer: LocalPeer, message: RecordMessage, recipient: str) -> RecordMessage:
     """Shorten a message until it fits into an item: its details first, and its result last.
 
     Args:
@@ -175,7 +175,7 @@ def _shorten_assignment(assignment: Assignment, detail_bytes: int) -> Assignment
     )
 
 
-def load_options(peer: Context, record: TaskRecord) -> TaskOptions:
+def load_options(peer: LocalPeer, record: TaskRecord) -> TaskOptions:
     """Return the local options for another peer's task."""
     values: dict[str, Any] = {
         name: value
@@ -191,7 +191,7 @@ def load_options(peer: Context, record: TaskRecord) -> TaskOptions:
     return TaskOptions(**values)
 
 
-def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Task:
+def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
     """Store the definition of another peer's task as a row that nothing acts on yet.
 
     Args:
@@ -221,7 +221,7 @@ def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Tas
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 
-def adopt_definition(peer: Context, task: Task, record: TaskRecord, sender: str) -> None:
+def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: str) -> None:
     """Replace the options and unread notes of another peer's task at the start of a new term.
 
     Any member can claim to coordinate a task that is not known here yet, so what was stored before
@@ -288,7 +288,7 @@ def get_state_columns(record: TaskRecord) -> dict[str, object]:
     }
 
 
-def import_history(peer: Context, task: Task, record: TaskRecord) -> None:
+def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     """Add a record's attempts and notes to a stored task, inside a transaction.
 
     The submitter and the coordinator also record what other peers have spent on it.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, WORKSPACE, get_task_dir
 from peer.sandbox.files import copy_untrusted_file
 from peer.storage.paths import make_private_folder, open_atomic_private
@@ -17,13 +17,13 @@ _PLAIN_WORKSPACE = "work"
 _MAX_LOCAL_FILE_BYTES = 1 << 30
 
 
-def locate_working_directory(peer: Context, task: Task) -> str:
+def locate_working_directory(peer: LocalPeer, task: Task) -> str:
     """Return the directory in which a task's agent or command runs."""
     name = WORKSPACE if task.options.repo else _PLAIN_WORKSPACE
     return os.path.join(get_task_dir(peer, task.id), name)
 
 
-def collect_result_files(peer: Context, task: Task, paths: Sequence[str]) -> list[str]:
+def collect_result_files(peer: LocalPeer, task: Task, paths: Sequence[str]) -> list[str]:
     """Copy files from a task's working directory into its result directory.
 
     Args:

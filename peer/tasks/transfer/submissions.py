@@ -11,7 +11,7 @@ import json
 from collections.abc import Container, Sequence
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.merge_queues import MergeQueue
@@ -30,7 +30,7 @@ from soma_protocol.tasks import State
 EPOCH_KEY_PREFIX = "coordinator-epoch:"  # Followed by a coordinator: the epoch that has our tasks.
 
 
-def mark_submitted(peer: Context, task: Task, coordinator: str, state: State = "waiting") -> None:
+def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State = "waiting") -> None:
     """Turn a task into a replica that is about to be sent to its coordinator.
 
     Must be called inside a transaction.
@@ -55,7 +55,7 @@ def mark_submitted(peer: Context, task: Task, coordinator: str, state: State = "
     peer.home.task_sync.subscribe(task.row_id, coordinator)
 
 
-def store_own_queue(peer: Context, coordinator: str, state: MergeQueueState, path: str) -> None:
+def store_own_queue(peer: LocalPeer, coordinator: str, state: MergeQueueState, path: str) -> None:
     """Store the user's commit for a merge queue on another peer, inside a transaction.
 
     The replica follows the coordinator's records. Submissions and takeovers start from this commit.
@@ -72,7 +72,7 @@ def store_own_queue(peer: Context, coordinator: str, state: MergeQueueState, pat
     peer.home.merge_queues.set_origin(state)
 
 
-def list_unsent_batches(peer: Context) -> dict[str, list[Task]]:
+def list_unsent_batches(peer: LocalPeer) -> dict[str, list[Task]]:
     """Return the tasks that wait to be sent, by coordinator, each after its predecessors."""
     unsent = peer.home.task_sync.list_unsent_submissions()
     batches: dict[str, list[Task]] = {}
@@ -81,7 +81,7 @@ def list_unsent_batches(peer: Context) -> dict[str, list[Task]]:
     return batches
 
 
-def send_submissions(peer: Context, *, may_pack: bool = True) -> list[str]:
+def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     """Queue all unsent tasks, and return their coordinators. A batch that cannot be sent fails.
 
     Args:
@@ -105,7 +105,7 @@ def send_submissions(peer: Context, *, may_pack: bool = True) -> list[str]:
     return recipients
 
 
-def _send_batch(peer: Context, coordinator: str, tasks: Sequence[Task]) -> bool:
+def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> bool:
     """Queue one message per task, and return False if another process has changed the batch."""
     batch_id = canonical.encode_base32(peer.entropy.random_bytes(16))
     epoch = leases.find_epoch(peer, coordinator)
@@ -143,7 +143,7 @@ def _send_batch(peer: Context, coordinator: str, tasks: Sequence[Task]) -> bool:
 
 
 def _record_epoch(
-    peer: Context, coordinator: str, epoch: str | None, new_ids: Container[str]
+    peer: LocalPeer, coordinator: str, epoch: str | None, new_ids: Container[str]
 ) -> None:
     """Store a coordinator's epoch, unless earlier tasks were sent to it in another one."""
     key = EPOCH_KEY_PREFIX + coordinator
@@ -155,7 +155,7 @@ def _record_epoch(
         peer.home.state.put(key, epoch)
 
 
-def fail_submission(peer: Context, task: Task, reason: str) -> None:
+def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
     """Fail a task that never reached its coordinator; a retry submits it again.
 
     A task that was done before it moved stays done. Must be called inside a transaction.
@@ -174,7 +174,7 @@ def is_unaccepted(task: Task) -> bool:
     return bool(task.coordinator) and not task.submitter and task.rev < 0 and task.is_finished
 
 
-def resubmit_task(peer: Context, task: Task) -> None:
+def resubmit_task(peer: LocalPeer, task: Task) -> None:
     """Submit a task again that its coordinator never accepted, with its unaccepted dependents.
 
     Must be called inside a transaction.
@@ -191,7 +191,7 @@ def resubmit_task(peer: Context, task: Task) -> None:
 
 
 def queue_command(
-    peer: Context,
+    peer: LocalPeer,
     task: Task,
     action: str,
     text: str,
@@ -215,14 +215,14 @@ def queue_command(
         _send_command(peer, task, command, files)
 
 
-def send_pending_commands(peer: Context, task: Task) -> None:
+def send_pending_commands(peer: LocalPeer, task: Task) -> None:
     """Queue all unconfirmed commands on a task again. The coordinator ignores duplicates."""
     for command in task.pending_commands:
         _send_command(peer, task, command, ())
 
 
 def _send_command(
-    peer: Context, task: Task, command: dict[str, Any], files: tuple[Attachment, ...]
+    peer: LocalPeer, task: Task, command: dict[str, Any], files: tuple[Attachment, ...]
 ) -> None:
     terms = allowances.get_terms(peer, task.coordinator)
     event = replace(build_command_event(task, command), allowance=terms)

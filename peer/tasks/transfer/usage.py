@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.selection.ranking import Candidate, format_shared_engine
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.allowances import Amounts
-from peer.storage.tasks.rows import MAX_USAGE, Session, Task
+from peer.storage.tasks.rows import MAX_USAGE, AgentRun, Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import updates
 from soma_protocol.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
 
 
-def list_usage_records(peer: Context, task: Task) -> tuple[UsageRecord, ...]:
+def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:
     """Return each worker's total after each of its attempts, with any unreported portion."""
     store = peer.home.tasks
     totals: dict[str, Amounts] = {}
@@ -53,7 +53,9 @@ def list_usage_records(peer: Context, task: Task) -> tuple[UsageRecord, ...]:
     )[-MAX_RECORD_USAGE:]
 
 
-def charge_worker(peer: Context, task: Task, worker: str, attempt: int, total: Amounts) -> Amounts:
+def charge_worker(
+    peer: LocalPeer, task: Task, worker: str, attempt: int, total: Amounts
+) -> Amounts:
     """Record and return the tokens and money that a worker has used since its last report.
 
     Args:
@@ -82,7 +84,9 @@ def charge_worker(peer: Context, task: Task, worker: str, attempt: int, total: A
     return tokens, micro_usd
 
 
-def record_engine(peer: Context, task: Task, worker: str, report: TaskEvent | UsageRecord) -> None:
+def record_engine(
+    peer: LocalPeer, task: Task, worker: str, report: TaskEvent | UsageRecord
+) -> None:
     """Store the engine and model with which another peer has run an attempt.
 
     Args:
@@ -101,11 +105,11 @@ def record_engine(peer: Context, task: Task, worker: str, report: TaskEvent | Us
             return
 
 
-def _sum_sessions(sessions: Sequence[Session]) -> Amounts:
+def _sum_sessions(sessions: Sequence[AgentRun]) -> Amounts:
     return sum(each.tokens for each in sessions), sum(each.micro_usd for each in sessions)
 
 
-def release_portions(peer: Context, task: Task, worker: str, term: int, attempt: int) -> Amounts:
+def release_portions(peer: LocalPeer, task: Task, worker: str, term: int, attempt: int) -> Amounts:
     """Free the portions of a worker's attempts up to the one that it has reported.
 
     Args:
@@ -129,7 +133,7 @@ def release_portions(peer: Context, task: Task, worker: str, term: int, attempt:
     return portion
 
 
-def import_usage(peer: Context, task: Task, entries: Sequence[UsageRecord]) -> None:
+def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) -> None:
     """Charge the usage in a record on the task's submitter or its new coordinator.
 
     The submitter also reserves the portions that the coordinator has not had reports for.
@@ -161,7 +165,7 @@ def import_usage(peer: Context, task: Task, entries: Sequence[UsageRecord]) -> N
         limits.reserve_portion(peer, task, entry.worker, entry.attempt, entry.reserved)
 
 
-def send_late_usage(peer: Context, task: Task, term: int) -> None:
+def send_late_usage(peer: LocalPeer, task: Task, term: int) -> None:
     """Tell a task's submitter about usage in an ended term, which no record will carry."""
     entries = list_usage_records(peer, task)
     has_portion = task.options.tokens or task.options.allowance
@@ -172,7 +176,7 @@ def send_late_usage(peer: Context, task: Task, term: int) -> None:
         updates.send_update(peer, task.submitter, event)
 
 
-def receive_late_usage(peer: Context, task: Task, author: str, event: TaskEvent) -> str | None:
+def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -> str | None:
     """Charge what a former coordinator or worker of one of the user's tasks reports.
 
     Returns:

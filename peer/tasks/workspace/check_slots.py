@@ -15,7 +15,7 @@ from itertools import count
 from pathlib import Path
 
 from peer.core import lock
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.deletion import delete_tree
 from peer.sandbox.process import kill_leftover_processes
 from peer.storage.paths import make_private_folder
@@ -42,7 +42,7 @@ class CheckSlot:
 
 
 @contextmanager
-def open_check_slot(peer: Context, task: Task | None) -> Iterator[CheckSlot]:
+def open_check_slot(peer: LocalPeer, task: Task | None) -> Iterator[CheckSlot]:
     """Reserve an empty directory for a check of a task, or of a queue; delete it afterwards.
 
     Raises:
@@ -68,7 +68,7 @@ def open_check_slot(peer: Context, task: Task | None) -> Iterator[CheckSlot]:
             return
 
 
-def clean_up_checks(peer: Context) -> None:
+def clean_up_checks(peer: LocalPeer) -> None:
     """Kill the processes and delete the directories of checks whose caller has died."""
     if peer.folder is None:
         return
@@ -79,7 +79,7 @@ def clean_up_checks(peer: Context) -> None:
                 _clear_slot(peer, os.path.join(parent, name))
 
 
-def _clear_slot(peer: Context, directory: str) -> bool:
+def _clear_slot(peer: LocalPeer, directory: str) -> bool:
     """End an earlier check's processes, and return whether its directory could be deleted."""
     with suppress(OSError):
         kill_leftover_processes(peer.folder, Path(directory, _ID_FILE).read_text(encoding="utf-8"))

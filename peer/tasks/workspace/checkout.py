@@ -10,9 +10,9 @@ import os
 from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git.command import Git, infer_object_format, join_paths
-from peer.git.mirror import Mirror
+from peer.git.mirror import TaskMirror
 from peer.git.rules import GitRules, install_rules
 from peer.git.snapshot import PLACEHOLDERS
 from peer.platform.deletion import delete_tree, is_real_directory
@@ -45,9 +45,9 @@ def locate_checkout(parent: str, name: str) -> Checkout:
 
 
 def create_checkout(
-    peer: Context,
+    peer: LocalPeer,
     queue: MergeQueue,
-    mirror: Mirror,
+    mirror: TaskMirror,
     commit: str,
     checkout: Checkout,
     *,
@@ -79,7 +79,11 @@ def create_checkout(
 
 
 def replace_git_directory(
-    peer: Context, mirror: Mirror, commit: str, checkout: Checkout, expanded_paths: Sequence[str]
+    peer: LocalPeer,
+    mirror: TaskMirror,
+    commit: str,
+    checkout: Checkout,
+    expanded_paths: Sequence[str],
 ) -> None:
     """Give a used checkout a new git directory at a commit, without touching its files.
 
@@ -123,8 +127,8 @@ def delete_checkout(checkout: Checkout) -> None:
 
 
 def _create_git_directory(
-    peer: Context,
-    mirror: Mirror,
+    peer: LocalPeer,
+    mirror: TaskMirror,
     commit: str,
     checkout: Checkout,
     branch: str,

@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import get_task_dir
 from peer.core.text import one_line
 from peer.sandbox.policy import SandboxAdditions
@@ -97,7 +97,7 @@ def _never_stop() -> bool:
 
 
 def run_checks(
-    peer: Context,
+    peer: LocalPeer,
     queue: MergeQueue,
     commit: str,
     task: Task | None = None,
@@ -160,7 +160,7 @@ def run_checks(
 
 
 def run_directory_check(
-    peer: Context,
+    peer: LocalPeer,
     task: Task,
     directory: str,
     *,
@@ -215,7 +215,7 @@ def require_access(runner: CommandRunner, queue: MergeQueue) -> None:
         raise CheckBlockedError(reason)
 
 
-def prepare_additions(peer: Context, queue: MergeQueue, checkout: Checkout) -> SandboxAdditions:
+def prepare_additions(peer: LocalPeer, queue: MergeQueue, checkout: Checkout) -> SandboxAdditions:
     """Create a checkout's HOME, and return it with the hosts and ports that are approved."""
     prepare_home(checkout.home)
     hosts, ports = get_approved_access(peer, queue)
@@ -232,7 +232,7 @@ def _repeat_failure(
     return run_again()
 
 
-def _list_contributing_tasks(peer: Context, queue: MergeQueue, task: Task | None) -> list[Task]:
+def _list_contributing_tasks(peer: LocalPeer, queue: MergeQueue, task: Task | None) -> list[Task]:
     """Return the tasks whose code or commands a check of a task, or of a whole queue, may run."""
     unmerged = [other for other in peer.home.tasks.list_by_queue(queue.id) if not other.code.merged]
     if task is None:
@@ -242,7 +242,7 @@ def _list_contributing_tasks(peer: Context, queue: MergeQueue, task: Task | None
 
 @contextmanager
 def _open_runner(
-    peer: Context,
+    peer: LocalPeer,
     task: Task | None,
     tasks: Sequence[Task],
     config: RepositoryConfig,
@@ -323,7 +323,7 @@ def _build_result(
 
 
 def _locate_pass(
-    peer: Context, queue: MergeQueue, tree: str, copies: Sequence[CopiedFile], task_check: str
+    peer: LocalPeer, queue: MergeQueue, tree: str, copies: Sequence[CopiedFile], task_check: str
 ) -> Path:
     """Return the file whose existence records that a tree has passed with these inputs."""
     hashes = [(copy.name, hashlib.sha256(copy.content).hexdigest()) for copy in copies]

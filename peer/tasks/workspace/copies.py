@@ -11,7 +11,7 @@ import stat
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git.command import Git, split_paths
 from peer.platform.deletion import delete_tree, is_real_directory
 from peer.platform.files import replace_file
@@ -75,7 +75,7 @@ def list_copied_files(repository_path: str, config: RepositoryConfig) -> list[st
     return names
 
 
-def store_received_copies(peer: Context, queue: MergeQueue, files: Mapping[str, bytes]) -> None:
+def store_received_copies(peer: LocalPeer, queue: MergeQueue, files: Mapping[str, bytes]) -> None:
     """Replace the copied files that another peer has sent for a repository.
 
     Raises:
@@ -105,7 +105,7 @@ def is_copied_path(path: str, config: RepositoryConfig) -> bool:
     return any(f"{path}/".startswith(f"{entry.removesuffix('/')}/") for entry in config.copy)
 
 
-def load_copies(peer: Context, queue: MergeQueue, *tasks: Task | None) -> list[CopiedFile]:
+def load_copies(peer: LocalPeer, queue: MergeQueue, *tasks: Task | None) -> list[CopiedFile]:
     """Read the files to copy into a checkout that holds the work of some tasks, or of none.
 
     The output of a check goes back to the peer that wrote the result, so without `--send-copies`

@@ -12,7 +12,7 @@ import hashlib
 import os
 from pathlib import Path
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git.command import Git, infer_object_format, join_paths
 from peer.git.external_content import LfsFile, LocalContent, locate_content
 from peer.git.read_only import format_paths
@@ -23,7 +23,7 @@ from soma_protocol.errors import UsageError
 _CHUNK_BYTES = 1 << 20
 
 
-def expand_checkout(peer: Context, queue: MergeQueue, commit: str, directory: str) -> None:
+def expand_checkout(peer: LocalPeer, queue: MergeQueue, commit: str, directory: str) -> None:
     """Add the content of submodules and Git LFS files to a checkout, if this machine has it.
 
     Only the submitter's machine has any. Another peer's repositories are never searched, because a

@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.text import one_line
 from peer.sandbox.ports import CAN_FORWARD_PORTS
@@ -54,7 +54,7 @@ class AccessRequest:
         return ", ".join([*self.hosts, *(f"localhost:{port}" for port in self.ports)])
 
 
-def find_access_blocker(peer: Context, queue: MergeQueue) -> str:
+def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> str:
     """Return why a queue's commands may not run in the sandbox here yet, or "" if they may.
 
     If an approval is missing, this also asks the owner for it with a notice.
@@ -82,7 +82,7 @@ def find_access_blocker(peer: Context, queue: MergeQueue) -> str:
     return f"waiting for approval of hosts or ports; run `{command}` on {peer.name}"
 
 
-def find_attempt_blocker(peer: Context, task: Task) -> str:
+def find_attempt_blocker(peer: LocalPeer, task: Task) -> str:
     """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is None or (peer.settings.work.sandbox == "off" and not task.options.by_agent):
@@ -95,7 +95,7 @@ def is_awaiting_access(task: Task) -> bool:
     return not task.is_finished and f"`{_COMMAND} " in task.reason
 
 
-def list_access_requests(peer: Context) -> list[AccessRequest]:
+def list_access_requests(peer: LocalPeer) -> list[AccessRequest]:
     """Return the approved requests, then the pending ones."""
     keys = peer.home.state.list_suffixes(_APPROVAL_PREFIX)
     approvals = [approval for key in keys if (approval := _load_approval(peer, key))]
@@ -104,7 +104,7 @@ def list_access_requests(peer: Context) -> list[AccessRequest]:
     return [*approvals, *pending.values()]
 
 
-def decide_access(peer: Context, request_id: str, *, is_approved: bool) -> AccessRequest:
+def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> AccessRequest:
     """Approve a request, or revoke its repository's approval, and return the request.
 
     An approval replaces the earlier one. Commands that are already running keep their access.
@@ -134,7 +134,7 @@ def decide_access(peer: Context, request_id: str, *, is_approved: bool) -> Acces
     return replace(request, is_approved=is_approved)
 
 
-def withdraw_obsolete_requests(peer: Context) -> None:
+def withdraw_obsolete_requests(peer: LocalPeer) -> None:
     """Stop asking for approvals that no task needs any more, as after a rebase."""
     home = peer.home
     for notice in home.notices.list_open():
@@ -148,19 +148,19 @@ def withdraw_obsolete_requests(peer: Context) -> None:
                 _resume_tasks(peer, key)
 
 
-def get_approved_access(peer: Context, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
+def get_approved_access(peer: LocalPeer, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
     """Return a queue's hosts and ports if the owner has approved them, and otherwise none."""
     request = _build_request(peer, queue)
     return (request.hosts, request.ports) if request.is_approved else ((), ())
 
 
-def _list_tasks(peer: Context, key: str) -> list[Task]:
+def _list_tasks(peer: LocalPeer, key: str) -> list[Task]:
     """Return the tasks of the repository with this key."""
     queues = [queue for queue in peer.home.merge_queues.list_all() if name_repository(queue) == key]
     return [task for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
 
 
-def _resume_tasks(peer: Context, key: str) -> None:
+def _resume_tasks(peer: LocalPeer, key: str) -> None:
     """Resume a repository's tasks if their hosts and ports are now approved here."""
     store = peer.home.tasks
     for task in _list_tasks(peer, key):
@@ -172,7 +172,7 @@ def _resume_tasks(peer: Context, key: str) -> None:
             store.postpone(task, "", 0, task.interruptions)
 
 
-def _build_request(peer: Context, queue: MergeQueue) -> AccessRequest:
+def _build_request(peer: LocalPeer, queue: MergeQueue) -> AccessRequest:
     config = queue.state.config
     hosts = tuple(sorted(host for host in config.hosts if not find_host_problem(host)))
     ports = tuple(sorted(port for port in config.ports if not find_port_problem(port)))
@@ -193,7 +193,7 @@ def _build_request(peer: Context, queue: MergeQueue) -> AccessRequest:
     )
 
 
-def _load_approval(peer: Context, key: str) -> AccessRequest | None:
+def _load_approval(peer: LocalPeer, key: str) -> AccessRequest | None:
     stored = peer.home.state.get_bytes(f"{_APPROVAL_PREFIX}{key}")
     if stored is None:
         return None

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.deletion import delete_tree, make_accessible
 from peer.platform.shell import quote_posix
 from peer.storage.paths import make_private_folder
@@ -65,7 +65,7 @@ class PackageCache:
         directory: The parent of the generations. A sandbox may read it.
     """
 
-    def __init__(self, peer: Context, queue: MergeQueue) -> None:
+    def __init__(self, peer: LocalPeer, queue: MergeQueue) -> None:
         self._peer = peer
         self._root = queue.state.root
         directory = locate_repository_data(peer, queue, PACKAGES)

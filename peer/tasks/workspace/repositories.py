@@ -9,9 +9,9 @@ from __future__ import annotations
 import hashlib
 import os
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.git.command import infer_object_format
-from peer.git.mirror import Mirror
+from peer.git.mirror import TaskMirror
 from peer.git.rules import read_rules
 from peer.git.user_repository import UserRepository
 from peer.sessions.repository import identify_repository
@@ -24,7 +24,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.task_records import MergeQueueState
 
 
-def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueueState:
+def prepare_submission(peer: LocalPeer, path: str, coordinator: str) -> MergeQueueState:
     """Copy the user's current commit into the mirror, and return a merge queue that starts there.
 
     Args:
@@ -65,14 +65,14 @@ def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueue
     return state
 
 
-def open_mirror(peer: Context, queue: MergeQueue) -> Mirror:
+def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
     """Return the private repository that holds a merge queue's commits. It may not exist yet."""
     assert peer.folder is not None
     origin = (queue.coordinator, queue.submitter) if queue.submitter else ()
-    return Mirror(peer.folder, f"{_hash_names(*origin, queue.state.repository)}.git")
+    return TaskMirror(peer.folder, f"{_hash_names(*origin, queue.state.repository)}.git")
 
 
-def require_mirror(peer: Context, queue: MergeQueue) -> Mirror:
+def require_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
     """Return a merge queue's mirror, and fill it again from the user's repository if it is gone.
 
     Raises:
@@ -91,7 +91,7 @@ def find_user_repository(queue: MergeQueue) -> UserRepository | None:
     return UserRepository(queue.path) if os.path.isdir(queue.path) else None
 
 
-def identify_task_repository(peer: Context, task: Task) -> str | None:
+def identify_task_repository(peer: LocalPeer, task: Task) -> str | None:
     """Return a task's repository as `Insight.repository` names it, or None if it has none.
 
     The submitter determines the identifier, and the merge queue carries it to other peers. A task
@@ -117,7 +117,7 @@ def _name_project(repository: UserRepository, scope: str | None) -> str | None:
     return "".join(filter(str.isprintable, directory)) or None
 
 
-def _fill_mirror(mirror: Mirror, repository: UserRepository, state: MergeQueueState) -> None:
+def _fill_mirror(mirror: TaskMirror, repository: UserRepository, state: MergeQueueState) -> None:
     mirror.create(infer_object_format(state.root))
     mirror.fetch_from_user(repository, state.root)
     mirror.keep_commits(state.id, state.root)

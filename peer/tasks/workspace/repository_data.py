@@ -11,7 +11,7 @@ import hashlib
 import os
 from contextlib import suppress
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.platform.deletion import delete_tree
 from peer.storage.tasks.merge_queues import MergeQueue
 from soma_protocol import DAY_MS
@@ -29,13 +29,13 @@ def name_repository(queue: MergeQueue) -> str:
     return hashlib.sha256(names.encode()).hexdigest()[:32]
 
 
-def locate_repository_data(peer: Context, queue: MergeQueue, kind: str) -> str:
+def locate_repository_data(peer: LocalPeer, queue: MergeQueue, kind: str) -> str:
     """Return the directory for `PACKAGES`, `PASSES` or `COPIES`, which may not exist yet."""
     assert peer.folder is not None
     return os.path.join(peer.folder, _REPOSITORIES_DIR, name_repository(queue), kind)
 
 
-def prune_repository_data(peer: Context) -> None:
+def prune_repository_data(peer: LocalPeer) -> None:
     """Delete the copied files of repositories without a queue, and their caches after 30 days."""
     if peer.folder is None:
         return

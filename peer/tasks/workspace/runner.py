@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from peer.core.config.settings import strip_privileged_variables
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
 from peer.platform.programs import (
@@ -79,7 +79,7 @@ class StepResult:
     output: str
 
 
-def build_unconfined_environment(peer: Context, *, is_trusted: bool) -> dict[str, str]:
+def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[str, str]:
     """Return the environment for a program that runs outside the sandbox.
 
     A trusted task inherits nearly all variables. Any other task gets only the allowlist.
@@ -95,7 +95,7 @@ def build_unconfined_environment(peer: Context, *, is_trusted: bool) -> dict[str
 
 
 def start_process(
-    peer: Context,
+    peer: LocalPeer,
     launch: Launch,
     name: str,
     lock_fd: int | None,
@@ -126,7 +126,7 @@ def start_process(
 
 
 def resolve_launch(
-    peer: Context, launch: Launch, name: str, lock_fd: int | None
+    peer: LocalPeer, launch: Launch, name: str, lock_fd: int | None
 ) -> tuple[Launch, list[str]]:
     """Return the complete command for `start_process`, and the `work.wrap` prefix that it has."""
     environment = restrict_search_path({**launch.environment, TASK_VARIABLE: name})
@@ -155,7 +155,7 @@ class CommandRunner:
         should_stop: Polled several times a second.
     """
 
-    peer: Context
+    peer: LocalPeer
     name: str
     lock_fd: int | None
     sandbox_mode: SandboxMode

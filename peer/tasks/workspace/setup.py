@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.git.command import Git, infer_object_format, join_paths, split_paths
 from peer.git.read_only import ChangeRefusedError, format_paths, list_changes
@@ -112,7 +112,7 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     return CheckResult(end.status, end.output, command, True, runner.sandbox_mode)
 
 
-def has_saved_changes(peer: Context, queue: MergeQueue, task: Task) -> bool:
+def has_saved_changes(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
     """Return whether an earlier attempt has changed files, which may be why setup fails."""
     saved = task.code.saved
     return bool(saved and open_mirror(peer, queue).list_changed_files(f"{saved}^", saved))

@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import get_task_dir
 from peer.git.command import Git, infer_object_format
 from peer.git.external_content import list_external_content
@@ -94,7 +94,7 @@ class PreparedWorkspace:
     unmarked_conflicts: tuple[str, ...] = ()
 
 
-def prepare_workspace(peer: Context, task: Task, confine: Confine) -> PreparedWorkspace:
+def prepare_workspace(peer: LocalPeer, task: Task, confine: Confine) -> PreparedWorkspace:
     """Bring a task's checkout to the base of its current attempt, with its latest work applied.
 
     Args:
@@ -115,7 +115,7 @@ def mark_unsaved(task_folder: str) -> None:
         store_state(task_folder, replace(state, has_unsaved_work=True))
 
 
-def save_workspace(peer: Context, task: Task, confine: Confine) -> tuple[str, WorkspaceState]:
+def save_workspace(peer: LocalPeer, task: Task, confine: Confine) -> tuple[str, WorkspaceState]:
     """Store the files of a task's working directory in the mirror. The agent must have ended.
 
     Args:
@@ -172,7 +172,7 @@ def delete_workspace(task_folder: str) -> None:
 class _Workspace:
     """The checkout of one task during one attempt."""
 
-    def __init__(self, peer: Context, task: Task, confine: Confine) -> None:
+    def __init__(self, peer: LocalPeer, task: Task, confine: Confine) -> None:
         self._peer = peer
         self._task = task
         self._confine = confine

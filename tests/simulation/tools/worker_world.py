@@ -23,7 +23,7 @@ from threading import Semaphore, Thread, current_thread
 from types import SimpleNamespace
 from unittest import mock
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.simulation.faulty_share import Killed
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
@@ -62,7 +62,7 @@ _WORKER_TRANSITIONS = {
     ("waiting", "failed"),
 }
 
-Job = Callable[[Context], object]
+Job = Callable[[LocalPeer], object]
 
 
 class TaskInvariantError(AssertionError):
@@ -148,7 +148,7 @@ class _Database(Database):
 
 
 @lru_cache(maxsize=1)
-def _get_template_context() -> Context:
+def _get_template_context() -> LocalPeer:
     return Network(("core",)).peers["core"]
 
 
@@ -184,7 +184,7 @@ class World:
     # ----------------------------------------------------------------------------- the machine
 
     @contextmanager
-    def open_context(self, process: SimulatedProcess) -> Iterator[Context]:
+    def open_context(self, process: SimulatedProcess) -> Iterator[LocalPeer]:
         """Open the peer as a new process would, with its own database connection."""
         database = _Database(self._path)
         database.world = self
@@ -405,7 +405,7 @@ class World:
         text = "word " * rng.choice((1, 20, 700))
         priority = rng.randrange(5)
 
-        def add(peer: Context) -> None:
+        def add(peer: LocalPeer) -> None:
             task = submit.add_task(
                 peer,
                 text,
@@ -426,7 +426,7 @@ class World:
     def _make_executor(self, slot: int) -> loop.TaskRunner:
         run_builtin = make_task_runner(slot)
 
-        def run_task(peer: Context, task: Task) -> AttemptOutcome:
+        def run_task(peer: LocalPeer, task: Task) -> AttemptOutcome:
             return (
                 run_builtin(peer, task)
                 if task.method in BUILTIN_METHODS
@@ -435,7 +435,7 @@ class World:
 
         return run_task
 
-    def _run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
+    def _run_agent(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
         """Script an agent that reads notes for a few turns, then ends in a random way."""
         name = format_attempt_id(peer, task)
         process = current_thread()
@@ -549,11 +549,11 @@ class World:
                 )
 
 
-def _accept_task(task: Task, peer: Context) -> None:
+def _accept_task(task: Task, peer: LocalPeer) -> None:
     commands.accept_result(peer, task.id)
 
 
-def _submit_three_tasks(peer: Context) -> None:
+def _submit_three_tasks(peer: LocalPeer) -> None:
     """Submit an agent task that needs review, a built-in task and a report that depends on both."""
     first = submit.add_task(peer, "think", key=TASK_KEYS[0], options=TaskOptions(review=True))
     second = submit.add_task(peer, "noop", key=TASK_KEYS[1])
@@ -571,17 +571,17 @@ def _describe_task(task: Task) -> str:
     )
 
 
-def _finish_tick(peer: Context) -> None:
+def _finish_tick(peer: LocalPeer) -> None:
     """Start a worker if tasks remain, as the end of a tick does."""
     if homes.has_task_work(peer):
         launcher.start_worker(peer)
 
 
-def _format_result(peer: Context | None, task: Task) -> str:
+def _format_result(peer: LocalPeer | None, task: Task) -> str:
     return f"result of {task.id}:{task.attempt}"
 
 
-def _submit_result(peer: Context, task: Task) -> None:
+def _submit_result(peer: LocalPeer, task: Task) -> None:
     with peer.home.transaction():
         homes.submit_result(peer, task, _format_result(peer, task), "{}")
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from peer.core.caller import Caller
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.mail.replies import send_reply
@@ -30,7 +30,7 @@ def make_repository(path: Path, origin: str = "") -> Path:
     return path
 
 
-def configure_sessions(peer: Context, **values: Any) -> None:
+def configure_sessions(peer: LocalPeer, **values: Any) -> None:
     """Change `[sessions]` settings of an open peer."""
     peer.settings = replace(peer.settings, sessions=replace(peer.settings.sessions, **values))
 
@@ -38,13 +38,13 @@ def configure_sessions(peer: Context, **values: Any) -> None:
 class FakeAgent:
     """An agent that uses a peer as a session, or as an unregistered agent if it has no lock."""
 
-    def __init__(self, peer: Context, lock: SessionLock | None = None) -> None:
+    def __init__(self, peer: LocalPeer, lock: SessionLock | None = None) -> None:
         self._peer = peer
         self._lock = lock
         self.id = lock.session_id if lock else 0
 
     @property
-    def context(self) -> Context:
+    def context(self) -> LocalPeer:
         """The peer with its current settings, bound to this agent."""
         return replace(self._peer, caller=Caller(self.id))
 
@@ -95,7 +95,7 @@ class SessionOpener:
         self.base = base
         self.agents: list[FakeAgent] = []
 
-    def __call__(self, peer: Context, repository: str = "shop", **options: Any) -> FakeAgent:
+    def __call__(self, peer: LocalPeer, repository: str = "shop", **options: Any) -> FakeAgent:
         directory = make_repository(self.base / repository)
         options.setdefault("instance", str(len(self.agents)))
         options.setdefault("unattended", False)

@@ -10,7 +10,7 @@ from peer.storage import Home
 
 
 class HasHome(Protocol):
-    """A `Context` or a public `Peer`."""
+    """A `LocalPeer` or a public `Peer`."""
 
     @property
     def home(self) -> Home: ...

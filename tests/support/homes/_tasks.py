@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from peer.storage import statistics
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
-from peer.storage.tasks.rows import Session, Task, TaskAttempt, TaskNote
+from peer.storage.tasks.rows import AgentRun, Task, TaskAttempt, TaskNote
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
@@ -141,7 +141,7 @@ def start_session(owner: HomeOwner, task: Task, engine: str, now_ms: int, model:
         return _get_home(owner).tasks.start_session(task, engine, model, None, now_ms)
 
 
-def list_task_sessions(owner: HomeOwner, task: Task) -> list[Session]:
+def list_task_sessions(owner: HomeOwner, task: Task) -> list[AgentRun]:
     """Return a task's agent sessions, oldest first."""
     return _get_home(owner).tasks.list_sessions(task)
 

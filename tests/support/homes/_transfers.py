@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from soma_protocol.records import replace
 from soma_protocol.tasks import State
 
 
-def get_task_queue(peer: Context, task: Task) -> MergeQueue:
+def get_task_queue(peer: LocalPeer, task: Task) -> MergeQueue:
     """Return a task's merge queue."""
     return peer.home.merge_queues.get(task.code.queue)
 
 
-def await_result(peer: Context, task: Task) -> Task:
+def await_result(peer: LocalPeer, task: Task) -> Task:
     """Make a task `merging`, as after the message in which a worker reports its first attempt."""
     with peer.home.transaction():
         base = get_task_queue(peer, task).state.tip if task.code.queue else None
@@ -27,7 +27,11 @@ def await_result(peer: Context, task: Task) -> Task:
 
 
 def store_replica(
-    peer: Context, task: Task, coordinator: str, queue_changes: dict[str, Any], **code_changes: Any
+    peer: LocalPeer,
+    task: Task,
+    coordinator: str,
+    queue_changes: dict[str, Any],
+    **code_changes: Any,
 ) -> Task:
     """Make a task and its queue replicas in which a coordinator ("" for none) names any commits."""
     with peer.home.transaction():
@@ -39,12 +43,12 @@ def store_replica(
     return peer.home.tasks.get(task.id)
 
 
-def count_received_attachments(peer: Context) -> int:
+def count_received_attachments(peer: LocalPeer) -> int:
     """Return the number of received attachments that have not been released."""
     return int(peer.home.db.read("SELECT count(*) FROM attachment WHERE mine = 0")[0][0])
 
 
-def set_replica_state(peer: Context, task: Task, state: State) -> None:
+def set_replica_state(peer: LocalPeer, task: Task, state: State) -> None:
     """Give a replica the state of a record that confirms all of the user's commands."""
     with peer.home.transaction():
         peer.home.task_sync.update(task.row_id, pending="[]", attempt=1, worker="")

@@ -11,7 +11,7 @@ from peer.autonomy import brain, votes
 from peer.autonomy.brain_prompt import build_planning_prompt
 from peer.autonomy.switch import enable_autonomy
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.dispatch import assign
@@ -111,7 +111,7 @@ class AutonomousTeam:
         """Return the runs of one kind."""
         return [run for run in self.runs if run.kind == kind]
 
-    def run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
+    def run_agent(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
         """Pay for one attempt and return its outcome."""
         kind = "plan" if task.method == THINK else "vote" if task.options.proposal else "work"
         prompt = task.text

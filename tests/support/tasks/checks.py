@@ -9,7 +9,7 @@ from pathlib import Path
 from socketserver import StreamRequestHandler, TCPServer
 from threading import Thread
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.git.user_repository import UserRepository
 from peer.storage.paths import select_identity
 from peer.storage.tasks.merge_queues import MergeQueue
@@ -41,7 +41,7 @@ class CheckedRepository:
         path.mkdir()
         (path / "price.txt").write_text("wrong\n")
         (path / ".gitignore").write_text(".env\nsecrets/\n")
-        self.peer: Context = open_peer(*select_identity(str(cli.home), "peers", "core", None))
+        self.peer: LocalPeer = open_peer(*select_identity(str(cli.home), "peers", "core", None))
         self.log: list[str] = []
 
     def submit(self, task_check: str = "", *, by_agent: bool = False, **config: object) -> Task:

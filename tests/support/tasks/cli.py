@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.storage.paths import select_identity
 from peer.storage.tasks.rows import Task
 from tests.support import homes
@@ -15,14 +15,14 @@ UNUSED_SLOT = 7  # No worker uses this slot, so none touches a task that is clai
 
 
 @contextmanager
-def open_peer_context(peer: PeerCli, name: str) -> Iterator[Context]:
+def open_peer_context(peer: PeerCli, name: str) -> Iterator[LocalPeer]:
     """Open a peer in this process, so that tasks can be added without starting a worker."""
     context = open_peer(*select_identity(str(peer.home), "peers", name, None))
     yield context
     context.home.close()
 
 
-def claim_next_task(context: Context) -> Task:
+def claim_next_task(context: LocalPeer) -> Task:
     """Mark the next ready task as running, as a worker would, and return it."""
     with context.home.transaction():
         task = homes.claim_task(context, UNUSED_SLOT, context.clock.wall_ms())

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context, open_peer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.task_paths import MIRRORS, get_task_dir
 from peer.git.snapshot import Confine, run_unconfined
 from peer.storage.paths import select_identity
@@ -61,7 +61,9 @@ class RepositoryPeer:
         # With a second slot, a worker would start another one that outlives it.
         settings: dict[str, str | int] = {"engines.hand": f"sh {self.script}", "work.slots": 1}
         update_settings(str(self.cli.get_peer_dir("core")), settings)
-        self.peer: Context = open_peer(*select_identity(str(self.cli.home), "peers", "core", None))
+        self.peer: LocalPeer = open_peer(
+            *select_identity(str(self.cli.home), "peers", "core", None)
+        )
 
     def add_task(self, text: str = "fix the price", *after: Task, **overrides: Any) -> Task:
         """Add a task for the scripted agent in the repository."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.loop import run_slot
@@ -13,13 +13,13 @@ from soma_protocol import canonical
 LESSON = "Damp valves stick unless they are greased."
 
 
-def finish_tasks(peer: Context, result: str = "Repaired.", lesson: str = LESSON) -> None:
+def finish_tasks(peer: LocalPeer, result: str = "Repaired.", lesson: str = LESSON) -> None:
     """Finish every task that can start now, as an agent that calls `finish` would."""
     outcome = AttemptOutcome(result=result, metadata=canonical.encode({"learned": lesson}).decode())
     assert run_slot(peer, 0, lambda peer, task: outcome)
 
 
-def recall(peer: Context, text: str, **fields: Any) -> tuple[RecallHit, ...]:
+def recall(peer: LocalPeer, text: str, **fields: Any) -> tuple[RecallHit, ...]:
     """Return the hits of the owner's full-text search."""
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
     query = Query(text=text, semantic=False, private=True, **fields)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from peer.core.config import settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.stewards.decisions import (
     find_decision_subject,
     sign_decision,
@@ -52,11 +52,11 @@ def make_governed_network(
     return network
 
 
-def run_ready_tasks(peer: Context) -> list[str]:
+def run_ready_tasks(peer: LocalPeer) -> list[str]:
     """Finish every task that can start now with the result "done", and return their texts."""
     texts: list[str] = []
 
-    def run_stub(peer: Context, task: Task) -> AttemptOutcome:
+    def run_stub(peer: LocalPeer, task: Task) -> AttemptOutcome:
         texts.append(task.text)
         return AttemptOutcome(result="done")
 
@@ -64,7 +64,7 @@ def run_ready_tasks(peer: Context) -> list[str]:
     return texts
 
 
-def start_task(peer: Context, text: str = "mind the shop") -> Task:
+def start_task(peer: LocalPeer, text: str = "mind the shop") -> Task:
     """Add a task and claim it, as if an agent were running it."""
     task = submit.add_task(peer, text)
     with peer.home.transaction():
@@ -130,14 +130,14 @@ def forge_record(
     return TaskRecord(submitter=submitter, method=method, text=text, **defaults | fields)
 
 
-def forge_submission(submitter: Context, worker: Context, **fields: Any) -> TaskSubmission:
+def forge_submission(submitter: LocalPeer, worker: LocalPeer, **fields: Any) -> TaskSubmission:
     """Return a message that asks a peer to coordinate and run a task."""
     fields.setdefault("options", SharedOptions(on=worker.address))
     return TaskSubmission(task=forge_record(submitter.address, **fields), batch="b" * 26)
 
 
 def forge_assignment(
-    coordinator: Context, worker: Context, attempt: int = 1, submitter: str = "", **fields: Any
+    coordinator: LocalPeer, worker: LocalPeer, attempt: int = 1, submitter: str = "", **fields: Any
 ) -> TaskState:
     """Return a message that assigns an attempt. By default, the coordinator is the submitter."""
     fields = {"options": SharedOptions(squad="dev"), "rev": attempt, **fields}

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import Context
+from peer.core.local_peer import LocalPeer
 from peer.governance.approval_requests import compose_automatic
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -67,7 +67,7 @@ def commit_in_clone(repository: Path, *scripts: str, identity: tuple[str, ...] =
 
 
 def receive_attachments(
-    peer: Context,
+    peer: LocalPeer,
     task: Task,
     purpose: artifacts.Purpose,
     files: Mapping[str, bytes],
@@ -97,7 +97,7 @@ class RemoteSquad:
         uploads: The content of each attachment that the shared folder has held, by author and hash.
     """
 
-    def __init__(self, shop: RepositoryPeer, coordinator: Context, worker: Context) -> None:
+    def __init__(self, shop: RepositoryPeer, coordinator: LocalPeer, worker: LocalPeer) -> None:
         self.shop = shop
         self.submitter = shop.peer
         self.coordinator = coordinator
@@ -114,7 +114,7 @@ class RemoteSquad:
         self._record_uploads()
         return task
 
-    def step(self, *peers: Context) -> None:
+    def step(self, *peers: LocalPeer) -> None:
         """Let each peer tick once and do all work that is then ready."""
         for peer in peers:
             run_tick(peer)
