@@ -22,7 +22,7 @@ SQL = re.compile(r"\b(?:SELECT .+ FROM|UPDATE \w+ SET|DELETE FROM|INSERT (?:OR \
 # Exempt are the helpers, planted bugs (which quote product code) and tests of the storage itself.
 EXEMPT = (
     "support/homes/",
-    "support/postgres.py",  # Its SQL is for PostgreSQL, not for a home.
+    "support/servers/postgres.py",  # Its SQL is for PostgreSQL, not for a home.
     "simulation/bugs/",
     "crash/planted_bugs.py",
     "knowledge/test_full_text_search.py",
