@@ -62,83 +62,6 @@ _TRANSIENT_ERROR_CODES = (
     sqlite3.SQLITE_READONLY,
 )
 
-_TABLES = (
-    "self",
-    "document",
-    "hidden",
-    "stream",
-    "item",
-    "attachment",
-    "encrypted",
-    "own_stream",
-    "own_page",
-    "own_page_data",
-    "receipt",
-    "page",
-    "damage",
-    "own_receipt",
-    "neighbour",
-    "beats",
-    "unripe",
-    "quarantine",
-    "concern",
-    "node",
-    "about",
-    "edge",
-    "evidence",
-    "age",
-    "erased",
-    "proposal",
-    "ballot",
-    "certificate",
-    "support",
-    "ask",
-    "ask_told",
-    "deed",
-    "reported",
-    "matter",
-    "trouble",
-    "mentoring",
-    "carried",
-    "crossing",
-    "recovered_item",
-    "task",
-    "task_after",
-    "task_note",
-    "task_result",
-    "task_choice",
-    "task_insight",
-    "session",
-    "agent_session",
-    "agent_sent",
-    "agent_inbox",
-    "agent_task",
-    "agent_claim",
-    "agent_wake",
-    "agent_wake_cause",
-    "message_event",
-    "agent_edit",
-    "shown_insight",
-    "agent_edit_warning",
-    "remote_session",
-    "remote_edit",
-    "task_attempt",
-    "task_subscriber",
-    "merge_queue",
-    "merge_queue_change",
-    "transfer_pending",
-    "transfer_commit",
-    "transfer_bundle",
-    "transfer_claim",
-    "transfer_error",
-    "task_allowance",
-    "task_reservation",
-    "lesson",
-    "private_record",
-    "imported_path",
-    "imported_part",
-)
-
 
 @record
 class RepairResult:
@@ -282,44 +205,23 @@ def _salvage_rows(damaged: str, rescued: str) -> int:
     old.text_factory = _decode_text
     with (
         closing(old),
-        closing(_create_with_same_schema(old, rescued)) as fresh,
+        closing(Database(rescued, create=True)) as fresh,
         fresh.transaction(),
     ):
-        tables = [table for table in _TABLES if fresh.read(f"PRAGMA table_info({table})")]
-        copied = sum(_copy_table(old, fresh, table) for table in tables)
-        if "task" in tables:  # A migration would fail on such a row.
-            copied -= fresh.write(
-                "DELETE FROM task WHERE NOT (json_valid(options) AND json_valid(made))"
-            )
-        return copied
-
-
-def _create_with_same_schema(old: sqlite3.Connection, path: str) -> Database:
-    """Create a database at the corrupt one's version, so that later migrations convert its rows.
-
-    The current schema is used if that version is unreadable, or lacks some of the old tables.
-    """
-    list_names = "SELECT name FROM sqlite_master"
-    try:
-        [(version,)] = _iter_rows(old, "PRAGMA user_version")
-        old_tables = {row for row in _iter_rows(old, list_names) if row[0] in _TABLES}
-    except _UnreadableError:
-        return Database(path, create=True)
-    if isinstance(version, int) and version > 0:
-        fresh = Database(path, create=True, last_migration=version)
-        if old_tables <= set(fresh.read(list_names)):
-            return fresh
-        fresh.close()
-    return Database(path, create=True)
+        tables = fresh.read(
+            "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'"
+        )
+        copied = sum(_copy_table(old, fresh, table) for (table,) in tables)
+        # Queries on a task's JSON would fail on such a row.
+        return copied - fresh.write(
+            "DELETE FROM task WHERE NOT (json_valid(options) AND json_valid(made))"
+        )
 
 
 def _copy_table(old: sqlite3.Connection, fresh: Database, table: str) -> int:
     """Copy the readable rows of one table, and return the number copied."""
     copied = 0
-    current_columns = [row[1] for row in fresh.read(f"PRAGMA table_info({table})")]
-    columns = [
-        name for name in current_columns if name in _read_old_columns(old, table, current_columns)
-    ]
+    columns = [row[1] for row in fresh.read(f"PRAGMA table_info({table})")]
     for direction in ("ASC", "DESC"):
         # Reading from both ends recovers the rows on either side of a corrupt page.
         select = f"SELECT {', '.join(columns)} FROM {table} ORDER BY 1 {direction}"
@@ -330,15 +232,6 @@ def _copy_table(old: sqlite3.Connection, fresh: Database, table: str) -> int:
             continue
         break
     return copied
-
-
-def _read_old_columns(old: sqlite3.Connection, table: str, current_columns: list[str]) -> list[str]:
-    """Return a table's columns in the corrupt database; columns added since then have defaults."""
-    try:
-        columns = [str(row[1]) for row in _iter_rows(old, f"PRAGMA table_info({table})")]
-    except _UnreadableError:
-        columns = []
-    return columns or current_columns
 
 
 def _decode_text(data: bytes) -> str | None:

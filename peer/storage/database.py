@@ -1,4 +1,4 @@
-"""The SQLite connection of a home: opening, migrations, transactions and query caching.
+"""The SQLite connection of a home: opening, transactions and query caching.
 
 All writes happen inside `transaction()`. It begins IMMEDIATE, so two processes of one identity
 never interleave, and a durable transaction is on disk when its block ends. SQL never reads the
@@ -20,7 +20,9 @@ from peer.storage.paths import diagnose_unwritable_disk, make_private_file
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
-_MIGRATIONS = os.path.join(os.path.dirname(__file__), "migrations")
+# Stored as SQLite's `user_version`. Raise it when a released `schema.sql` changes.
+SCHEMA_VERSION = 15
+_SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
 
 # These errors are bugs in the SQL, not problems with the file.
 _PROGRAMMING_ERRORS = (
@@ -77,23 +79,20 @@ class Database:
         *,
         create: bool = False,
         max_statements: int = MAX_CACHED_STATEMENTS,
-        last_migration: int | None = None,
     ) -> None:
-        """Open the database and apply any pending migrations.
+        """Open the database, and create its tables if it is new.
 
         Args:
             path: The database file, or `:memory:`.
             create: Whether to create the file if it does not exist.
             max_statements: The size of the prepared statement cache. Each takes about 7 KB, so a
                 process with 1,000 homes should lower it.
-            last_migration: The number of the last migration to apply to a file, or None for all.
 
         Raises:
             DamagedHomeError: The file is missing, empty or corrupt.
             HomeError: The file cannot be opened for another reason.
         """
         self.path = path
-        self._last_migration = last_migration
         self._version: int | None = None  # Cached by `get_data_version`.
         self._version_pinned = False
         self._commits = self._rollbacks = 0
@@ -129,13 +128,13 @@ class Database:
             (version,) = self._connection.execute("PRAGMA user_version").fetchone()
             if version == 0 and not create and path != _MEMORY:
                 raise _make_damage_error(path, "it is empty")
-            self._migrate(version)
+            self._ensure_schema(version)
         except sqlite3.DatabaseError as error:
             raise self._translate_error(error) from error
         except OSError as error:
-            # From reading the migration scripts; SQLite raises its own errors.
+            # From reading the schema; SQLite raises its own errors.
             raise HomeError(
-                f"cannot read {error.filename or _MIGRATIONS} ({error.strerror})",
+                f"cannot read {_SCHEMA_PATH} ({error.strerror})",
                 "try again or reinstall soma-network; no data is lost",
             ) from error
 
@@ -391,22 +390,20 @@ class Database:
         code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT)
         return _classify_error(self.path, str(error), code)
 
-    def _migrate(self, version: int) -> None:
-        """Apply the pending migrations, each in its own transaction."""
-        scripts = _list_migrations()
-        if version > len(scripts):
+    def _ensure_schema(self, version: int) -> None:
+        """Create the tables of a new database."""
+        if version > SCHEMA_VERSION:
             raise HomeError(
                 f"{self.path} was written by a newer version",
                 "upgrade soma-network on this machine",
             )
         if self.path == _MEMORY:
             _get_empty_template().backup(self._connection)
-            return
-        for number, path in enumerate(scripts[version : self._last_migration], start=version + 1):
+        elif version == 0:
             with self.transaction():
-                # Another process may have applied it during the wait for the lock.
-                if self._connection.execute("PRAGMA user_version").fetchone()[0] < number:
-                    _run_migration(self._connection, number, path)
+                # Another process may have created them during the wait for the lock.
+                if self._connection.execute("PRAGMA user_version").fetchone()[0] == 0:
+                    _create_schema(self._connection)
 
 
 def split_batches(values: Sequence[T]) -> Iterator[Sequence[T]]:
@@ -434,25 +431,20 @@ def _copy_read_only(path: str, target: sqlite3.Connection) -> None:
         source.backup(target)
 
 
-def _list_migrations() -> list[str]:
-    """Return the paths of the migration scripts, in order."""
-    return sorted(entry.path for entry in os.scandir(_MIGRATIONS) if entry.name.endswith(".sql"))
-
-
-def _run_migration(connection: sqlite3.Connection, number: int, path: str) -> None:
-    with open(path, encoding="utf-8") as file:
+def _create_schema(connection: sqlite3.Connection) -> None:
+    # `executescript` would commit the caller's transaction.
+    with open(_SCHEMA_PATH, encoding="utf-8") as file:
         for statement in _split_statements(file):
             connection.execute(statement)
-    connection.execute(f"PRAGMA user_version = {number}")
+    connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
 
 
 @lru_cache(maxsize=1)
 def _get_empty_template() -> sqlite3.Connection:
-    """Return a migrated, empty in-memory database. Copying it beats migrating tenfold."""
+    """Return an empty in-memory database, which is much faster to copy than to create."""
     connection = sqlite3.connect(_MEMORY, isolation_level=None, check_same_thread=False)
     connection.execute(_SMALL_PAGES)
-    for number, path in enumerate(_list_migrations(), start=1):
-        _run_migration(connection, number, path)
+    _create_schema(connection)
     return connection
 
 

@@ -15,10 +15,9 @@ from tests.support.polling import wait_until
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 pytestmark = pytest.mark.slow
-# The next version has another name and one more table.
+# The next version has another name.
 NEXT_VERSION = {
     "peer/core/version.py": 'NAME = "soma-network 99"\n',
-    "peer/storage/migrations/9999_later.sql": "CREATE TABLE later (n INTEGER);\n",
 }
 
 
@@ -70,7 +69,6 @@ def test_daemon_restarts_with_new_version_after_slow_upgrade(
     tick = old("tick", "--as", "scout", "--json").json
     assert (tick["quarantined"], tick["problems"]) == (0, [])
     assert read_processed_texts(old, "scout") == ["core: back"]
-    assert "newer version; upgrade" in old.run(["inbox", "--as", "core"]).stderr
     assert daemon.stop() == 0
     assert "Traceback" not in daemon.err
 

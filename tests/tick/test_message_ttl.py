@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
-from contextlib import closing
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from peer.core.config.settings import MessageSettings, Settings
 from peer.core.local_peer import DEFAULT_TTL_MS
 from peer.mail.mailbox import Mailbox
-from peer.membership import repair
-from peer.storage import database
-from peer.storage.database import Database
 from peer.tick import retention
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.limits import stream_pages_unreceipted_max
@@ -229,29 +223,6 @@ def test_automatic_answer_uses_ttl_from_settings() -> None:
     network.tick("core")
     (answer,) = homes.list_written(core, "answer")
     assert answer.due_ms == homes.get_int(core, "lived_ms") + 2 * DAY_MS
-
-
-def test_salvaging_database_with_older_schema_keeps_rows_and_fills_new_columns(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """EPOCH-4."""
-    path = str(tmp_path / "home.db")
-    with closing(Database(path, create=True)) as old, old.transaction():
-        old.write(
-            "INSERT INTO item (id, mine, author, audience, kind, thread, auto, depth,"
-            " understood, data, state, stored_at) VALUES"
-            " ('a', 1, 'x', 'y', 'note', 'a', 0, 0, 1, x'7b7d', 'waiting', 1)"
-        )
-    steps = shutil.copytree(database._MIGRATIONS, tmp_path / "steps")
-    (steps / "9999_later.sql").write_text(
-        "ALTER TABLE item ADD COLUMN later INTEGER NOT NULL DEFAULT 7;\n"
-    )
-    monkeypatch.setattr(database, "_MIGRATIONS", str(steps))
-    assert repair._salvage_rows(path, str(tmp_path / "new.db")) >= 1
-    with closing(Database(str(tmp_path / "new.db"))) as fresh:
-        assert fresh.read("SELECT id, later, due_ms FROM item") == [("a", 7, None)]
-    with closing(Database(path)) as migrated:  # An intact database is migrated instead.
-        assert migrated.read("SELECT id, later, due_ms FROM item") == [("a", 7, None)]
 
 
 def test_expired_message_between_two_live_ones_does_not_block_the_later_one() -> None:

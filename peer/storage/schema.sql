@@ -1,0 +1,1053 @@
+-- The database of one identity. It is a single file that never leaves its machine.
+--
+-- Wall-clock times are milliseconds since 1970. The home's *age* is the monotonic time for which it
+-- has existed; columns named `day` hold it in days.
+
+
+-- === The home ====================================================================================
+
+-- The key-value table: the epoch, counters, flags and the times of the last tick.
+CREATE TABLE self (
+    name  TEXT PRIMARY KEY,
+    value NOT NULL
+) WITHOUT ROWID;
+
+-- The highest row ids of `item` and `own_page` on each day of the home's age. Retention uses these,
+-- so that a wrong clock never makes rows look old.
+CREATE TABLE age (
+    day  INTEGER PRIMARY KEY,
+    item INTEGER NOT NULL,
+    page INTEGER NOT NULL
+);
+
+
+-- === Items =======================================================================================
+
+-- Every sent (`mine` = 1) or received item. `stream`, `seq` and `place` locate it in a page.
+--
+-- `state` of a sent item: `asked` (awaits approval), `waiting` (awaits a page), `paged`, `expired`,
+-- `dropped` or `cancelled`. Of a received item: `new`, `processed` or `set-aside` (quarantined).
+-- Either can be `erased` by its author.
+--
+-- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
+-- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired.
+CREATE TABLE item (
+    n          INTEGER PRIMARY KEY,
+    id         TEXT NOT NULL UNIQUE,
+    mine       INTEGER NOT NULL,
+    author     TEXT NOT NULL,
+    audience   TEXT NOT NULL,
+    kind       TEXT NOT NULL,
+    thread     TEXT NOT NULL,
+    auto       INTEGER NOT NULL,
+    depth      INTEGER NOT NULL,
+    understood INTEGER NOT NULL,
+    data       BLOB NOT NULL,
+    epoch      TEXT,
+    stream     INTEGER,
+    seq        INTEGER,
+    place      INTEGER,
+    state      TEXT NOT NULL,
+    tries      INTEGER NOT NULL DEFAULT 0,
+    stored_at  INTEGER NOT NULL,
+    processed_at   INTEGER,
+    read_at    INTEGER,
+    due_ms     INTEGER,
+    priority   INTEGER NOT NULL DEFAULT 2,
+    expired_at INTEGER,
+    cancelled_at INTEGER
+);
+CREATE INDEX item_waiting ON item (audience, n) WHERE state = 'waiting';
+CREATE INDEX item_new ON item (stream, seq, place, priority) WHERE state = 'new';
+-- Published knowledge is never marked as read, so it is left out. The last term must match
+-- `peer.storage.mail.messages.IN_INBOX_SQL`.
+CREATE INDEX item_unread ON item (n) WHERE mine = 0 AND read_at IS NULL
+    AND (audience <> 'all' OR (auto = 0 AND kind IN ('note', 'question', 'alert')));
+CREATE INDEX item_reply ON item (thread) WHERE thread <> id;
+CREATE INDEX item_auto ON item (audience, stored_at) WHERE mine = 1 AND auto = 1;
+CREATE INDEX item_due ON item (due_ms)
+    WHERE due_ms IS NOT NULL AND state IN ('waiting', 'paged');
+-- Pending messages are counted after every tick, which would otherwise scan a year of messages.
+CREATE INDEX item_page ON item (epoch, audience, seq) WHERE mine = 1;
+CREATE INDEX item_expired ON item (n) WHERE mine = 1 AND state = 'expired';
+-- For rate limits on recently written items. The condition keeps other queries from using it.
+CREATE INDEX item_written ON item (stored_at) WHERE mine = 1 AND stored_at > 0;
+-- The direct messages that may be questions; see `MessageStore.list_unanswered`.
+CREATE INDEX item_question ON item (n)
+    WHERE mine = 0 AND auto = 0 AND audience <> 'all' AND kind IN ('question', 'encrypted');
+
+-- The plaintext of outgoing encrypted items, which only their recipient can decrypt.
+CREATE TABLE encrypted (
+    item  TEXT PRIMARY KEY,
+    plain BLOB NOT NULL
+) WITHOUT ROWID;
+
+-- Items that their authors erased, by the hash that their pages list.
+CREATE TABLE erased (
+    author TEXT NOT NULL,
+    hash   TEXT NOT NULL,
+    day    INTEGER NOT NULL,
+    PRIMARY KEY (author, hash)
+) WITHOUT ROWID;
+
+-- Local items that were taken back from feed pages of a lost epoch, and the key that signed those.
+CREATE TABLE recovered_item (
+    id  TEXT PRIMARY KEY,
+    key TEXT NOT NULL
+) WITHOUT ROWID;
+CREATE INDEX recovered_item_key ON recovered_item (key);
+
+-- The handling of messages by their recipient's sessions; see `peer.storage.mail.message_events`.
+-- `session` is a name. `report_to`: the author of a received direct message. `unreported`: no
+-- receipt has been scheduled since the event.
+CREATE TABLE message_event (
+    item       TEXT NOT NULL,
+    event      TEXT NOT NULL,
+    session    TEXT NOT NULL,
+    reason     TEXT NOT NULL,
+    at         INTEGER NOT NULL,
+    report_to  TEXT,
+    unreported INTEGER NOT NULL,
+    PRIMARY KEY (item, event, session)
+) WITHOUT ROWID;
+CREATE INDEX message_event_author ON message_event (report_to) WHERE report_to IS NOT NULL;
+CREATE INDEX message_event_unreported ON message_event (report_to) WHERE unreported;
+
+
+-- === Sending =====================================================================================
+
+-- Outgoing streams of the current and earlier epochs. Their counters must never decrease. `floor`:
+-- the lowest seq still offered. `told`: the floor stated in the latest page. `owes`: the recipient
+-- may be waiting for expired pages, so the floor must be announced. `gone`: the highest seq that
+-- expired unacknowledged; the floor rises past it once all lower pages are acknowledged or expired.
+CREATE TABLE own_stream (
+    epoch    TEXT NOT NULL,
+    audience TEXT NOT NULL,
+    seq      INTEGER NOT NULL,
+    digest   TEXT NOT NULL,
+    stopped  TEXT,
+    floor    INTEGER NOT NULL DEFAULT 1,
+    told     INTEGER NOT NULL DEFAULT 1,
+    owes     INTEGER NOT NULL DEFAULT 0,
+    gone     INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (epoch, audience)
+) WITHOUT ROWID;
+
+-- Outgoing pages. `placed_at`: when it was written to the shared folder. `covered_at`: when a
+-- receipt acknowledged it. `due_ms`: the latest deadline of its items.
+CREATE TABLE own_page (
+    n          INTEGER PRIMARY KEY,
+    epoch      TEXT NOT NULL,
+    audience   TEXT NOT NULL,
+    seq        INTEGER NOT NULL,
+    digest     TEXT NOT NULL,
+    formed_at  INTEGER NOT NULL,
+    placed_at  INTEGER,
+    covered_at INTEGER,
+    processed_at   INTEGER,
+    refused    TEXT,
+    pulled     INTEGER NOT NULL DEFAULT 0,
+    due_ms     INTEGER,
+    UNIQUE (epoch, audience, seq)
+);
+CREATE INDEX own_page_open ON own_page (audience, n) WHERE covered_at IS NULL;
+CREATE INDEX own_page_unprocessed ON own_page (epoch, audience, seq)
+    WHERE processed_at IS NULL AND covered_at IS NOT NULL;
+CREATE INDEX own_page_due ON own_page (due_ms) WHERE due_ms IS NOT NULL AND covered_at IS NULL;
+
+-- The bytes of outgoing pages, up to 512 KB each. They are separate so that an acknowledgement does
+-- not rewrite them.
+CREATE TABLE own_page_data (
+    n    INTEGER PRIMARY KEY,
+    data BLOB NOT NULL
+);
+
+-- The latest receipt from each recipient (`reader`) and each of its epochs.
+CREATE TABLE receipt (
+    reader TEXT NOT NULL,
+    epoch  TEXT NOT NULL,
+    n      INTEGER NOT NULL,
+    data   BLOB NOT NULL,
+    at     INTEGER NOT NULL,
+    over   INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (reader, epoch)
+) WITHOUT ROWID;
+
+-- The attachments of items. Their content is in `blobs/`, beside the database. `open`, for an
+-- outgoing file: 1 while it may be needed in the shared folder, 2 if it must be uploaded again.
+CREATE TABLE attachment (
+    item   TEXT NOT NULL,
+    sha256 TEXT NOT NULL,
+    size   INTEGER NOT NULL,
+    mine   INTEGER NOT NULL,
+    open   INTEGER NOT NULL,
+    PRIMARY KEY (item, sha256)
+) WITHOUT ROWID;
+CREATE INDEX attachment_file ON attachment (sha256);
+CREATE INDEX attachment_open ON attachment (open) WHERE open > 0;
+
+-- When a recipient loses acknowledged pages, their attachments must be published again.
+CREATE TRIGGER attachment_reopened AFTER UPDATE OF covered_at ON own_page
+WHEN OLD.covered_at IS NOT NULL AND NEW.covered_at IS NULL
+BEGIN
+    UPDATE attachment SET open = 1 WHERE mine = 1 AND open = 0;
+END;
+
+-- A requeued item needs its attachments again.
+CREATE TRIGGER attachment_waiting AFTER UPDATE OF state ON item
+WHEN OLD.state <> 'waiting' AND NEW.state = 'waiting'
+BEGIN
+    UPDATE attachment SET open = 1 WHERE item = NEW.id AND mine = 1 AND open = 0;
+END;
+
+
+-- === Receiving ===================================================================================
+
+-- Incoming streams. `received`: the highest seq without a gap. `frozen`: the rule that stopped the
+-- stream. `over`: the home's age in days, counted from 1, when its epoch ended. `kept`: pages below
+-- this seq were received and pruned. `announced`: a feed's latest page, according to heartbeats.
+CREATE TABLE stream (
+    n        INTEGER PRIMARY KEY,
+    author   TEXT NOT NULL,
+    key      TEXT NOT NULL,
+    epoch    TEXT NOT NULL,
+    audience TEXT NOT NULL,
+    received INTEGER NOT NULL DEFAULT 0,
+    head     TEXT,
+    floor    INTEGER NOT NULL DEFAULT 1,
+    frozen   TEXT,
+    over     INTEGER NOT NULL DEFAULT 0,
+    kept     INTEGER NOT NULL DEFAULT 1,
+    announced      INTEGER NOT NULL DEFAULT 0,
+    announced_hash TEXT,
+    UNIQUE (author, key, epoch, audience)
+);
+-- A condition on `audience` here would make SQLite recompile every lookup of a stream.
+CREATE INDEX stream_ahead ON stream (author) WHERE announced > received AND frozen IS NULL;
+
+-- Received pages. `bare` is the signed header, which suffices as proof of a fork.
+CREATE TABLE page (
+    stream  INTEGER NOT NULL,
+    seq     INTEGER NOT NULL,
+    digest  TEXT NOT NULL,
+    prev    TEXT,
+    bare    BLOB NOT NULL,
+    refused TEXT,
+    PRIMARY KEY (stream, seq)
+) WITHOUT ROWID;
+CREATE INDEX page_refused ON page (stream, seq) WHERE refused IS NOT NULL;
+
+-- The local peer's receipts, one per author. `placed`: the digest of the latest published one.
+CREATE TABLE own_receipt (
+    author TEXT PRIMARY KEY,
+    n      INTEGER NOT NULL DEFAULT 0,
+    due    INTEGER NOT NULL DEFAULT 0,
+    placed BLOB
+) WITHOUT ROWID;
+
+-- Pages whose file in the author's own folder is unreadable.
+CREATE TABLE damage (
+    author   TEXT NOT NULL,
+    epoch8   TEXT NOT NULL,
+    audience TEXT NOT NULL,
+    seq      INTEGER NOT NULL,
+    PRIMARY KEY (author, epoch8, audience, seq)
+) WITHOUT ROWID;
+
+-- Files that did not parse and may be incomplete. The same bytes on a later tick are quarantined.
+CREATE TABLE unripe (
+    file   TEXT PRIMARY KEY,
+    digest TEXT NOT NULL,
+    tick   INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- Invalid files from other peers and items whose processing failed, with the rule that each broke.
+CREATE TABLE quarantine (
+    n      INTEGER PRIMARY KEY,
+    file   TEXT NOT NULL,
+    digest TEXT NOT NULL,
+    author TEXT,
+    rule   TEXT NOT NULL,
+    reason TEXT NOT NULL,
+    size   INTEGER NOT NULL,
+    data   BLOB NOT NULL,
+    item   TEXT,
+    at     INTEGER NOT NULL,
+    times  INTEGER NOT NULL DEFAULT 1,
+    UNIQUE (file, digest, rule)
+);
+
+
+-- === Other peers =================================================================================
+
+-- Each neighbour's latest heartbeat, and when it was first seen. Only a digest of the file is kept,
+-- so that 1,000 homes do not store 1,000 heartbeats each.
+CREATE TABLE neighbour (
+    name        TEXT PRIMARY KEY,
+    digest      BLOB NOT NULL,
+    epoch       TEXT NOT NULL,
+    seq         INTEGER NOT NULL,
+    tick        INTEGER NOT NULL,
+    at          INTEGER NOT NULL,
+    lifecycle   TEXT NOT NULL,
+    next_ms     INTEGER NOT NULL,
+    mean_ms     INTEGER NOT NULL,
+    seen_boot   TEXT NOT NULL,
+    seen_mono   INTEGER NOT NULL,
+    seen_wall   INTEGER NOT NULL,
+    mail        INTEGER NOT NULL,
+    state       TEXT NOT NULL,
+    -- A neighbour's advertised task capacity as JSON (`soma_protocol.peer_documents.Capacity`), or ''.
+    work        TEXT NOT NULL DEFAULT '',
+    -- 1 if the neighbour's heartbeat shows version 0.2; see `peer.core.compatibility`.
+    outdated    INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+
+-- Liveness history. `letters` has one symbol per six hours (see `peer.storage.neighbours`), and
+-- `slot` is the number since 1970 of the period that the last symbol describes.
+CREATE TABLE beats (
+    name    TEXT PRIMARY KEY,
+    slot    INTEGER NOT NULL,
+    letters TEXT NOT NULL
+) WITHOUT ROWID;
+
+-- Proofs of misbehaviour by the peer `about` with the key `by`. They fade with the home's age, so
+-- changing the clock forgives nothing.
+CREATE TABLE evidence (
+    about TEXT NOT NULL,
+    kind  TEXT NOT NULL,
+    by    TEXT NOT NULL,
+    data  BLOB NOT NULL,
+    at    INTEGER NOT NULL,
+    day   INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (about, kind, by)
+) WITHOUT ROWID;
+
+-- The sessions and edits in each neighbour's latest heartbeat. Times are on the local clock.
+CREATE TABLE remote_session (
+    peer         TEXT NOT NULL,
+    name         TEXT NOT NULL,
+    program      TEXT NOT NULL,
+    repository   TEXT NOT NULL,
+    branch       TEXT NOT NULL,
+    state        TEXT NOT NULL,
+    announced_at INTEGER NOT NULL,
+    PRIMARY KEY (peer, name)
+) WITHOUT ROWID;
+
+CREATE TABLE remote_edit (
+    peer        TEXT NOT NULL,
+    session     TEXT NOT NULL,
+    repository  TEXT NOT NULL,
+    root_commit TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    edited_at   INTEGER NOT NULL
+);
+CREATE INDEX remote_edit_path ON remote_edit (path);
+
+
+-- === Governance ==================================================================================
+
+-- Verified steward documents, which stay effective whatever happens to the shared folder. `keys`:
+-- the sorted, space-separated signers, with which validity is recomputed when signing rights
+-- change.
+CREATE TABLE document (
+    digest TEXT PRIMARY KEY,
+    type   TEXT NOT NULL,
+    scope  TEXT NOT NULL,
+    number INTEGER NOT NULL,
+    data   BLOB NOT NULL,
+    at     INTEGER NOT NULL,
+    keys   TEXT NOT NULL DEFAULT ''
+) WITHOUT ROWID;
+-- A home keeps every roster that it has seen. With this index, listing the documents and finding
+-- conflicting versions reads none of their contents.
+CREATE INDEX document_version ON document (type, scope, number, digest, keys, at);
+
+-- Withheld documents: signed heads whose document is in neither the home nor the shared folder.
+CREATE TABLE hidden (
+    digest TEXT PRIMARY KEY,
+    type   TEXT NOT NULL,
+    scope  TEXT NOT NULL,
+    number INTEGER NOT NULL,
+    data   BLOB NOT NULL,
+    at     INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- Proposals, by the hash of their item. `because`: the proposer's reason.
+CREATE TABLE proposal (
+    hash    TEXT PRIMARY KEY,
+    id      TEXT NOT NULL,
+    author  TEXT NOT NULL,
+    key     TEXT NOT NULL,
+    roster  INTEGER NOT NULL,
+    version INTEGER NOT NULL,
+    value   TEXT NOT NULL,
+    because TEXT NOT NULL,
+    at      INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- Ballots with valid signatures, and the item in which each first arrived. The voter's eligibility
+-- is checked when they are counted.
+CREATE TABLE ballot (
+    key      TEXT NOT NULL,
+    roster   INTEGER NOT NULL,
+    members  TEXT NOT NULL,
+    version  INTEGER NOT NULL,
+    proposal TEXT NOT NULL,
+    value    TEXT NOT NULL,
+    yes      INTEGER NOT NULL,
+    voter    TEXT NOT NULL,
+    sig      TEXT NOT NULL,
+    item     TEXT NOT NULL,
+    PRIMARY KEY (key, roster, members, version, voter, proposal, value, yes)
+) WITHOUT ROWID;
+
+-- Certificates of agreed values. `taken`: 0 until verified. `data`: the item's body, kept for the
+-- latest verified certificates of each key. `day`: when it was last published.
+CREATE TABLE certificate (
+    item     TEXT PRIMARY KEY,
+    taken    INTEGER NOT NULL,
+    key      TEXT NOT NULL,
+    roster   INTEGER NOT NULL,
+    members  TEXT NOT NULL,
+    version  INTEGER NOT NULL,
+    proposal TEXT NOT NULL,
+    value    TEXT NOT NULL,
+    data     BLOB,
+    day      INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- Approval requests for outgoing items in the state `asked`. `hash`: the value that a decision must
+-- name. `cause`: the trigger, which prevents duplicate requests. `until`: the wall-clock deadline
+-- shown to stewards. `due_ms`: the home's age at which the request lapses. `state`: open, approved,
+-- denied, lapsed, forbidden or withdrawn.
+CREATE TABLE ask (
+    item     TEXT PRIMARY KEY,
+    hash     TEXT NOT NULL UNIQUE,
+    cause    TEXT UNIQUE,
+    effect   TEXT NOT NULL,
+    audience TEXT NOT NULL,
+    kind     TEXT NOT NULL,
+    rule     TEXT NOT NULL,
+    at       INTEGER NOT NULL,
+    until    INTEGER NOT NULL,
+    due_ms   INTEGER NOT NULL,
+    state    TEXT NOT NULL DEFAULT 'open',
+    because  TEXT NOT NULL DEFAULT '',
+    ended    INTEGER
+) WITHOUT ROWID;
+CREATE INDEX ask_left ON ask (state) WHERE state IN ('open', 'approved');
+
+-- The stewards' mailboxes to which each approval request was sent.
+CREATE TABLE ask_told (
+    item    TEXT NOT NULL,
+    mailbox TEXT NOT NULL,
+    PRIMARY KEY (item, mailbox)
+) WITHOUT ROWID;
+
+-- Counts of the reportable and forbidden actions since the last digest.
+CREATE TABLE deed (
+    verdict TEXT NOT NULL,
+    effect  TEXT NOT NULL,
+    kind    TEXT NOT NULL,
+    times   INTEGER NOT NULL,
+    PRIMARY KEY (verdict, effect, kind)
+) WITHOUT ROWID;
+
+
+-- === Problems ====================================================================================
+
+-- Notices for the user, shown by `peer status` and escalations. `key` prevents duplicates. `mend`:
+-- the suggested fix. `item`: the item that the text quotes, if any.
+CREATE TABLE concern (
+    key      TEXT PRIMARY KEY,
+    level    TEXT NOT NULL,
+    text     TEXT NOT NULL,
+    mend     TEXT NOT NULL,
+    since    INTEGER NOT NULL,
+    resolved INTEGER,
+    item     TEXT
+) WITHOUT ROWID;
+
+-- Ongoing health issues of the local peer. Times are the home's age in ms. `severity`, `text` and
+-- `mend` (the fix) are as last detected. `alert`: the first alert item, or NULL if none was sent.
+-- `worst`, `told`, `times`: the severity and time of the latest alert, and the number of alerts.
+CREATE TABLE trouble (
+    key      TEXT PRIMARY KEY,
+    severity TEXT NOT NULL,
+    text     TEXT NOT NULL,
+    mend     TEXT NOT NULL,
+    since    INTEGER NOT NULL,
+    seen     INTEGER NOT NULL,
+    alert    TEXT,
+    worst    TEXT NOT NULL DEFAULT 'info',
+    told     INTEGER,
+    times    INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+
+-- Notices that were escalated to a steward's mailbox. `last_ms`: the home's age at that time.
+CREATE TABLE reported (
+    key     TEXT NOT NULL,
+    mailbox TEXT NOT NULL,
+    since   INTEGER NOT NULL,
+    last_ms INTEGER NOT NULL,
+    times   INTEGER NOT NULL,
+    PRIMARY KEY (key, mailbox)
+) WITHOUT ROWID;
+
+-- In a steward's mailbox: each author's latest item per escalation topic. `over`: it is resolved.
+CREATE TABLE matter (
+    author TEXT NOT NULL,
+    name   TEXT NOT NULL,
+    item   TEXT NOT NULL,
+    over   INTEGER NOT NULL,
+    PRIMARY KEY (author, name)
+) WITHOUT ROWID;
+CREATE INDEX matter_item ON matter (item);
+
+
+-- === Knowledge ===================================================================================
+
+-- The nodes of the knowledge graph. `seen`: the home's age in days on arrival. `supporters`: the
+-- number of other peers that endorsed it. Row ids are never reused, because the full-text and
+-- vector indexes refer to them.
+CREATE TABLE node (
+    n        INTEGER PRIMARY KEY AUTOINCREMENT,
+    id       TEXT NOT NULL UNIQUE,
+    kind     TEXT NOT NULL,
+    author   TEXT NOT NULL,
+    audience TEXT NOT NULL,
+    at       INTEGER NOT NULL,
+    seen     INTEGER NOT NULL,
+    data     BLOB NOT NULL,
+    supporters INTEGER NOT NULL DEFAULT 0
+);
+CREATE INDEX node_kind ON node (kind, n) WHERE kind <> 'insight';
+CREATE INDEX node_author ON node (author, n);
+-- The local peer's opinions are read whenever a claim is evaluated.
+CREATE INDEX node_opinion ON node (author, n) WHERE kind IN ('dispute', 'endorsement');
+CREATE INDEX node_supported ON node (supporters, n) WHERE supporters > 0;
+-- The items that name a squad. Inside a text, the quotes would be escaped.
+CREATE INDEX node_squad ON node (n) WHERE instr(data, CAST('"squad":' AS BLOB)) > 0;
+
+CREATE TABLE about (
+    topic TEXT NOT NULL,
+    node  INTEGER NOT NULL,
+    PRIMARY KEY (topic, node)
+) WITHOUT ROWID;
+CREATE INDEX about_node ON about (node);
+
+-- `target` is an item id, because the referenced item may arrive later or never.
+CREATE TABLE edge (
+    target TEXT NOT NULL,
+    link   TEXT NOT NULL,
+    source INTEGER NOT NULL,
+    PRIMARY KEY (target, link, source)
+) WITHOUT ROWID;
+CREATE INDEX edge_source ON edge (source);
+
+-- Endorsements, so that widely endorsed items can be found without counting opinions each time.
+CREATE TABLE support (
+    target TEXT NOT NULL,
+    author TEXT NOT NULL,
+    PRIMARY KEY (target, author)
+) WITHOUT ROWID;
+
+-- Mentoring relations: one row per peer (full address) that was asked to be a mentor, or that asked
+-- for one. `since_ms`: the home's age when it entered `state`. `item`: a mentor's offer, or
+-- otherwise the latest message between the two.
+CREATE TABLE mentoring (
+    peer     TEXT NOT NULL,
+    role     TEXT NOT NULL,
+    state    TEXT NOT NULL,
+    since_ms INTEGER NOT NULL,
+    item     TEXT,
+    PRIMARY KEY (peer, role)
+) WITHOUT ROWID;
+
+-- `digest` identifies an insight's text, because equal texts of several authors are shown once.
+CREATE TABLE shown_insight (
+    conversation TEXT NOT NULL,
+    digest TEXT NOT NULL,
+    shown_at INTEGER NOT NULL,
+    PRIMARY KEY (conversation, digest)
+) WITHOUT ROWID;
+
+-- The tables of `peer.storage.knowledge.imports`.
+CREATE TABLE imported_path (
+    path        TEXT PRIMARY KEY,
+    options     TEXT NOT NULL,
+    followed    INTEGER NOT NULL,
+    fingerprint TEXT NOT NULL
+) WITHOUT ROWID;
+
+CREATE TABLE imported_part (
+    file    TEXT NOT NULL,
+    digest  TEXT NOT NULL,
+    key     TEXT NOT NULL,
+    insight TEXT NOT NULL,
+    PRIMARY KEY (file, digest)
+);
+CREATE INDEX imported_part_insight ON imported_part (insight);
+
+-- Items forwarded from other clusters. `relay`: the relay that contained the item, or '' or 'gone'
+-- if it was withdrawn. `by`: the bridge. `source`: the cluster that it came from last. `key`: the
+-- key with which its author signed it.
+CREATE TABLE carried (
+    id    TEXT NOT NULL,
+    relay TEXT NOT NULL,
+    by    TEXT NOT NULL,
+    source TEXT NOT NULL,
+    key   TEXT NOT NULL,
+    day   INTEGER NOT NULL,
+    PRIMARY KEY (id, relay)
+) WITHOUT ROWID;
+CREATE INDEX carried_relay ON carried (relay);
+CREATE INDEX carried_day ON carried (by, day);
+
+-- For a bridge: the items in its cluster `source` that may still be forwarded into this one.
+-- `since_ms`, `due_ms`: the home's age when the item was found and when it is next considered.
+-- `why`: the reason for waiting.
+CREATE TABLE crossing (
+    source   TEXT NOT NULL,
+    id       TEXT NOT NULL,
+    since_ms INTEGER NOT NULL,
+    due_ms   INTEGER NOT NULL,
+    why      TEXT NOT NULL DEFAULT '',
+    PRIMARY KEY (source, id)
+) WITHOUT ROWID;
+CREATE INDEX crossing_due ON crossing (source, due_ms);
+
+
+-- === Tasks =======================================================================================
+
+-- The task queue. `soma_protocol.tasks` defines the states.
+--
+-- `key`: an idempotency key. `options`: `TaskOptions` as JSON. `waits`: the number of unfinished
+-- dependencies. `held`: it awaits a steward's approval. `not_before`, `since`: the wall-clock times
+-- at which it may start and at which it entered its state. `attempt`: attempts started. `tries`:
+-- attempts that failed. `cuts`: attempts whose worker was lost. `slot`: the worker that runs it.
+-- `cause`: the task or item that created it. `depth`: the length of that chain. `result`: may be
+-- submitted while it is still running. `made`: the result's metadata. `day`: the home's age when it
+-- was seen to be finished.
+CREATE TABLE task (
+    n          INTEGER PRIMARY KEY,
+    id         TEXT NOT NULL UNIQUE,
+    key        TEXT,
+    text       TEXT NOT NULL,
+    method     TEXT NOT NULL,
+    options    TEXT NOT NULL,
+    priority   INTEGER NOT NULL,
+    state      TEXT NOT NULL,
+    waits      INTEGER NOT NULL,
+    held       INTEGER NOT NULL,
+    not_before INTEGER NOT NULL,
+    since      INTEGER NOT NULL,
+    attempt    INTEGER NOT NULL DEFAULT 0,
+    tries      INTEGER NOT NULL DEFAULT 0,
+    cuts       INTEGER NOT NULL DEFAULT 0,
+    slot       INTEGER,
+    cause      TEXT,
+    depth      INTEGER NOT NULL,
+    result     TEXT,
+    made       TEXT NOT NULL DEFAULT '{}',
+    why        TEXT NOT NULL DEFAULT '',
+    added_at   INTEGER NOT NULL,
+    day        INTEGER,
+    -- A task's assignee (full address). It is '' if the task awaits one, and NULL if it runs locally.
+    worker     TEXT,
+    -- `plan` is the id of the batch in which a task was submitted, and `name` is its name there.
+    name       TEXT,
+    plan       TEXT,
+    -- The unanswered question of a task's agent.
+    question   TEXT,
+    -- `submitter` and `coordinator` are full addresses, or '' for the local peer. The row of a task's
+    -- coordinator is authoritative; every other row is a replica of the highest (`term`, `rev`) seen.
+    submitter  TEXT NOT NULL DEFAULT '',
+    coordinator TEXT NOT NULL DEFAULT '',
+    term       INTEGER NOT NULL DEFAULT 1,
+    rev        INTEGER NOT NULL DEFAULT 0,
+    -- The task's commits; see `TaskCode`.
+    code       TEXT NOT NULL DEFAULT '{}',
+    -- The number of the submitter's commands that the coordinator has processed, and on the submitter
+    -- the later ones, as a JSON list.
+    commands   INTEGER NOT NULL DEFAULT 0,
+    pending    TEXT NOT NULL DEFAULT '[]',
+    -- On the submitter, the state in which the coordinator of a `submitted` task should continue.
+    resume_state TEXT NOT NULL DEFAULT 'waiting',
+    -- On a worker, the texts that came with the attempt; see `Assignment.context`.
+    context    TEXT NOT NULL DEFAULT '{}'
+);
+CREATE UNIQUE INDEX task_key ON task (key) WHERE key IS NOT NULL;
+CREATE INDEX task_open ON task (priority, n) WHERE state = 'open';
+CREATE INDEX task_due ON task (waits + held, not_before) WHERE state = 'waiting';
+CREATE INDEX task_scheduled ON task (not_before) WHERE state = 'scheduled';
+CREATE INDEX task_cause ON task (cause) WHERE cause IS NOT NULL;
+CREATE INDEX task_running ON task (slot) WHERE state = 'running';
+-- These conditions use OR, because SQLite builds a temporary table for an IN list on every write.
+CREATE INDEX task_over ON task (since) WHERE state = 'done' OR state = 'failed' OR state = 'cancelled';
+CREATE INDEX task_plan ON task (plan) WHERE plan IS NOT NULL;
+CREATE INDEX task_needs_user ON task (since) WHERE state = 'review' OR state = 'needs_input' OR state = 'failed';
+CREATE INDEX task_foreign ON task (state) WHERE submitter <> '' OR coordinator <> '';
+CREATE INDEX task_merging ON task (since) WHERE state = 'merging';
+-- Every idle tick looks for tasks in these states.
+CREATE INDEX task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
+
+CREATE TRIGGER task_merged AFTER UPDATE OF code ON task
+WHEN json_extract(NEW.code, '$.merged') IS 1 AND json_extract(OLD.code, '$.merged') IS NOT 1
+    AND json_extract(NEW.code, '$.queue') IS NOT NULL
+BEGIN
+    INSERT INTO merge_queue_change (queue) VALUES (json_extract(NEW.code, '$.queue'))
+    ON CONFLICT (queue) DO UPDATE SET changes = changes + 1;
+END;
+
+CREATE TRIGGER task_changed
+AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, options ON task
+WHEN NEW.coordinator = ''
+BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.n; END;
+
+-- Dependencies: `task` waits for `before`. Both are row ids of `task`.
+CREATE TABLE task_after (
+    before INTEGER NOT NULL,
+    task   INTEGER NOT NULL,
+    PRIMARY KEY (before, task)
+) WITHOUT ROWID;
+CREATE INDEX task_after_task ON task_after (task);
+
+-- Notes for the agent that runs a task. `told`: the agent has received the note.
+CREATE TABLE task_note (
+    n      INTEGER PRIMARY KEY,
+    task   INTEGER NOT NULL,
+    sender TEXT NOT NULL,
+    text   TEXT NOT NULL,
+    at     INTEGER NOT NULL,
+    told   INTEGER NOT NULL DEFAULT 0
+);
+CREATE INDEX task_note_task ON task_note (task, told);
+
+-- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
+CREATE TABLE task_attempt (
+    task    INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    worker  TEXT NOT NULL,
+    outcome TEXT,
+    PRIMARY KEY (task, attempt)
+) WITHOUT ROWID;
+
+-- Why the coordinator chose the worker of an attempt.
+CREATE TABLE task_choice (
+    task    INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    reason  TEXT NOT NULL,
+    PRIMARY KEY (task, attempt)
+) WITHOUT ROWID;
+
+-- The peers to which a coordinator sends a task's record, and the `rev` that each was sent last.
+CREATE TABLE task_subscriber (
+    task     INTEGER NOT NULL,
+    address  TEXT NOT NULL,
+    sent_rev INTEGER NOT NULL DEFAULT -1,
+    PRIMARY KEY (task, address)
+) WITHOUT ROWID;
+
+-- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers.
+-- On a submitter whose queue runs elsewhere, `origin` is the state that it submitted last.
+CREATE TABLE merge_queue (
+    id          TEXT PRIMARY KEY,
+    submitter   TEXT NOT NULL,
+    coordinator TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    origin      TEXT
+) WITHOUT ROWID;
+
+-- The merge queues whose branch in the user's repository, or whose working directories, may be out
+-- of date on this machine. `changes` grows with every change.
+CREATE TABLE merge_queue_change (
+    queue   TEXT PRIMARY KEY,
+    changes INTEGER NOT NULL DEFAULT 1
+) WITHOUT ROWID;
+
+
+-- === Agent runs and budgets ======================================================================
+
+-- Agent sessions. `handle`: the engine's own session id. `micros`: the cost in millionths of a US
+-- dollar. `ended` is NULL if the session was interrupted and can be resumed.
+CREATE TABLE session (
+    n       INTEGER PRIMARY KEY,
+    task    INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    engine  TEXT NOT NULL,
+    model   TEXT NOT NULL,
+    handle  TEXT,
+    began   INTEGER NOT NULL,
+    ended   INTEGER,
+    tokens  INTEGER NOT NULL DEFAULT 0,
+    micros  INTEGER NOT NULL DEFAULT 0,
+    why     TEXT NOT NULL DEFAULT '',
+    -- The agent's latest `soma_protocol.tasks.Lifecycle` state, or 'lease-expired' for a remote
+    -- attempt.
+    state   TEXT NOT NULL DEFAULT 'idle',
+    -- `own` is 0 if one peer ran the session for another, and this peer only coordinated it.
+    own     INTEGER NOT NULL DEFAULT 1,
+    allowance INTEGER,
+    -- A session outlives its task, so it keeps the names under which its cost is reported.
+    project TEXT NOT NULL DEFAULT '',
+    labels  TEXT NOT NULL DEFAULT '',
+    submitted_by TEXT NOT NULL DEFAULT '',
+    private INTEGER NOT NULL DEFAULT 1,
+    -- Set if the engine has stated that the session costs nothing.
+    free    INTEGER NOT NULL DEFAULT 0,
+    -- Set once the engine has reported its model, which then replaces `model`.
+    requested_model TEXT
+);
+CREATE INDEX session_task ON session (task, n);
+CREATE INDEX session_began ON session (began);
+CREATE INDEX session_allowance ON session (allowance) WHERE allowance IS NOT NULL;
+CREATE INDEX session_last ON session (coalesce(ended, began));
+
+-- The tables of `peer.storage.tasks.allowances`. `terms` is an `Allowance`. Sessions refer to `n`, so it
+-- is never reused.
+CREATE TABLE task_allowance (
+    n           INTEGER PRIMARY KEY AUTOINCREMENT,
+    submitter   TEXT NOT NULL,
+    coordinator TEXT NOT NULL,
+    terms       TEXT NOT NULL,
+    UNIQUE (submitter, coordinator)
+);
+
+CREATE TABLE task_reservation (
+    task        INTEGER NOT NULL,
+    term        INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    worker      TEXT NOT NULL,
+    reserved_at INTEGER NOT NULL,
+    tokens      INTEGER NOT NULL,
+    micros      INTEGER NOT NULL,
+    allowance   INTEGER,
+    PRIMARY KEY (task, term, attempt)
+) WITHOUT ROWID;
+
+
+-- === Learning from tasks =========================================================================
+
+-- The lessons of local attempts. `insight` and `digest` are set once a lesson is published.
+CREATE TABLE lesson (
+    task    INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    text    TEXT NOT NULL,
+    insight TEXT,
+    digest  TEXT,
+    PRIMARY KEY (task, attempt)
+) WITHOUT ROWID;
+
+-- See `PrivateRecord`. `cause` is the task's cause. The index refers to `n`, so it is never reused.
+CREATE TABLE private_record (
+    n       INTEGER PRIMARY KEY AUTOINCREMENT,
+    task    TEXT NOT NULL,
+    kind    TEXT NOT NULL,
+    cause   TEXT,
+    worker  TEXT NOT NULL,
+    labels  TEXT NOT NULL,
+    at      INTEGER NOT NULL,
+    request TEXT NOT NULL,
+    outcome TEXT NOT NULL,
+    UNIQUE (task, kind)
+);
+CREATE INDEX private_record_kind ON private_record (kind);
+CREATE INDEX private_record_cause ON private_record (cause) WHERE cause IS NOT NULL;
+
+-- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer.
+-- `key`: its newest key, if known. `labels`, `keywords`: one per line. `day`: the home's age.
+CREATE TABLE task_result (
+    n        INTEGER PRIMARY KEY,
+    task     TEXT NOT NULL,
+    attempt  INTEGER NOT NULL,
+    worker   TEXT NOT NULL,
+    key      TEXT,
+    outcome  TEXT NOT NULL,
+    labels   TEXT NOT NULL,
+    keywords TEXT NOT NULL,
+    day      INTEGER NOT NULL,
+    UNIQUE (task, attempt, worker)
+);
+CREATE INDEX task_result_worker ON task_result (worker, n);
+
+-- The id prefixes of the insights that a task's agent has seen. `verdict`: helped, wrong or NULL.
+CREATE TABLE task_insight (
+    task    INTEGER NOT NULL,
+    insight TEXT NOT NULL,
+    verdict TEXT,
+    PRIMARY KEY (task, insight)
+) WITHOUT ROWID;
+
+
+-- === Commit transfers ============================================================================
+
+-- The tables of `peer.storage.tasks.transfers`. A `channel` is another peer and a repository.
+CREATE TABLE transfer_pending (
+    n           INTEGER PRIMARY KEY,
+    item        TEXT NOT NULL,
+    sender      TEXT NOT NULL,
+    purpose     TEXT NOT NULL,
+    channel     TEXT NOT NULL,
+    task        TEXT NOT NULL,
+    term        INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    base        TEXT NOT NULL,
+    attachments TEXT NOT NULL
+);
+
+CREATE TABLE transfer_commit (
+    channel   TEXT NOT NULL,
+    hash      TEXT NOT NULL,
+    sent      INTEGER NOT NULL DEFAULT 0,
+    confirmed INTEGER NOT NULL DEFAULT 0,
+    verified  INTEGER NOT NULL DEFAULT 0,
+    used      INTEGER NOT NULL,
+    PRIMARY KEY (channel, hash)
+) WITHOUT ROWID;
+
+CREATE TABLE transfer_bundle (
+    n        INTEGER PRIMARY KEY,
+    channel  TEXT NOT NULL,
+    heads    TEXT NOT NULL,
+    parts    TEXT NOT NULL,
+    reusable INTEGER NOT NULL
+);
+
+-- `subject` is the id of a task or a merge queue.
+CREATE TABLE transfer_claim (
+    subject TEXT NOT NULL,
+    hash    TEXT NOT NULL,
+    role    TEXT NOT NULL,
+    channel TEXT NOT NULL,
+    PRIMARY KEY (subject, hash, role)
+) WITHOUT ROWID;
+
+-- `subject` is the id of a task, or a channel.
+CREATE TABLE transfer_error (
+    subject  TEXT PRIMARY KEY,
+    attempt  INTEGER NOT NULL,
+    reason   TEXT NOT NULL,
+    fixable  INTEGER NOT NULL
+) WITHOUT ROWID;
+
+
+-- === Interactive sessions ========================================================================
+
+-- Interactive runs of agent programs; see `peer.storage.sessions.agent_sessions`. A session is live while
+-- `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never reused.
+CREATE TABLE agent_session (
+    n             INTEGER PRIMARY KEY AUTOINCREMENT,
+    name          TEXT NOT NULL,
+    program       TEXT NOT NULL,
+    instance      TEXT NOT NULL,
+    lock          TEXT NOT NULL,
+    root          TEXT NOT NULL,
+    started_at    INTEGER NOT NULL,
+    active_at     INTEGER NOT NULL,
+    ended_at      INTEGER,
+    handle        TEXT NOT NULL DEFAULT '',
+    repository    TEXT NOT NULL DEFAULT '',
+    root_commit   TEXT NOT NULL DEFAULT '',
+    branch        TEXT NOT NULL DEFAULT '',
+    state         TEXT NOT NULL DEFAULT 'idle',
+    unattended    INTEGER,
+    waker         TEXT NOT NULL DEFAULT '',
+    waker_problem TEXT NOT NULL DEFAULT '',
+    wake_depth    INTEGER NOT NULL DEFAULT 0
+);
+CREATE UNIQUE INDEX agent_session_name ON agent_session (name) WHERE ended_at IS NULL;
+
+-- The messages that agents sent. `session` is 0 for an agent that is not a registered session.
+CREATE TABLE agent_sent (
+    item        TEXT PRIMARY KEY,
+    session     INTEGER NOT NULL,
+    is_question INTEGER NOT NULL,
+    wake_depth  INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- The routing of inbox messages. `kind` to `wake_depth` are copied from the decrypted head.
+-- `session`: the session that receives it, if any. `shown_to`: the session that has been shown its
+-- text but has not yet confirmed reading it. A message that is sent within the home is stored as a
+-- received item with the state `internal`. `reserved_for`: the session that a notification is for.
+CREATE TABLE agent_inbox (
+    item         TEXT PRIMARY KEY,
+    kind         TEXT NOT NULL DEFAULT '',
+    re           TEXT,
+    to_session   TEXT,
+    from_session TEXT,
+    repository   TEXT,
+    wake_depth   INTEGER NOT NULL DEFAULT 0,
+    session      INTEGER,
+    routed_at    INTEGER,
+    reserved_for INTEGER,
+    shown_to     INTEGER
+) WITHOUT ROWID;
+
+-- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
+CREATE TABLE agent_task (
+    task         TEXT PRIMARY KEY,
+    session      INTEGER NOT NULL,
+    wake_depth   INTEGER NOT NULL,
+    seen_cause   TEXT
+) WITHOUT ROWID;
+CREATE INDEX agent_task_session ON agent_task (session);
+
+-- The tasks that sessions took to do themselves; see `peer.sessions.claims`.
+CREATE TABLE agent_claim (
+    task    TEXT PRIMARY KEY,
+    session INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
+-- `age_ms`: the home's age, on which the rate limits are measured.
+CREATE TABLE agent_wake (
+    n          INTEGER PRIMARY KEY AUTOINCREMENT,
+    session    INTEGER NOT NULL,
+    mechanism  TEXT NOT NULL,
+    wake_depth INTEGER NOT NULL,
+    sent_at    INTEGER NOT NULL,
+    age_ms     INTEGER NOT NULL,
+    state      TEXT NOT NULL DEFAULT 'pending',
+    settled_at INTEGER
+);
+CREATE INDEX agent_wake_age ON agent_wake (age_ms);
+CREATE INDEX agent_wake_pending ON agent_wake (session) WHERE state = 'pending';
+
+-- The latest decision about each cause of a wake-up: either the `wake` that it is part of, or the
+-- reason why it was `withheld`. `cause` is an item id, or `FinishedTask.cause` for a task.
+-- `reported`: the reason has been shown in the agent program.
+CREATE TABLE agent_wake_cause (
+    cause      TEXT NOT NULL,
+    session    INTEGER NOT NULL,
+    wake       INTEGER,
+    withheld   TEXT,
+    decided_at INTEGER NOT NULL,
+    reported   INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (cause, session)
+) WITHOUT ROWID;
+CREATE INDEX agent_wake_cause_withheld ON agent_wake_cause (session) WHERE withheld IS NOT NULL;
+
+-- The files that local sessions edited recently. `path` is relative to the working tree `root`.
+CREATE TABLE agent_edit (
+    session     INTEGER NOT NULL,
+    root        TEXT NOT NULL,
+    repository  TEXT NOT NULL,
+    root_commit TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    edited_at   INTEGER NOT NULL,
+    PRIMARY KEY (session, root, path)
+) WITHOUT ROWID;
+
+-- The recent collision warnings. `reader` identifies the warned agent, and `editor` is the address
+-- of the session that edited the file.
+CREATE TABLE agent_edit_warning (
+    reader    TEXT NOT NULL,
+    editor    TEXT NOT NULL,
+    file      TEXT NOT NULL,
+    warned_at INTEGER NOT NULL,
+    PRIMARY KEY (reader, editor, file)
+) WITHOUT ROWID;
