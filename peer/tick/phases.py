@@ -1,11 +1,6 @@
-"""The phases of one tick, in order.
+"""Run one tick: the phases in `_PHASES`, in order.
 
-1. Refresh the steward documents and check the peer's key and folders.
-2. Read heartbeats and receive pages.
-3. Run handlers, tally votes and run the self-checks.
-4. Update the neighbours' liveness, follow up on open questions and expire task leases.
-5. Gossip, exchange summaries, deliver, write receipts, apply retention and publish the heartbeat.
-6. On a bridge, tick the linked identities; gossip then follows them (`peer.tick.bridge`).
+A bridge then ticks its linked identities, and gossips only after them (`peer.tick.bridge`).
 
 The process may be killed at any point; the next tick works out the remaining steps from the home
 and the shared folder. A halted peer still receives and writes receipts and heartbeats, but neither
@@ -18,7 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
+from typing import NamedTuple
 
 from peer.core import lock
 from peer.core.autonomy import is_autonomous
@@ -185,56 +181,60 @@ def _is_unhandled_note(peer: LocalPeer, kind: str) -> bool:
     return kind == Note.kind and kind not in get_handlers(peer)
 
 
+class _Tick:
+    """The state that the phases of one tick share.
+
+    Attributes:
+        is_alone: Whether a bridge's other identities are left unticked.
+        is_stopped: Whether the remaining phases are left to the next tick.
+        authorization: The peer's authorization, from the `receive` phase on.
+        received_pages: The pages to delete from the inbox, from the `receive` phase on.
+    """
+
+    authorization: Authorization
+    received_pages: list[PageName]
+
+    def __init__(self, peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+        self.peer = peer
+        self.report = report
+        self.is_alone = is_alone
+        self.is_stopped = False
+
+    @cached_property
+    def is_planning(self) -> bool:
+        """Whether the brain plans tasks for this peer."""
+        return bool(self.peer.settings.brain.every) or is_autonomous(self.peer)
+
+    def refresh_permission(self) -> bool:
+        """Re-read the halt orders, at most once a second, and return whether the peer may act."""
+        refresh.refresh_documents(self.peer)
+        self.authorization = get_authorization(self.peer)
+        return self.authorization.may_act
+
+
+class _Phase(NamedTuple):
+    """One step of a tick.
+
+    Attributes:
+        name: A short description.
+        run: Does the work, and adds any problems to the tick's report.
+        is_due: Returns a true value if there may be work. It must be cheap and import nothing.
+        acts: Whether the phase needs permission to act, which a halted or paused peer lacks.
+    """
+
+    name: str
+    run: Callable[[_Tick], object]
+    is_due: Callable[[_Tick], object] = lambda tick: True
+    acts: bool = True
+
+
 def _run_phases(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
-    _start_tick(peer, report)
-    _run_preflight_checks(peer, report)
-    authorization, received_pages = _receive_items(peer, report, will_process=True)
-    watcher = _HaltWatcher(peer, authorization)
-    if authorization.may_act:
-        unflag_announcements(peer)
-        if report.processed:
-            peer.progress(report.processed, report.received, "items processed")
-        if peer.home.received.count_ready_items():
-            from peer.tick.process import process_items
-
-            process_items(peer, report, watcher.may_act)
-        if watcher.authorization.may_act:
-            report.problems += _count_votes(peer)
-            run_self_checks(peer, report)
-    if not peer.should_continue():
-        report.problems.append(
-            "the tick was stopped early on request; the next tick will continue its work"
-        )
-        return
-    update_liveness(peer, watcher.authorization, report)
-    if watcher.authorization.may_act:
-        request_mentor_if_due(peer, watcher.authorization)
-        report.problems += _follow_up_questions(peer)
-    is_planning = (
-        peer.settings.brain.every or is_autonomous(peer)
-    ) and watcher.authorization.may_act
-    if is_planning and peer.home.tasks.list_by_state(("waiting", "open"), "brain", 1):
-        from peer.autonomy.brain_actions import withdraw_overlapping_tasks
-
-        withdraw_overlapping_tasks(peer)
-    _review_cluster_budgets(peer, watcher.authorization)
-    _sync_remote_tasks(peer, watcher.authorization, report)
-    if watcher.authorization.may_act and peer.home.imports.list_paths():
-        from peer.knowledge.markdown.following import import_followed_paths
-
-        import_followed_paths(peer)
-    if is_planning:
-        from peer.autonomy.brain_triggers import schedule_cycle
-
-        report.problems += filter(None, [schedule_cycle(peer)])
-    _gossip(peer, watcher.authorization, report, is_alone=is_alone)
-    report.problems += _sync_regions(peer, watcher.authorization, is_alone=is_alone)
-    _write_results(peer, watcher.authorization, report, received_pages)
-    update_wake_notices(peer)
-    peer.home.erasures.erase_orphans(peer.home.state.age_days)
-    peer.home.erasures.purge_if_needed()
-    prepare_for_hooks(peer)
-    embed_new_items(peer, report)
+    tick = _Tick(peer, report, is_alone=is_alone)
+    for phase in _PHASES:
+        if tick.is_stopped:
+            return
+        if (not phase.acts or tick.authorization.may_act) and phase.is_due(tick):
+            phase.run(tick)
 
 
 def _start_tick(peer: LocalPeer, report: TickReport) -> None:
@@ -344,34 +344,75 @@ def _queue_receipts_for_new_epoch(peer: LocalPeer, authorization: Authorization)
         peer.home.state.delete("greet")
 
 
-class _HaltWatcher:
-    """Re-reads the halt orders during a long tick, at most once a second."""
-
-    def __init__(self, peer: LocalPeer, authorization: Authorization) -> None:
-        self._peer = peer
-        self.authorization = authorization
-
-    def may_act(self) -> bool:
-        refresh.refresh_documents(self._peer)
-        self.authorization = get_authorization(self._peer)
-        return self.authorization.may_act
+def _receive(tick: _Tick) -> None:
+    tick.authorization, tick.received_pages = _receive_items(
+        tick.peer, tick.report, will_process=True
+    )
+    if tick.report.processed:
+        tick.peer.progress(tick.report.processed, tick.report.received, "items processed")
 
 
-def _review_cluster_budgets(peer: LocalPeer, authorization: Authorization) -> None:
-    """Review the cluster's budgets if there are any, or if one may have left something behind."""
+def _process(tick: _Tick) -> None:
+    from peer.tick.process import process_items
+
+    process_items(tick.peer, tick.report, tick.refresh_permission)
+
+
+def _count_votes(tick: _Tick) -> None:
+    from peer.voting.tally import tally_votes
+
+    tick.report.problems += tally_votes(tick.peer)
+    if is_autonomous(tick.peer):
+        from peer.autonomy.votes import advance_votes
+
+        tick.report.problems += advance_votes(tick.peer)
+
+
+def _stop_early(tick: _Tick) -> None:
+    tick.is_stopped = True
+    tick.report.problems.append(
+        "the tick was stopped early on request; the next tick will continue its work"
+    )
+
+
+def _follow_up_questions(tick: _Tick) -> None:
+    from peer.tick.questions import follow_up_questions
+
+    with tick.peer.home.db.pin_data_version():
+        tick.report.problems += follow_up_questions(tick.peer)
+
+
+def _has_planned_tasks(tick: _Tick) -> bool:
+    tasks = tick.peer.home.tasks
+    return tick.is_planning and bool(tasks.list_by_state(("waiting", "open"), "brain", 1))
+
+
+def _withdraw_overlapping_tasks(tick: _Tick) -> None:
+    from peer.autonomy.brain_actions import withdraw_overlapping_tasks
+
+    withdraw_overlapping_tasks(tick.peer)
+
+
+def _has_cluster_budgets(tick: _Tick) -> bool:
+    """Return whether the cluster has budgets, or an earlier one may have left something behind."""
+    peer = tick.peer
     notice_keys = (notice.key for notice in peer.home.notices.list_open())
-    if (
-        authorization.policy.list_cluster_budgets()
+    return (
+        bool(tick.authorization.policy.list_cluster_budgets())
         or statistics.has_any_task(peer.home.db)
         or any(key.startswith(CLUSTER_BUDGET_KEY_PREFIX) for key in notice_keys)
-    ):
-        from peer.tasks.budgets.cluster import review_cluster_budgets
-
-        review_cluster_budgets(peer)
+    )
 
 
-def _sync_remote_tasks(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
+def _review_cluster_budgets(tick: _Tick) -> None:
+    from peer.tasks.budgets.cluster import review_cluster_budgets
+
+    review_cluster_budgets(tick.peer)
+
+
+def _sync_tasks(tick: _Tick) -> None:
     """Record task capacity for the heartbeat, requeue abandoned tasks and assign ready ones."""
+    peer, authorization, report = tick.peer, tick.authorization, tick.report
     member = authorization.member
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
@@ -420,64 +461,54 @@ def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
         peer.home.state.put(ENGINES_CHECKED_KEY, stamp)
 
 
-def _follow_up_questions(peer: LocalPeer) -> list[str]:
-    if not is_follow_up_due(peer):
-        return []
-    from peer.tick.questions import follow_up_questions
+def _import_markdown(tick: _Tick) -> None:
+    from peer.knowledge.markdown.following import import_followed_paths
 
-    with peer.home.db.pin_data_version():
-        return follow_up_questions(peer)
+    import_followed_paths(tick.peer)
 
 
-def _count_votes(peer: LocalPeer) -> list[str]:
-    if not statistics.has_any_vote(peer.home.db):
-        return []
-    from peer.voting.tally import tally_votes
+def _schedule_planning(tick: _Tick) -> None:
+    from peer.autonomy.brain_triggers import schedule_cycle
 
-    if not is_autonomous(peer):
-        return tally_votes(peer)
-    from peer.autonomy.votes import advance_votes
-
-    return tally_votes(peer) + advance_votes(peer)
+    tick.report.problems += filter(None, [schedule_cycle(tick.peer)])
 
 
-def _gossip(
-    peer: LocalPeer, authorization: Authorization, report: TickReport, *, is_alone: bool
-) -> None:
-    """Forward over the peer's links, unless its linked identities are about to tick."""
-    if authorization.linked_clusters:
-        is_due = is_alone
-    else:  # The state of a link that was removed must be cleared.
-        is_due = bool(peer.home.state.list_suffixes(key_state.LINK_STARTED_PREFIX))
-    if is_due and authorization.may_act:
-        from peer.gossip.forward import forward_knowledge
-
-        forward_knowledge(peer, report)
+def _is_gossip_due(tick: _Tick) -> bool:
+    if tick.authorization.linked_clusters:
+        return tick.is_alone  # Otherwise the linked identities tick first.
+    # The state of a link that was removed must be cleared.
+    return bool(tick.peer.home.state.list_suffixes(key_state.LINK_STARTED_PREFIX))
 
 
-def _sync_regions(peer: LocalPeer, authorization: Authorization, *, is_alone: bool) -> list[str]:
-    """Exchange summaries with other clusters and count regional votes; return any problems."""
-    state = peer.home.state
-    problems = []
-    if authorization.linked_clusters and not authorization.withheld_orders:
-        from peer.gossip.summaries import exchange_summaries
+def _gossip(tick: _Tick) -> None:
+    from peer.gossip.forward import forward_knowledge
 
-        problems = exchange_summaries(peer, publish=is_alone)
-    if authorization.may_act and (
-        state.list_suffixes(VOTING_BUNDLE_PREFIX) or state.get_int(REGIONAL_VOTES_KEY)
-    ):
-        from peer.tick.regional_votes import follow_regional_votes
-
-        follow_regional_votes(peer)
-    return problems
+    forward_knowledge(tick.peer, tick.report)
 
 
-def _write_results(
-    peer: LocalPeer,
-    authorization: Authorization,
-    report: TickReport,
-    received_pages: list[PageName],
-) -> None:
+def _can_exchange_summaries(tick: _Tick) -> bool:
+    return bool(tick.authorization.linked_clusters) and not tick.authorization.withheld_orders
+
+
+def _exchange_summaries(tick: _Tick) -> None:
+    from peer.gossip.summaries import exchange_summaries
+
+    tick.report.problems += exchange_summaries(tick.peer, publish=tick.is_alone)
+
+
+def _has_regional_votes(tick: _Tick) -> bool:
+    state = tick.peer.home.state
+    return bool(state.list_suffixes(VOTING_BUNDLE_PREFIX) or state.get_int(REGIONAL_VOTES_KEY))
+
+
+def _follow_regional_votes(tick: _Tick) -> None:
+    from peer.tick.regional_votes import follow_regional_votes
+
+    follow_regional_votes(tick.peer)
+
+
+def _write_results(tick: _Tick) -> None:
+    peer, authorization, report = tick.peer, tick.authorization, tick.report
     report.problems += [f"halted: {line}" for line in describe_halts(authorization.halts)]
     if authorization.withheld_orders:
         report.state = "paused"
@@ -504,7 +535,7 @@ def _write_results(
             )
     must_truncate = authorization.may_act and peer.home.state.get_int(TRUNCATION_DUE_KEY)
     with get_batching(peer.share).batch():
-        seq = _write_files(peer, authorization, report, received_pages)
+        seq = _write_files(peer, authorization, report, tick.received_pages)
     report.seq = seq
     if must_truncate and peer.should_continue():
         truncate_history(peer)
@@ -533,9 +564,47 @@ def _write_files(
     return peer.home.state.get_int("beat_seq")
 
 
+def _finish_erasures(tick: _Tick) -> None:
+    home = tick.peer.home
+    home.erasures.erase_orphans(home.state.age_days)
+    home.erasures.purge_if_needed()
+
+
 def _save_report(peer: LocalPeer, report: TickReport) -> None:
     with peer.home.transaction(durable=False):
         if peer.home.quarantine.needs_trim:
             peer.home.quarantine.trim(peer.home.state.get_int("tick"))
         encoded = canonical.encode(report.to_stored_json())
         peer.home.state.put_all({"report": encoded, "tick_ended": peer.clock.wall_ms()})
+
+
+_PHASES = (
+    _Phase("start", lambda tick: _start_tick(tick.peer, tick.report), acts=False),
+    _Phase("preflight", lambda tick: _run_preflight_checks(tick.peer, tick.report), acts=False),
+    _Phase("receive", _receive, acts=False),
+    _Phase("goals", lambda tick: unflag_announcements(tick.peer)),
+    _Phase("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
+    _Phase("votes", _count_votes, lambda tick: statistics.has_any_vote(tick.peer.home.db)),
+    _Phase("self-checks", lambda tick: run_self_checks(tick.peer, tick.report)),
+    _Phase("stop request", _stop_early, lambda tick: not tick.peer.should_continue(), acts=False),
+    _Phase(
+        "liveness",
+        lambda tick: update_liveness(tick.peer, tick.authorization, tick.report),
+        acts=False,
+    ),
+    _Phase("mentor", lambda tick: request_mentor_if_due(tick.peer, tick.authorization)),
+    _Phase("questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer)),
+    _Phase("overlapping work", _withdraw_overlapping_tasks, _has_planned_tasks),
+    _Phase("cluster budgets", _review_cluster_budgets, _has_cluster_budgets, acts=False),
+    _Phase("tasks", _sync_tasks, acts=False),
+    _Phase("Markdown", _import_markdown, lambda tick: tick.peer.home.imports.list_paths()),
+    _Phase("planning", _schedule_planning, lambda tick: tick.is_planning),
+    _Phase("gossip", _gossip, _is_gossip_due),
+    _Phase("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
+    _Phase("regional votes", _follow_regional_votes, _has_regional_votes),
+    _Phase("pages, receipts and heartbeat", _write_results, acts=False),
+    _Phase("wake notices", lambda tick: update_wake_notices(tick.peer), acts=False),
+    _Phase("erasures", _finish_erasures, acts=False),
+    _Phase("search index", lambda tick: prepare_for_hooks(tick.peer), acts=False),
+    _Phase("embeddings", lambda tick: embed_new_items(tick.peer, tick.report), acts=False),
+)
