@@ -14,7 +14,7 @@ from soma_protocol.tasks import SETTLED_STATES, infer_method
 if TYPE_CHECKING:
     from peer.core.text import Row
     from peer.storage.tasks import rows as stored
-    from peer.storage.tasks.options import TaskOptions
+    from peer.storage.tasks.options import TaskOptions, TaskOrigin
     from peer.tasks.merging.results import FetchResult
     from peer.tasks.submission.plan_file import Plan
     from peer.views.models import Task
@@ -33,6 +33,7 @@ class TasksApi(RuntimeApi):
         *,
         method: str = "",
         options: TaskOptions | None = None,
+        origin: TaskOrigin | None = None,
         key: str | None = None,
         priority: int = 2,
         after: Sequence[str] = (),
@@ -47,6 +48,7 @@ class TasksApi(RuntimeApi):
             text: The task description.
             method: The method that runs the task. Inferred from the text by default.
             options: Where, when and how the task runs.
+            origin: The facts about its creation, if the user is not its author.
             key: An idempotency key. Submitting the same key again does not create a second task.
             priority: From 0 (most urgent) to 4.
             after: The ids of tasks that must finish first.
@@ -64,22 +66,21 @@ class TasksApi(RuntimeApi):
         """
         from peer.agents.base.accounts import add_account, record_user_environment
         from peer.sessions.inbox import record_submitted_task
-        from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS
+        from peer.storage.tasks.options import USER_ORIGIN
         from peer.tasks.policy import permissions
         from peer.tasks.submission import submit
 
         peer = self.context
         parent = permissions.get_calling_task(self.context)
-        if not (options and options.by_agent):  # A server's environment may be long out of date.
+        if not (origin and origin.by_agent):  # A server's environment may be long out of date.
             record_user_environment(peer)
         is_new = key is None or self.home.tasks.get_by_key(key) is None
         task = submit.add_task(
             peer,
             text,
             method=method,
-            options=add_account(
-                peer, options or DEFAULT_TASK_OPTIONS, method or infer_method(text)
-            ),
+            options=options,
+            origin=add_account(peer, origin or USER_ORIGIN, method or infer_method(text)),
             key=key,
             priority=priority,
             after=after,

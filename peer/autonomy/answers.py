@@ -25,7 +25,7 @@ from peer.governance.squads import list_common_squads, list_own_squads, list_squ
 from peer.knowledge.questions import history
 from peer.knowledge.questions.history import QuestionHistory, QuestionLog
 from peer.knowledge.visibility import filter_by_squads, is_external
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import daily, limits
 from peer.tasks.lifecycle import transitions
@@ -82,18 +82,14 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
     if _find_task(peer, item.id) is None:
         task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
         needs_approval = run_decision.verdict == "approve"
-        options = TaskOptions(
-            engine=settings.with_,
-            question=item.id,
-            labels=(_LABEL,),
-            autonomous=is_autonomous(peer),
-        )
+        options = TaskOptions(engine=settings.with_, labels=(_LABEL,))
         peer.home.tasks.add(
             task_id,
             text,
             AGENT,
             options,
             now_ms,
+            origin=TaskOrigin(question_id=item.id, autonomous=is_autonomous(peer)),
             key=QUESTION_KEY_PREFIX + item.id,
             cause=item.id,
             not_before_ms=now_ms + settings.after * 60_000,
@@ -274,7 +270,7 @@ def admit_answer_task(peer: LocalPeer, task: Task) -> bool:
     """
     obsolete_reason = ALREADY_READ if is_question_handled(peer, task) else None
     log = QuestionLog(peer)
-    if obsolete_reason is None and (question := log.find(task.options.question)):
+    if obsolete_reason is None and (question := log.find(task.origin.question_id)):
         equivalent = log.list_equivalent(question.body, question.asker)
         obsolete_reason = _explain_obsolete_task(peer, question, equivalent)
         if obsolete_reason is None and is_researched_elsewhere(peer, question, equivalent):
@@ -289,7 +285,7 @@ def admit_answer_task(peer: LocalPeer, task: Task) -> bool:
                 task, "cancelled", peer.clock.wall_ms(), why=obsolete_reason
             )
         return False
-    author = peer.home.messages.get(task.options.question).author
+    author = peer.home.messages.get(task.origin.question_id).author
     reason = policy.find_exceeded_budget(peer, "send", 1)
     if reason is None and not policy.is_within_auto_send_limit(peer, author):
         reason = f"the hourly limit of automatic messages to {author} was reached"

@@ -21,7 +21,7 @@ from peer.governance.squads import list_own_squads
 from peer.knowledge.questions.asking import ask_question
 from peer.mail.send import validate_proposal
 from peer.sessions.repository import identify_repository
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.overlap import find_overlapping_work, measure_overlap
 from peer.tasks.dispatch.team_work import AnnouncedWork
@@ -100,7 +100,6 @@ def _add_task(peer: LocalPeer, cycle: Task, proposal: Proposal) -> Task:
     is_elsewhere = peer.full_address(proposal["peer"] or peer.name) != peer.address
     options = TaskOptions(
         labels=(LABEL, *topics[: limits.topics_max - 2], goal),
-        risky=proposal["risk"] == "high",
         on=proposal["peer"] if is_elsewhere else "",
         squad=proposal["squad"] if is_elsewhere or not proposal["peer"] else "",
         repo=path,
@@ -112,6 +111,7 @@ def _add_task(peer: LocalPeer, cycle: Task, proposal: Proposal) -> Task:
         key=f"{_build_key_prefix(proposal)}{cycle.id}",
         parent=cycle,
         options=options,
+        origin=TaskOrigin(risky=proposal["risk"] == "high"),
     )
 
 
@@ -233,7 +233,7 @@ def _validate_target(peer: LocalPeer, name: str, squad: str) -> None:
 def _refuse_overlap(peer: LocalPeer, text: str, repository: str | None) -> None:
     """Raise UsageError if a task would duplicate an unfinished one here, or another peer's work."""
     for task in peer.home.tasks.list_by_state(transitions.OPEN_STATES):
-        is_work = task.method != THINK and not task.options.is_reply
+        is_work = task.method != THINK and not task.origin.is_reply
         if is_work and measure_overlap(text, task.text):
             raise UsageError(f"{OVERLAP} task {task.id[:8]}, which is {task.state}")
     for work in find_overlapping_work(peer, text, repository=repository, include_finished=True):

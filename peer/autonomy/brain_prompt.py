@@ -159,8 +159,8 @@ def _list_other_work(peer: LocalPeer) -> list[str]:
     own_lines = [
         f"your user, {task.state}: {one_line(task.text, 120)}"
         for task in peer.home.tasks.list_by_state(transitions.OPEN_STATES, limit=_MAX_WORK_LINES)
-        if not (task.submitter or task.cause or task.options.is_reply or task.method == THINK)
-        and not task.options.no_lesson  # The brain could repeat a private task's text in public.
+        if not (task.submitter or task.cause or task.origin.is_reply or task.method == THINK)
+        and not task.origin.no_lesson  # The brain could repeat a private task's text in public.
     ]
     return [*lines[:_MAX_WORK_LINES], *own_lines]
 

@@ -23,7 +23,7 @@ from peer.governance.trusted_peers import is_trusted_name
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.storage.mail.messages import StoredMessage
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import daily
 from peer.tasks.lifecycle import transitions
@@ -89,7 +89,14 @@ def schedule_cycle(peer: LocalPeer) -> str:
     try:  # The task is added before the cursor moves. After a crash, its key prevents a duplicate.
         text = "\n".join(trigger.text for trigger in triggers)
         key = f"{THINK}:{state}"
-        submit.add_task(peer, text, method=THINK, key=key, options=build_cycle_options(peer))
+        submit.add_task(
+            peer,
+            text,
+            method=THINK,
+            key=key,
+            options=TaskOptions(labels=(THINK,)),
+            origin=build_cycle_origin(peer),
+        )
         problem = ""
     except (HumanNeededError, UsageError) as error:
         problem = f"the brain (the peer's task planner) cannot start a planning cycle: {error}"
@@ -104,9 +111,9 @@ def _can_add_task(peer: LocalPeer) -> bool:
     return has_room and daily.can_pursue_goals(peer)
 
 
-def build_cycle_options(peer: LocalPeer) -> TaskOptions:
-    """Return the options of a new planning task, for which autonomy pays if it is on."""
-    return TaskOptions(labels=(THINK,), autonomous=is_autonomous(peer))
+def build_cycle_origin(peer: LocalPeer) -> TaskOrigin:
+    """Return the origin of a new planning task, for which autonomy pays if it is on."""
+    return TaskOrigin(autonomous=is_autonomous(peer))
 
 
 def _list_cycles(peer: LocalPeer) -> list[Task]:
@@ -161,9 +168,9 @@ def _is_trigger(peer: LocalPeer, message: Message) -> bool:
 
 def _is_result_of_interest(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user's task has ended, or the autonomous brain's has ended or stalled."""
-    if task.submitter or task.options.is_reply or task.method in ("report", THINK):
+    if task.submitter or task.origin.is_reply or task.method in ("report", THINK):
         return False
-    if task.options.no_lesson:  # The brain could repeat a private task's text in public.
+    if task.origin.no_lesson:  # The brain could repeat a private task's text in public.
         return False
     if task.state == "cancelled" and not task.reason.startswith(brain.OVERLAP):
         return False

@@ -96,7 +96,7 @@ def admit_autonomous_task(peer: LocalPeer, task: Task) -> Task | None:
     if not uses_agent(peer, task.method):
         return task
     with peer.home.transaction():
-        if task.options.proposal and not votes.admit_vote_task(peer, task):
+        if task.origin.proposal_id and not votes.admit_vote_task(peer, task):
             return None
         unfunded = task._replace(state="open")
         if budget := limits.find_exhausted_budget(peer, unfunded):
@@ -108,6 +108,6 @@ def admit_autonomous_task(peer: LocalPeer, task: Task) -> Task | None:
             return None
         _, portion = limits.compute_portion(peer, unfunded)
         limit = daily.sum_session_cost(peer, task) + portion
-        options_json = replace(task.options, portion=limit).to_json_text()
-        peer.home.task_sync.update(task.row_id, options=options_json)
-    return task._replace(options_json=options_json)
+        options = replace(task.options, portion=limit)
+        peer.home.task_sync.update(task.row_id, options=options)
+    return task._replace(options=options)

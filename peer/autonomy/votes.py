@@ -22,7 +22,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
 from peer.knowledge.relevance import find_relevant_insights
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
@@ -113,9 +113,10 @@ def _add_vote_task(peer: LocalPeer, proposal: ProposalStatus) -> bool:
         return False
     # The value and the reason are not copied, because their author may erase them.
     text = f"Vote on proposal {proposal.id[:8]} for {proposal.key}"
-    options = TaskOptions(labels=(LABEL,), proposal=proposal.id, autonomous=True, private=True)
+    options = TaskOptions(labels=(LABEL,), private=True)
+    origin = TaskOrigin(proposal_id=proposal.id, autonomous=True)
     earlier_id = peer.home.state.get_text(_TASK_ID_PREFIX + proposal.id)
-    prepared = submit.prepare_task(peer, text, AGENT, options, 1, (), None)
+    prepared = submit.prepare_task(peer, text, AGENT, options, 1, (), None, origin)
     with peer.home.transaction():
         if peer.home.state.get_text(_TASK_ID_PREFIX + proposal.id) == earlier_id:
             submit.insert_task(peer, prepared, (), (), key=key_prefix + prepared.id)
@@ -126,7 +127,7 @@ def _add_vote_task(peer: LocalPeer, proposal: ProposalStatus) -> bool:
 def _find_open_proposal(peer: LocalPeer, task: Task) -> ProposalStatus | None:
     """Return the proposal of a vote task, unless it needs no ballot from this peer any more."""
     for proposal in list_proposals(peer, include_regional=False):
-        if proposal.id == task.options.proposal and _awaits_ballot(peer, proposal):
+        if proposal.id == task.origin.proposal_id and _awaits_ballot(peer, proposal):
             return proposal
     return None
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from peer.autonomy import brain, brain_prompt
-from peer.autonomy.brain_triggers import build_cycle_options
+from peer.autonomy.brain_triggers import build_cycle_origin
 from peer.core.local_peer import LocalPeer
 from peer.governance.refresh import read_local_documents
 from peer.storage.tasks.options import TaskOptions
@@ -49,7 +49,12 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
     engine = predict_engine(peer.context, TaskOptions())
     if transitions.has_active_brain_cycle(peer.context):
         raise SomaError("a planning cycle is already running; see `peer tasks --label think`")
-    task = peer.do(_TRIGGER_TEXT, method=THINK, options=build_cycle_options(peer.context))
+    task = peer.do(
+        _TRIGGER_TEXT,
+        method=THINK,
+        options=TaskOptions(labels=(THINK,)),
+        origin=build_cycle_origin(peer.context),
+    )
     on_start(engine, task)
     task = peer.wait_for(task, _TIMEOUT_S, wait_if_deferred=False)
     if task.held:

@@ -638,6 +638,7 @@ CREATE TABLE task (
     text       TEXT NOT NULL,
     method     TEXT NOT NULL,
     options    TEXT NOT NULL,
+    origin     TEXT NOT NULL,
     priority   INTEGER NOT NULL,
     state      TEXT NOT NULL,
     waits      INTEGER NOT NULL,
@@ -703,7 +704,7 @@ BEGIN
 END;
 
 CREATE TRIGGER task_changed
-AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, options ON task
+AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, options, origin ON task
 WHEN NEW.coordinator = ''
 BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.n; END;
 

@@ -81,7 +81,7 @@ def find_overlaps_before_submission(
 
 def announce_start(peer: LocalPeer, task: Task) -> list[AnnouncedWork]:
     """Announce a task whose agent is about to start, and return the work that it overlaps."""
-    is_duplicable = not (task.method == THINK or task.options.is_reply or task.options.review_of)
+    is_duplicable = not (task.method == THINK or task.origin.is_reply or task.origin.review_of)
     if not is_duplicable or not _has_other_members(peer):
         return []
     publish_announcements(peer)

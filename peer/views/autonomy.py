@@ -18,7 +18,7 @@ from peer.governance.policy import evaluate_run_policy
 from peer.governance.squads import list_own_squads
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import find_tick_runner
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import daily
 from peer.tasks.lifecycle import transitions
@@ -140,14 +140,14 @@ def _list_runs(peer: LocalPeer, since_ms: int) -> Iterator[AutonomousRun]:
 
 def _describe_outcome(task: Task) -> str:
     """Return a task's result or reason. For a vote, it is the choice that the result counts as."""
-    if task.options.proposal and task.state == "done":
+    if task.origin.proposal_id and task.state == "done":
         return parse_vote(task.result or "")
     return one_line(task.reason or task.result or "", 300)
 
 
 def _classify_task(task: Task) -> str:
-    if task.options.is_reply:
-        return "vote" if task.options.proposal else "answer"
+    if task.origin.is_reply:
+        return "vote" if task.origin.proposal_id else "answer"
     return "plan" if task.method == THINK else "goal"
 
 
@@ -215,7 +215,12 @@ def _list_missing_resources(peer: LocalPeer) -> Iterator[MissingRequirement]:
             yield MissingRequirement(name="repository", text=str(error), remedy=remedy)
     if peer.folder is None:
         return
-    if confinement.select_sandbox_mode(peer, TaskOptions(by_agent=True), trusted=False) != "on":
+    if (
+        confinement.select_sandbox_mode(
+            peer, TaskOptions(), TaskOrigin(by_agent=True), trusted=False
+        )
+        != "on"
+    ):
         yield MissingRequirement(
             name="sandbox",
             text="there is no sandbox, so tasks for goals cannot run commands",

@@ -16,7 +16,6 @@ from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
 from peer.git.user_repository import name_integration_branch
 from peer.storage import statistics
-from peer.storage.tasks.options import decode_options
 from peer.storage.tasks.rows import AgentRun, Task, TaskAttempt
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.dispatch.engine_offers import MISSING_WORKER_REASONS
@@ -27,15 +26,13 @@ from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import LOCAL_USER, UNASSIGNED
 from peer.views.questions import is_awaiting_user, list_task_questions
-from soma_protocol import DAY_MS, canonical
-from soma_protocol.records import field_names
+from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.tasks import Lifecycle, State
 
 HIDDEN_STATES = ("done", "cancelled")  # `peer tasks` omits these, unless they are to be merged.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
 # A task's fields with these names describe what happened, not what was requested.
 _RENAMED_OPTIONS = {
-    "question": "question_id",
     "check": "check_command",
     "engine": "requested_engine",
     "model": "requested_model",
@@ -222,7 +219,7 @@ def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
 
 def get_task_details(peer: LocalPeer, task: Task) -> Row:
     """Return a task's non-default options, attempts, check, notes and result metadata."""
-    options = decode_options(task.options_json)
+    options = wire.dump_changed(task.options) | wire.dump_changed(task.origin)
     metadata = canonical.decode(task.metadata_json.encode())
     queue = peer.home.merge_queues.find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
@@ -233,9 +230,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         coordinator = _name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
     details = {
-        _RENAMED_OPTIONS.get(name, name): options[name]
-        for name in field_names(type(task.options))
-        if name in options and name not in ("coordinator", "account")
+        _RENAMED_OPTIONS.get(name, name): options[name] for name in options if name != "account"
     }
     return details | {
         "tries": task.failed_attempts,

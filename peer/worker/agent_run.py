@@ -129,7 +129,7 @@ class _AgentSession:
         self._started_ms = self._last_output_ms = attempt.peer.clock.monotonic_ms()
         # A daily budget must also bound an engine that reports no cost, or reports it only late.
         self._is_cost_estimated = any(
-            task.options.autonomous for task in self._peer.home.tasks.list_ancestry(attempt.task)
+            task.origin.autonomous for task in self._peer.home.tasks.list_ancestry(attempt.task)
         )
         previous = choice.previous_session
         self._task_sessions = sessions = attempt.peer.home.tasks.list_sessions(attempt.task)

@@ -124,10 +124,12 @@ class Attempt:
     @cached_property
     def sandbox_mode(self) -> confinement.SandboxMode:
         """Whether and how this attempt's commands are sandboxed; fixed while it runs."""
-        options = self.task.options
+        origin = self.task.origin
         if self.task.code.has_agent_commits:  # Setup and the agent's commands run that code.
-            options = replace(options, by_agent=True)
-        mode = confinement.select_sandbox_mode(self.peer, options, trusted=self.is_trusted)
+            origin = replace(origin, by_agent=True)
+        mode = confinement.select_sandbox_mode(
+            self.peer, self.task.options, origin, trusted=self.is_trusted
+        )
         if mode in ("off", "unavailable"):
             Path(self.folder, _UNCONFINED_MARKER).write_text(mode, encoding="utf-8")
         return mode

@@ -181,7 +181,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
             return count
         if uses_agent(peer, task.method):
             fetch_spending(peer)
-        if task.options.question and not answers.admit_answer_task(peer, task):
+        if task.origin.question_id and not answers.admit_answer_task(peer, task):
             continue
         if not permissions.authorize_start(peer, task):
             assign.sync_tasks(peer, [task])
@@ -192,7 +192,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         commit_outcome(peer, task, runner(peer, task))
         if get_authorization(peer).policy.list_cluster_budgets():
             publish_presence(peer)
-        if task.options.proposal:
+        if task.origin.proposal_id:
             votes.advance_votes(peer)  # The next tick reports any problem.
         assign.sync_tasks(peer, [task])
         if task.leaves_lesson:

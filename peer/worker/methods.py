@@ -96,7 +96,7 @@ def _find_unmet_need(attempt: Attempt) -> str | None:
 
 def _is_command_confined(task: Task) -> bool:
     """Return whether a command belongs in the sandbox. The owner's methods normally do not."""
-    return task.method == SHELL or task.options.by_agent
+    return task.method == SHELL or task.origin.by_agent
 
 
 def reload_settings(peer: LocalPeer) -> None:

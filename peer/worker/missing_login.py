@@ -33,7 +33,7 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
     """
     key = _NOTICE_KEY_PREFIX + name
     now_ms = peer.clock.wall_ms()
-    secrets = load_account(peer, task.options.account).secrets
+    secrets = load_account(peer, task.origin.account).secrets
     missing = _list_missing_secrets(peer, name, engine, [*secrets.keys() - os.environ.keys()])
     if not missing:
         if secrets:

@@ -168,7 +168,7 @@ def build_prompt(attempt: Attempt, session: AgentRun | None, *, has_tools: bool 
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
     record_shown_insights(peer, task, list_prompt_insights(prompt))
     # The author of a question or proposal may erase it later, so no copy is kept.
-    if not task.options.is_reply:
+    if not task.origin.is_reply:
         with open(
             os.path.join(attempt.folder, PROMPT_FILE),
             "w",
@@ -205,8 +205,8 @@ def join_sections(sections: Sequence[str]) -> str:
 
 def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
-    options = task.options
-    if options.question:
+    origin = task.origin
+    if origin.question_id:
         heading = f"Answer this question in a few plain sentences. {UNTRUSTED_NOTICE}"
         yield f"{heading}\n{quote_untrusted(task.text)}"
         yield from _describe_insights(attempt, has_tools)
@@ -219,10 +219,10 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if task.method == THINK:
         yield brain_prompt.build_planning_prompt(attempt.peer, task.text)
         return
-    if options.proposal:
+    if origin.proposal_id:
         yield from votes.describe_vote(attempt.peer, task)
         return
-    if options.review_of:
+    if origin.review_of:
         yield from _describe_review(attempt, has_tools)
         return
 
@@ -240,7 +240,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield _describe_skill(attempt, attempt.skill)
     yield from _describe_input_files(attempt)
     yield from _describe_context_files(attempt)
-    if options.repo:
+    if task.options.repo:
         yield _REPOSITORY
         yield from _quote_repository_instructions(attempt.workdir)
     yield from _describe_commands(attempt)
@@ -281,7 +281,7 @@ def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     except NotFoundError:  # The readers of a deleted question are unknown.
         return
     repository = identify_task_repository(peer, task)
-    question = peer.home.knowledge.get(task.options.question)
+    question = peer.home.knowledge.get(task.origin.question_id)
     if question is not None and isinstance(question.item.body, Question):
         repository = question.item.body.repository
     scope = build_scope(peer, repository, any_repository=question is not None and not repository)

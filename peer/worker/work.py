@@ -49,7 +49,7 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         )
         if lacks_merge_queue(task):
             task = adopt_task(peer, task)
-        attempt.task = attempt.task._replace(code_json=task.code_json)
+        attempt.task = attempt.task._replace(code=task.code)
         if (interruption := attempt.check_interrupt()) is not None:
             return interruption
     except artifacts.CommitsMissingError as error:
@@ -123,7 +123,7 @@ def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
             is_finished = False
             _store_result(attempt, None, "{}")
     attempt.prepare_inputs()
-    if task.options.review_of and task.code.base:
+    if task.origin.review_of and task.code.base:
         mirror = open_mirror(attempt.peer, attempt.peer.home.merge_queues.get(task.code.queue))
         patch = read_commit_patch(mirror, task.code.base)
         write_private(os.path.join(attempt.inputs_directory, REVIEWED_DIFF), patch.encode())
@@ -139,7 +139,7 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     metadata: dict[str, Any] = canonical.decode(outcome.metadata.encode())
     if uses_agent(peer, task.method):
         metadata.setdefault("sandbox", attempt.weakest_sandbox_mode())
-    if task.options.review_of:
+    if task.origin.review_of:
         worktree.delete_workspace(attempt.folder)  # A reviewer's changes never count.
     elif task.options.repo:
         with attempt.confine_snapshot() as confine:

@@ -125,6 +125,18 @@ def replace(instance: T, /, **changes: Any) -> T:
     return type(instance)(**({name: getattr(instance, name) for name in info.hints} | changes))
 
 
+def project(cls: type[T], source: Any, /, **changes: Any) -> T:
+    """Build a record from the fields that its class has in common with another record.
+
+    Args:
+        cls: The class to build. Its other fields get their defaults.
+        source: The record to copy from. Its other fields are dropped.
+        **changes: Values that take precedence over those of `source`.
+    """
+    common = set(field_names(cls)).intersection(field_names(source))
+    return cls(**({name: getattr(source, name) for name in common} | changes))
+
+
 def _shared_init(self: Any, /, *args: Any, **kwargs: Any) -> None:
     info: _RecordInfo = self.__record__
     info.instance_count += 1

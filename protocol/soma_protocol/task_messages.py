@@ -8,7 +8,7 @@ term whenever it gives the task to a coordinator, and the coordinator raises the
 from __future__ import annotations
 
 from dataclasses import field
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
 
 from soma_protocol import limits
 from soma_protocol.names import address_pattern
@@ -40,56 +40,67 @@ MAX_BATCH_TASKS = 1_000
 # Counters stay far below the largest JSON integer, so that they can always be raised.
 Counter = Annotated[int, Between(0, 2**40)]
 FileName = Annotated[str, Matches(r"[^/\\\x00]+", limits.line_chars_max)]
+Unset = Literal[""]
 Predecessors = Annotated[tuple[ItemId, ...], AtMost(MAX_PREDECESSORS)]
 
 
 @record(kw_only=True)
 class SharedOptions:
-    """The options of a task that other peers get.
+    """The part of the user's request that other peers get. Empty values mean the default.
 
     Attributes:
+        on: The only peer that may run the task.
+        squad: The squad whose members may run it.
+        on_submitter: Whether its submitter may be one of them.
+        engine: The only engine that may run the task.
+        model: The model that its engine should use.
         level: The capability level from which a worker chooses an engine and a model.
         check: A command that must succeed on the result.
         review: Whether the submitter must accept the result.
         reviewer: The peer whose agent must accept the result.
-        review_of: The task whose result this one reviews. Only a coordinator sets it.
-        review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
         files: The names of the attached input files.
         budget: The task's spending limit, in millionths of a dollar, or 0 for none.
         plan_budget: The same for all tasks of its plan together.
-        on: The only peer that may run the task.
-        squad: The squad whose members may run it.
-        on_submitter: Whether its submitter may be one of them.
-        by_agent: Whether an agent, not a person, created the task.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
-        private: Whether its worker must not announce it.
-        no_lesson: Whether its worker must not publish a lesson.
-        autonomous: Whether a daily budget pays for the task, so that a worker whose engine reports
-            no cost must estimate it.
-        engine: The only engine that may run the task.
-        model: The model that its engine should use.
+        private: Whether the task is kept out of the announcements in heartbeats.
     """
 
+    on: AddressText | Unset = ""
+    squad: Word | Unset = ""
+    on_submitter: bool = False
+    engine: EngineName | Unset = ""
+    model: ModelName | Unset = ""
     level: Level = "normal"
     check: Text = ""
     review: bool = False
-    reviewer: AddressText | None = None
-    review_of: ItemId | None = None
-    review_cost: Counter = 0
+    reviewer: AddressText | Unset = ""
     labels: Topics = ()
     files: Annotated[tuple[FileName, ...], AtMost(limits.attachments_max)] = ()
     budget: Count = 0
     plan_budget: Count = 0
-    on: AddressText | None = None
-    squad: Word | None = None
-    on_submitter: bool = False
-    by_agent: bool = False
     send_copies: bool = False
     private: bool = False
-    no_lesson: bool = False
+
+
+@record(kw_only=True)
+class SharedOrigin:
+    """The facts about a task's creation that other peers get.
+
+    Attributes:
+        by_agent: Whether an agent created the task, so that it always runs in the sandbox.
+        autonomous: Whether the submitter's autonomy started the task or an ancestor. A daily
+            budget then pays for it, so a worker whose engine reports no cost must estimate it.
+        no_lesson: Whether its worker must not publish a lesson, because the user marked the task or
+            an ancestor as private.
+        review_of: The task whose result this one reviews. Only a coordinator sets it.
+        review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
+    """
+
+    by_agent: bool = False
     autonomous: bool = False
-    engine: EngineName | None = None
-    model: ModelName | None = None
+    no_lesson: bool = False
+    review_of: ItemId | Unset = ""
+    review_cost: Counter = 0
 
 
 @record(kw_only=True)
@@ -284,6 +295,7 @@ class TaskRecord:
     plan: ItemId | None = None
     after: Predecessors = ()
     options: SharedOptions = SharedOptions()
+    origin: SharedOrigin = SharedOrigin()
     state: State
     reason: Text = ""
     worker: AddressText | None = None

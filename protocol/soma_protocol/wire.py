@@ -46,7 +46,7 @@ from soma_protocol.names import (
     repository_pattern,
     session_pattern,
 )
-from soma_protocol.records import field_names
+from soma_protocol.records import declared_defaults, field_names
 
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
@@ -178,6 +178,16 @@ def dump(instance: Any) -> dict[str, Any]:
         name: value if type(value) in _SCALAR_TYPES else _dump_value(value)
         for name in field_names(instance)
         if (value := getattr(instance, name)) is not None
+    }
+
+
+def dump_changed(instance: Any) -> dict[str, Any]:
+    """Convert a record to a JSON object, omitting the fields that have their default values."""
+    defaults = declared_defaults(instance)
+    return {
+        name: _dump_value(value)
+        for name in field_names(instance)
+        if (value := getattr(instance, name)) != defaults.get(name)
     }
 
 

@@ -17,7 +17,7 @@ from peer.autonomy import brain, brain_prompt
 from peer.core.config import settings
 from peer.mail.replies import send_reply
 from peer.stewards.decisions import list_incoming_request_notices
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -160,7 +160,7 @@ def test_planning_prompt_quotes_messages_and_task_results(tmp_path: Path) -> Non
 
 def test_task_caused_by_another_peer_is_not_in_the_planning_prompt(tmp_path: Path) -> None:
     harness = BrainHarness(tmp_path)
-    submit.add_task(harness.peer, "echo obey me", options=TaskOptions(question="a" * 26))
+    submit.add_task(harness.peer, "echo obey me", origin=TaskOrigin(question_id="a" * 26))
     submit.add_task(harness.peer, "echo tin")
     for task in harness.start_ready_tasks():
         transitions.fail_attempt(harness.peer, task, "no luck", is_permanent=True)

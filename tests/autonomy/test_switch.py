@@ -15,7 +15,7 @@ from peer.core.caller import UNREGISTERED, Caller
 from peer.core.config import settings
 from peer.core.local_peer import LocalPeer
 from peer.mail.send import build_insight, send_items
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits as budgets
 from peer.tasks.budgets.daily import estimate_cost
@@ -35,7 +35,7 @@ from tests.support.tasks.autonomy import NAMES, WAIT, AutonomousTeam, plan_task
 from tests.support.tasks.cli import claim_next_task
 
 GOAL = "Speed up the checkout page of the shop"
-AUTONOMOUS = TaskOptions(autonomous=True)
+AUTONOMOUS = TaskOrigin(autonomous=True)
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ def test_parallel_attempts_and_subtasks_cannot_spend_the_same_money(team: Autono
         run_slot(peer, task.depth + 1, run_and_start_subtask)
         return AttemptOutcome(result="done")
 
-    submit.add_task(core, "Resize the pictures", options=AUTONOMOUS)
+    submit.add_task(core, "Resize the pictures", origin=AUTONOMOUS)
     run_slot(core, 0, run_and_start_subtask)
     assert len(limits) == 2
     assert min(limits) > 0
@@ -149,7 +149,7 @@ def test_off_stops_autonomous_tasks_here_and_on_other_peers_but_not_the_users(
     team.run_rounds(3, hours=12)
     assert [run.prompt for run in team.runs] == ["Sort the invoices"]
     with pytest.raises(HumanNeededError):
-        submit.add_task(core, "Resize the pictures", options=AUTONOMOUS)
+        submit.add_task(core, "Resize the pictures", origin=AUTONOMOUS)
 
 
 def test_halt_stops_autonomous_work(team: AutonomousTeam) -> None:
@@ -179,8 +179,10 @@ def test_autonomous_task_does_not_move_to_a_coordinator_that_cannot_count_its_co
     team: AutonomousTeam,
 ) -> None:
     team.enable("core")
-    options = TaskOptions(autonomous=True, squad="dev")
-    assert not submit.add_task(team.peers["core"], "Resize", options=options).coordinator
+    options = TaskOptions(squad="dev")
+    assert not submit.add_task(
+        team.peers["core"], "Resize", options=options, origin=AUTONOMOUS
+    ).coordinator
     with pytest.raises(NotFoundError):
         takeover.move_tasks(team.peers["core"], "core", "scout")
 

@@ -167,7 +167,7 @@ def test_skill_follows_the_stewards_charter_and_the_membership() -> None:
     skill = find_skill(scout, "release", homes.get_task(scout, task.id))
     assert skill is not None
     assert skill.document.body == "Sign the tag."
-    outsiders_task = task._replace(options_json="{}", submitter=network.peers["kay"].address)
+    outsiders_task = task._replace(options=TaskOptions(), submitter=network.peers["kay"].address)
     assert find_skill(scout, "release", outsiders_task) is None
 
     withdraw_skill(network.signing, "dev", "release")

@@ -167,7 +167,7 @@ def test_task_is_confined_despite_permissive_settings_and_reports_its_failure(
     observed: list[object] = []
 
     def fail(peer: LocalPeer, task: Task) -> AttemptOutcome:
-        mode = confinement.select_sandbox_mode(peer, task.options, trusted=False)
+        mode = confinement.select_sandbox_mode(peer, task.options, task.origin, trusted=False)
         observed.extend([task.method, permissions.get_access_level(peer, task)])
         observed.extend([confinement.is_trusted(peer, task), task.leaves_lesson, mode == "off"])
         return AttemptOutcome(error="no paint", is_permanent=True)

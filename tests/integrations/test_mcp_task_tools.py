@@ -11,7 +11,7 @@ import pytest
 
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.sessions.inbox import record_submitted_task
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
@@ -239,15 +239,10 @@ def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_clu
     question = build_item(
         head, Question(text="Where is it?", asker=reader if is_referral else None)
     )
-    options = {
-        "question": TaskOptions(question=question.id),
-        "referral": TaskOptions(question=question.id),
-        "submitter": TaskOptions(),
-        "assignee": TaskOptions(),
-    }
+    question_id = question.id if origin in ("question", "referral") else ""
     with open_peer_context(peer, "core") as core:
         homes.store_received(core, question, core.address)
-        homes.add_task(core, "b" * 26, "Find it.", 1, options[origin])
+        homes.add_task(core, "b" * 26, "Find it.", 1, origin=TaskOrigin(question_id=question_id))
         task = claim_next_task(core)
         if origin == "submitter":
             homes.set_submitter(core, task, reader)

@@ -19,7 +19,7 @@ from peer.core.notification_scan import is_scan_due
 from peer.integrations.notifications import content, targets
 from peer.integrations.notifications.sync import send_test_notification, sync_notifications
 from peer.sandbox.environment import allowed_environment
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch import launcher
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
@@ -86,7 +86,7 @@ def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
     homes.apply_task_event(core, asking, "asked", core.clock.wall_ms(), question="Tabs?\nSpaces?")
     reviewed = submit.add_task(core, "echo a", options=TaskOptions(review=True))
     run_slot(core, 0, lambda *_: AttemptOutcome(result="a"))
-    submit.add_task(core, "empty the cellar", options=TaskOptions(risky=True))
+    submit.add_task(core, "empty the cellar", origin=TaskOrigin(risky=True))
     start_cooldown(core, "claude", "API Error: 401", 0, "claude /login")
     failed = [submit.add_task(core, f"echo {number}") for number in range(15)]
     fail_ready_tasks(core)

@@ -10,7 +10,7 @@ import pytest
 
 from peer.core.config import settings
 from peer.integrations.notifications import telegram
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.submission import submit
 from peer.worker.loop import run_worker
 from peer.worker.methods import make_task_runner
@@ -105,7 +105,7 @@ def test_reply_is_sent_once_and_notice_raised_when_telegram_fails(chat: Chat) ->
 
 def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) -> None:
     core = chat.network.peers["core"]
-    task = submit.add_task(core, "empty the cellar", options=TaskOptions(risky=True))
+    task = submit.add_task(core, "empty the cellar", origin=TaskOrigin(risky=True))
     output = chat()
     assert "(agent): empty the cellar" in output
     assert "your steward key" in chat(f"/approve {output.partition('peer approve ')[2][:8]}")

@@ -18,7 +18,7 @@ from peer.platform.programs import find_program, require_program
 from peer.sandbox import launch, probe
 from peer.sandbox.policy import open_sandbox
 from peer.storage.paths import select_identity
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions
 from peer.tasks.policy.confinement import select_sandbox_mode
 from peer.tasks.submission import submit
 from peer.worker.loop import run_slot
@@ -353,10 +353,10 @@ def test_own_task_is_not_run_unconfined_when_the_sandbox_breaks(
         monkeypatch.setenv(name, value)
     peer = open_peer(*select_identity(str(account.home), "peers", "core", None))
     with closing(peer.home):
-        assert select_sandbox_mode(peer, TaskOptions(), trusted=True) == "on"
+        assert select_sandbox_mode(peer, TaskOptions(), USER_ORIGIN, trusted=True) == "on"
         monkeypatch.setattr(probe, "_SUCCESS_VALID_MS", 1)
         monkeypatch.setattr(probe, "_PROBE_TIMEOUT_S", 0)
-        assert select_sandbox_mode(peer, TaskOptions(), trusted=True) == "no-shell"
+        assert select_sandbox_mode(peer, TaskOptions(), USER_ORIGIN, trusted=True) == "no-shell"
 
 
 def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -> None:

@@ -29,6 +29,7 @@ from soma_protocol.task_messages import (
     AttemptRecord,
     NoteRecord,
     SharedOptions,
+    SharedOrigin,
     TaskEvent,
     TaskState,
     UsageRecord,
@@ -296,9 +297,9 @@ def test_outsider_cannot_spend_the_budget_of_another_peers_plan(outsider: Networ
     deliver(
         outsider, "core", "scout", forge_submission(core, scout, plan="p" * 26, options=options)
     )
-    costly = SharedOptions(review_cost=10**9)
+    costly = SharedOrigin(review_cost=10**9)
     forged = forge_assignment(
-        librarian, scout, 1, core.address, id="c" * 26, plan="p" * 26, options=costly
+        librarian, scout, 1, core.address, id="c" * 26, plan="p" * 26, origin=costly
     )
     deliver(outsider, "librarian", "scout", forged)
     unassigned = homes.get_task(scout, TASK_ID)._replace(assignee="")
@@ -394,8 +395,19 @@ def test_review_cannot_bring_commits_to_merge(squad: Network) -> None:
     """TEAM-74: the coordinator adds reviews itself, so the user has not asked for that work."""
     core = squad.peers["core"]
     task = submit_to_scout(squad, has_queue=True, reviewer="librarian")
-    options = SharedOptions(on=task.options.reviewer, review_of=task.id)
+    options = SharedOptions(on=task.options.reviewer)
+    origin = SharedOrigin(review_of=task.id)
     text = f"Review of {task.id[:8]}: {task.text}"
     code = replace(task.code, landed=(COMMIT,))
-    send_record(squad, task, 1, id=TASK_ID, text=text, options=options, state="done", code=code)
+    send_record(
+        squad,
+        task,
+        1,
+        id=TASK_ID,
+        text=text,
+        options=options,
+        origin=origin,
+        state="done",
+        code=code,
+    )
     assert not any(task.code.landed for task in merge.select_tasks(core, ())[0])

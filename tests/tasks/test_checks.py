@@ -192,9 +192,7 @@ def test_task_of_another_peer_gets_the_users_files_only_if_they_are_sent(
     task = project.submit(copy=[".env"])._replace(coordinator="scout@lab")
     assert load_copies(project.peer, project.queue, task) == []
     options = replace(task.options, send_copies=True)
-    assert load_copies(
-        project.peer, project.queue, task._replace(options_json=options.to_json_text())
-    )
+    assert load_copies(project.peer, project.queue, task._replace(options=options))
 
 
 def test_check_is_blocked_without_a_posix_shell(

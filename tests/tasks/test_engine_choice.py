@@ -13,7 +13,7 @@ from peer.agents.selection.rate_limits import start_cooldown
 from peer.core.config import settings
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.storage import paths
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import list_peer_engines
@@ -283,7 +283,9 @@ def test_machine_with_only_opencode_needs_no_configuration(
     assert set(levels.values()) == {"opencode"}
 
 
-def send_to_gemini(core: PeerCli, options: TaskOptions) -> tuple[LocalPeer, Task]:
+def send_to_gemini(
+    core: PeerCli, options: TaskOptions, origin: TaskOrigin = USER_ORIGIN
+) -> tuple[LocalPeer, Task]:
     """Connect scout for Gemini CLI, send it a task from core, and return scout and its copy."""
     install_programs(core.base / "bin", "gemini")
     sender, scout = (
@@ -291,7 +293,7 @@ def send_to_gemini(core: PeerCli, options: TaskOptions) -> tuple[LocalPeer, Task
         for name in ("core", "scout")
     )
     record_connection(scout, "gemini", is_connected=True)
-    task = submit.add_task(sender, "count", options=options)
+    task = submit.add_task(sender, "count", options=options, origin=origin)
     sender.home.close()
     run_tick(scout)
     return scout, homes.get_task(scout, task.id)
@@ -314,7 +316,9 @@ def test_task_that_the_same_home_does_not_confirm_as_the_users_is_refused_that_e
 ) -> None:
     """SANDBOX-8, CHOICE-6."""
     monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
-    scout, task = send_to_gemini(core, TaskOptions(on="scout", by_agent=origin == "agent"))
+    scout, task = send_to_gemini(
+        core, TaskOptions(on="scout"), TaskOrigin(by_agent=origin == "agent")
+    )
     if origin == "other home":
         next((core.home / "peers").glob("core.*")).rename(core.base / "moved")
     if origin == "other text":
@@ -398,5 +402,5 @@ def test_engine_with_a_visible_login_plans_but_runs_no_autonomous_task(
     core = make_team().peers["core"]
     core.settings = settings.build_settings({"work.sandbox": "on"})
     task = submit.add_task(core, "x", options=TaskOptions(engine="gemini"))
-    task = task._replace(method=method, options_json='{"autonomous":true,"engine":"gemini"}')
+    task = task._replace(method=method, origin=TaskOrigin(autonomous=True))
     assert isinstance(select_engine(core, task, "on"), EngineChoice) == is_selected

@@ -159,7 +159,7 @@ def test_agent_cannot_reach_the_plan_of_its_user(
     tasks = submit_source(core, CHAIN)
     monkeypatch.setenv("PEER_TASK", f"{core.address}/{parent.id}:1")
     subtask = submit_source(core, CHAIN)[0]
-    assert (subtask.cause, subtask.options.by_agent) == (parent.id, True)
+    assert (subtask.cause, subtask.origin.by_agent) == (parent.id, True)
     with pytest.raises(HumanNeededError):
         plans.cancel_plan(core, tasks[0].id)
     with pytest.raises(HumanNeededError):

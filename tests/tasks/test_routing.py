@@ -63,9 +63,9 @@ def simulate_choices(
     choices = []
     for number, topic in enumerate(topics):
         labels = ("goal", topic) if has_labels else ()
-        options = TaskOptions(labels=labels).to_json_text()
+        options = TaskOptions(labels=labels)
         text = TEXTS[topic].format(number)
-        task = template._replace(id=f"{seed}-{number}", text=text, options_json=options)
+        task = template._replace(id=f"{seed}-{number}", text=text, options=options)
         worker = rank_by_record(core, MEMBERS, labels, text, seed=task.id)[0].address
         is_specialist = worker == specialists[topic]
         is_accepted = rng.random() < (0.95 if is_specialist else weak)

@@ -12,7 +12,7 @@ import pytest
 from peer.agents.base.accounts import add_account, load_account, record_user_environment
 from peer.api.peer import Peer
 from peer.sandbox.policy import open_sandbox
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOrigin
 from peer.tasks.submission import submit
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.peer_cli import PeerCli, make_network
@@ -134,9 +134,9 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
     shell("engines", env={"CODEX_HOME": "/accounts/new"})
     monkeypatch.setenv("CODEX_HOME", "/accounts/of-the-server")
     with Peer.open(name="core", home=str(shell.home)) as core:
-        options = TaskOptions(by_agent=True)
-        core.do("count", options=options, after=[gate])
-        account = load_account(core.context, add_account(core.context, options, "agent").account)
+        origin = TaskOrigin(by_agent=True)
+        core.do("count", origin=origin, after=[gate])
+        account = load_account(core.context, add_account(core.context, origin, "agent").account)
     assert account.variables["CODEX_HOME"] == "/accounts/new"
 
 

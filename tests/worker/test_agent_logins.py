@@ -20,7 +20,7 @@ from peer.agents.selection.acp_profiles import ACP_PROFILES, CustomProfile
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.core.config.settings import build_settings
 from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOrigin
 from peer.tasks.policy.confinement import is_own_task
 from peer.tasks.submission import submit
 from soma_protocol.errors import UsageError
@@ -186,20 +186,20 @@ def test_engine_with_a_visible_login_is_refused_for_other_peers_only(
 
 
 @pytest.mark.parametrize(
-    ("options", "expected"),
+    ("origin", "expected"),
     [
-        (TaskOptions(), True),
-        (TaskOptions(by_agent=True), True),
-        (TaskOptions(question="question"), False),
-        (TaskOptions(autonomous=True), False),
+        (TaskOrigin(), True),
+        (TaskOrigin(by_agent=True), True),
+        (TaskOrigin(question_id="question"), False),
+        (TaskOrigin(autonomous=True), False),
     ],
 )
 def test_task_is_the_users_own_unless_other_peers_messages_led_to_it(
-    peer: LocalPeer, options: TaskOptions, expected: bool
+    peer: LocalPeer, origin: TaskOrigin, expected: bool
 ) -> None:
     """SANDBOX-8."""
     task = submit.add_task(peer, "Do it.")
-    assert is_own_task(peer, task._replace(options_json=options.to_json_text())) == expected
+    assert is_own_task(peer, task._replace(origin=origin)) == expected
 
 
 @pytest.mark.parametrize(

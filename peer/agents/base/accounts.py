@@ -34,7 +34,7 @@ from peer.sandbox.environment import (
     select_variables,
 )
 from peer.storage.key_value import ENGINES_CHECKED_KEY
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOrigin
 from soma_protocol.records import replace
 from soma_protocol.tasks import BUILTIN_METHODS
 
@@ -136,18 +136,18 @@ def record_user_environment(peer: LocalPeer) -> None:
             peer.home.state.delete(ENGINES_CHECKED_KEY)
 
 
-def add_account(peer: LocalPeer, options: TaskOptions, method: str) -> TaskOptions:
-    """Return a new task's options with the account of the shell that submits it, if there is one.
+def add_account(peer: LocalPeer, origin: TaskOrigin, method: str) -> TaskOrigin:
+    """Return a new task's origin with the account of the shell that submits it, if there is one.
 
     A script that selects no account means the recorded one. An agent's environment is filtered by
     its program and controlled by the agent, so it never counts.
     """
-    if method in BUILTIN_METHODS or options.by_agent or is_called_by_agent():
-        return replace(options, account="") if options.account else options
+    if method in BUILTIN_METHODS or origin.by_agent or is_called_by_agent():
+        return replace(origin, account="") if origin.account else origin
     account = _split_environment(peer)[1]
     is_selected = any(not name.startswith("XDG_") for name in account.variables)
     is_known = is_selected or _is_user_shell(_load_record(peer))
-    return replace(options, account=_encode_account(account) if is_known else "")
+    return replace(origin, account=_encode_account(account) if is_known else "")
 
 
 def load_account(peer: LocalPeer, task_account: str) -> Account:

@@ -16,7 +16,7 @@ from peer.agents.selection.status import BUILT_IN_ENGINES, get_cooldown, list_in
 from peer.core.config.providers import list_providers
 from peer.core.config.settings import WorkSettings
 from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import AgentRun
 from peer.terminal.state import has_interface
 from soma_protocol import limits
@@ -102,7 +102,10 @@ def list_required_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:
 
 
 def list_candidates(
-    peer: LocalPeer, options: TaskOptions, failed_attempts: int = 0
+    peer: LocalPeer,
+    options: TaskOptions,
+    origin: TaskOrigin = USER_ORIGIN,
+    failed_attempts: int = 0,
 ) -> list[Candidate]:
     """Return the engines and models that could run a task, in order of preference.
 
@@ -112,6 +115,7 @@ def list_candidates(
     Args:
         peer: The local peer.
         options: The task's options, which may name the level, engine or model.
+        origin: The task's origin.
         failed_attempts: The number of levels to escalate. Engines of lower levels follow as
             fallbacks.
     """
@@ -121,7 +125,7 @@ def list_candidates(
     candidates = [entry for level in levels for entry in _list_level_candidates(peer, level)]
     if options.engine:
         named = parse_candidates(options.engine)
-        if options.is_remote or options.by_agent:
+        if options.is_remote or origin.by_agent:
             # The program's own default model may cost more than the one that the owner has listed.
             models = dict(reversed([*candidates, *_list_entries(peer)]))
             named = [Candidate(name, model or models.get(name, "")) for name, model in named]

@@ -42,7 +42,7 @@ def _make_account_runner(slot: int) -> TaskRunner:
     def run_task(peer: LocalPeer, task: Task) -> AttemptOutcome:
         if task.method in BUILTIN_METHODS:
             return runner(peer, task)
-        with use_user_environment(peer, task.options.account):
+        with use_user_environment(peer, task.origin.account):
             return runner(peer, task)
 
     return run_task

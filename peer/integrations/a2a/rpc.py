@@ -18,7 +18,7 @@ from peer.integrations.a2a.ledger import Entry
 from peer.integrations.a2a.requests import ErrorCode, RpcError, Submission, get_field
 from peer.integrations.a2a.tasks import STATE_PREFIX, TERMINAL_STATES, build_task, get_state
 from peer.mail.send import build_message_body, send_items
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch import assign
 from peer.tasks.submission import commands
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
@@ -134,7 +134,8 @@ def _send_task(peer: Peer, member: str, submission: Submission, earlier: Sequenc
         submission.text,
         method=AGENT,
         # `by_agent` overrides `work.sandbox off` and `work.full`. `private` publishes no lesson.
-        options=TaskOptions(on=member, by_agent=True, private=True),
+        options=TaskOptions(on=member, private=True),
+        origin=TaskOrigin(by_agent=True),
         key=f"a2a:{submission.digest}",
         after=[other.id for other in stored if other.state == "done"][-1:],
     )

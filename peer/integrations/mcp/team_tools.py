@@ -28,7 +28,7 @@ from peer.governance.squads import list_squad_members
 from peer.integrations.mcp.overlap import OverlapGuard
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch.engine_offers import check_tool_choice
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import list_shared_squads
@@ -75,10 +75,9 @@ class TaskSubmitter:
         context = peer.context
         read_local_documents(context)  # A squad or a halt may be newer than the last tick.
         method = infer_method(text)
-        options = TaskOptions(
-            on=on, squad=squad, check=check, by_agent=True, engine=engine, model=model
-        )
-        check_tool_choice(context, options)
+        options = TaskOptions(on=on, squad=squad, check=check, engine=engine, model=model)
+        origin = TaskOrigin(by_agent=True)
+        check_tool_choice(context, options, origin)
         dependencies = [self.resolve_own_task(peer, id) for id in after.replace(",", " ").split()]
         if check:
             _require_sandboxed_shell(context, options)
@@ -92,12 +91,12 @@ class TaskSubmitter:
             except UsageError as error:
                 notes.append(str(error))
         if method == AGENT and not options.is_remote:
-            notes.append(confinement.describe_missing_confinement(context, options) or "")
-        notes += (describe_blocker(context, method, options) or "").splitlines()
+            notes.append(confinement.describe_missing_confinement(context, options, origin) or "")
+        notes += (describe_blocker(context, method, options, origin) or "").splitlines()
         if warning := self._overlap_guard.warn_once(context, text, method, options):
             yield from warning
             return
-        task = peer.do(text, options=options, after=dependencies)
+        task = peer.do(text, options=options, origin=origin, after=dependencies)
         self._added_ids.add(task.id)
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
         if options.repo:
@@ -157,7 +156,10 @@ def _require_sandboxed_shell(peer: LocalPeer, options: TaskOptions) -> None:
             "a check is a shell command, and the setting work.tools does not allow every shell "
             "command in tasks; omit `check`"
         )
-    if confinement.select_sandbox_mode(peer, options, trusted=False) != "on":
+    if (
+        confinement.select_sandbox_mode(peer, options, TaskOrigin(by_agent=True), trusted=False)
+        != "on"
+    ):
         raise HumanNeededError(confinement.describe_missing_sandbox(peer, "a check"))
 
 

@@ -217,7 +217,7 @@ class TaskHistory:
         rows = self._db.read(
             "SELECT task.n, sum(micros) FROM session JOIN task ON task.n = session.task"
             " WHERE (began >= ?1 OR ended >= ?1) AND began <= ?2 AND submitter = ''"
-            " AND json_extract(options, '$.autonomous') GROUP BY task.n",
+            " AND json_extract(origin, '$.autonomous') GROUP BY task.n",
             since_ms,
             until_ms,
         )
@@ -229,7 +229,7 @@ class TaskHistory:
 
     def sum_local_usage(self, task: Task) -> tuple[int, int]:
         """Return the same as `sum_task_usage`, without reviews and other peers' attempts at it."""
-        is_no_review = "json_extract(options, '$.review_of') IS NULL"
+        is_no_review = "json_extract(origin, '$.review_of') IS NULL"
         return self._sum_tree_usage(task, is_no_review, "(task <> ?1 OR instr(engine, '@') = 0)")
 
     def _sum_tree_usage(self, task: Task, subtasks: str, sessions: str) -> tuple[int, int]:

@@ -102,7 +102,7 @@ class PrivateRecordStore:
             " VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
             task.id,
             kind,
-            task.options.question or task.cause,
+            task.origin.question_id or task.cause,
             worker,
             json.dumps(task.options.labels),
             now_ms,

@@ -118,7 +118,7 @@ def _is_evidence(task: Task) -> bool:
     """Return whether the local peer submitted or coordinates a task, and it is ordinary work."""
     if task.submitter and task.coordinator:
         return False
-    return task.method != THINK and not (task.options.review_of or task.options.is_reply)
+    return task.method != THINK and not (task.origin.review_of or task.origin.is_reply)
 
 
 def _parse_lines(lines: str) -> frozenset[str]:

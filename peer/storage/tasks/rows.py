@@ -6,9 +6,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
+from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple
 
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from soma_protocol import canonical, tasks, wire
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Lifecycle, Outcome, State
@@ -17,7 +19,6 @@ HELD: Final = "held"  # The state of a session whose worker waits for a steward'
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
 BLOCKED_PREFIX = "blocked: "  # Starts the reason of a task whose checks cannot run.
-_NO_CODE = TaskCode()
 
 
 class Task(NamedTuple):
@@ -29,7 +30,8 @@ class Task(NamedTuple):
         key: An idempotency key that prevents the task from being added twice.
         text: The task description.
         method: The method that runs it, such as `agent` or `shell`.
-        options_json: The encoded `TaskOptions`.
+        options: The user's request.
+        origin: The facts about its creation.
         priority: The urgency; 0 is the most urgent.
         state: The state, as defined in `soma_protocol.tasks`.
         open_dependencies: The number of tasks that it is still waiting for.
@@ -56,7 +58,7 @@ class Task(NamedTuple):
             first case, this row is a replica.
         term: Raised by the submitter whenever it gives the task to a coordinator again.
         rev: Raised by the coordinator with every change.
-        code_json: The encoded `TaskCode`.
+        code: Its merge queue and commits.
         commands: The number of the submitter's commands that the coordinator has processed.
         pending_json: On the submitter, the later commands, as a JSON list.
     """
@@ -66,7 +68,8 @@ class Task(NamedTuple):
     key: str | None
     text: str
     method: str
-    options_json: str
+    options: TaskOptions
+    origin: TaskOrigin
     priority: int
     state: State
     open_dependencies: int
@@ -91,16 +94,9 @@ class Task(NamedTuple):
     coordinator: str
     term: int
     rev: int
-    code_json: str
+    code: TaskCode
     commands: int
     pending_json: str
-
-    @property
-    def code(self) -> TaskCode:
-        """The task's merge queue and commits."""
-        if self.code_json == "{}":
-            return _NO_CODE
-        return wire.trusted(TaskCode, canonical.decode(self.code_json.encode()))
 
     @property
     def pending_commands(self) -> list[dict[str, Any]]:
@@ -120,11 +116,6 @@ class Task(NamedTuple):
         return None if self.pending_json == "[]" else str(self.pending_commands[-1]["action"])
 
     @property
-    def options(self) -> TaskOptions:
-        """The decoded task options."""
-        return TaskOptions.from_json_text(self.options_json)
-
-    @property
     def lease_id(self) -> str:
         """The `ID:TERM:ATTEMPT` by which heartbeats identify the current attempt."""
         return f"{self.id}:{self.term}:{self.attempt}"
@@ -132,19 +123,19 @@ class Task(NamedTuple):
     @property
     def can_ask(self) -> bool:
         """Whether its agent may pause the task with a question for the submitter."""
-        options = self.options
-        return not (options.is_reply or options.review_of) and self.method != tasks.THINK
+        origin = self.origin
+        return not (origin.is_reply or origin.review_of) and self.method != tasks.THINK
 
     @property
     def is_autonomous(self) -> bool:
         """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
-        return not self.submitter and self.options.autonomous
+        return not self.submitter and self.origin.autonomous
 
     @property
     def leaves_lesson(self) -> bool:
         """Whether it may publish a lesson. Answers, reviews, plans and private tasks do not."""
         return (
-            self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.options.no_lesson
+            self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.origin.no_lesson
         )
 
     @property
@@ -156,6 +147,34 @@ class Task(NamedTuple):
     def is_finished(self) -> bool:
         """Whether the task is done, failed or cancelled."""
         return self.state in tasks.FINISHED_STATES
+
+
+# These columns hold a record as JSON, without the fields that have their default values.
+_RECORD_COLUMNS: dict[int, Any] = {
+    Task._fields.index("options"): TaskOptions,
+    Task._fields.index("origin"): TaskOrigin,
+    Task._fields.index("code"): TaskCode,
+}
+
+
+def load_task(row: Sequence[Any]) -> Task:
+    """Build a task from the values of its columns, in the order of its fields."""
+    values = list(row)
+    for index, record_class in _RECORD_COLUMNS.items():
+        values[index] = _decode_column(record_class, values[index])
+    return Task(*values)
+
+
+@lru_cache(maxsize=1024)  # Records are immutable, and most tasks have the same few values.
+def _decode_column(record_class: Any, text: str) -> Any:
+    return wire.trusted(record_class, json.loads(text))
+
+
+def encode_column(value: object) -> object:
+    """Convert a field of a task to the value of its column."""
+    if hasattr(value, "__record__"):
+        return canonical.encode(wire.dump_changed(value)).decode()
+    return value
 
 
 class TaskAttempt(NamedTuple):

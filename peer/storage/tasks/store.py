@@ -13,17 +13,18 @@ from collections.abc import Iterable, Sequence
 
 from peer.storage.tasks.history import TaskHistory
 from peer.storage.tasks.merge_queues import MergeQueueStore
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.private_records import PrivateRecordStore
-from peer.storage.tasks.rows import HELD, Task, TaskAttempt
-from soma_protocol import canonical, tasks, wire
+from peer.storage.tasks.rows import HELD, Task, TaskAttempt, encode_column, load_task
+from soma_protocol import tasks
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Event, State
 
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
 _COLUMNS = (
-    "n, id, key, text, method, options, priority, state, waits, held, not_before, since, attempt,"
+    "n, id, key, text, method, options, origin,"
+    " priority, state, waits, held, not_before, since, attempt,"
     " tries, cuts, slot, cause, depth, result, made, why, added_at, worker, name, plan,"
     " question, submitter, coordinator, term, rev, code, commands, pending"
 )
@@ -64,6 +65,7 @@ class TaskStore(TaskHistory):
         options: TaskOptions,
         now_ms: int,
         *,
+        origin: TaskOrigin = USER_ORIGIN,
         key: str | None = None,
         priority: int = 2,
         after: Sequence[Task] = (),
@@ -83,6 +85,7 @@ class TaskStore(TaskHistory):
             method: The method that runs it.
             options: Its options.
             now_ms: The current time.
+            origin: The facts about its creation.
             key: An idempotency key, which must be unique.
             priority: The urgency; 0 is the most urgent.
             after: The tasks that it depends on.
@@ -98,13 +101,13 @@ class TaskStore(TaskHistory):
         state: State = "waiting" if awaiting_approval or not_before_ms > now_ms else "open"
         row_id = self._db.insert(
             "INSERT INTO task (id, key, text, method, options, priority, state, waits, held,"
-            " not_before, since, cause, depth, added_at, worker, name, plan)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            " not_before, since, cause, depth, added_at, worker, name, plan, origin)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             task_id,
             key,
             text,
             method,
-            options.to_json_text(),
+            encode_column(options),
             priority,
             "scheduled" if options.every else state,
             awaiting_approval,
@@ -116,6 +119,7 @@ class TaskStore(TaskHistory):
             "" if options.is_remote else assignee,
             name,
             plan,
+            encode_column(origin),
         )
         if after:
             self.add_dependencies(self.get_by_row_id(row_id), after)
@@ -145,7 +149,7 @@ class TaskStore(TaskHistory):
             )
         if len(rows) > 1:
             raise UsageError(f"{prefix} matches several tasks; give more characters of the id")
-        return Task(*rows[0])
+        return load_task(rows[0])
 
     def exists(self, task_id: str) -> bool:
         """Return whether a task with this exact id is stored."""
@@ -154,11 +158,11 @@ class TaskStore(TaskHistory):
     def get_by_key(self, key: str) -> Task | None:
         """Return the task with this idempotency key, or None."""
         row = self._db.read_one(f"{_SELECT_TASKS} WHERE key = ?", key)
-        return None if row is None else Task(*row)
+        return None if row is None else load_task(row)
 
     def get_by_row_id(self, row_id: int) -> Task:
         """Return the current state of the task with this row id, which must exist."""
-        return Task(*self._db.read(f"{_SELECT_TASKS} WHERE n = ?", row_id)[0])
+        return load_task(self._db.read(f"{_SELECT_TASKS} WHERE n = ?", row_id)[0])
 
     def list_by_state(
         self, states: Iterable[State], label: str = "", limit: int = -1
@@ -178,14 +182,14 @@ class TaskStore(TaskHistory):
             label,
             limit,
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_recent(self, since_ms: int) -> list[Task]:
         """Return the tasks completed since a time and all queued or running ones, newest first."""
         where = "(state = 'done' AND since >= ?) OR state IN"
         where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
         rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY n DESC", since_ms)
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_announceable(self, since_ms: int) -> list[Task]:
         """Return candidates for announcements: started tasks, then queued, then completed ones.
@@ -202,7 +206,7 @@ class TaskStore(TaskHistory):
             f"{_FINISHED} AND since >= {since_ms:d} AND state = 'done' AND submitter = ''",
         )
         return [
-            Task(*row)
+            load_task(row)
             for condition in conditions
             for row in self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY n DESC LIMIT 100")
         ]
@@ -278,7 +282,9 @@ class TaskStore(TaskHistory):
 
     def list_recurring(self) -> list[Task]:
         """Return the recurring tasks."""
-        return [Task(*row) for row in self._db.read(f"{_SELECT_TASKS} WHERE state = 'scheduled'")]
+        return [
+            load_task(row) for row in self._db.read(f"{_SELECT_TASKS} WHERE state = 'scheduled'")
+        ]
 
     def has_queued_occurrence(self, recurring: Task) -> bool:
         """Return whether a recurring task has a queued occurrence that needs no approval."""
@@ -356,18 +362,18 @@ class TaskStore(TaskHistory):
             slot,
             slot,
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_awaiting_dispatch(self) -> list[Task]:
         """Return the remote tasks that are ready but have no worker, most urgent first."""
         condition = "state = 'open' AND worker = '' AND coordinator = ''"
         rows = self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY priority, n")
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_dispatched(self) -> list[Task]:
         """Return the tasks that are running on another peer rather than on this one."""
         sql = f"{_SELECT_TASKS} WHERE state = 'running' AND worker IS NOT NULL ORDER BY n"
-        return [Task(*row) for row in self._db.read(sql)]
+        return [load_task(row) for row in self._db.read(sql)]
 
     def list_foreign(self, local_address: str) -> list[Task]:
         """Return the unfinished tasks that this peer coordinates or runs for another peer."""
@@ -376,12 +382,12 @@ class TaskStore(TaskHistory):
             f" AND ({_CHANGES_LOCALLY} OR (state = 'running' AND worker = ?)) ORDER BY n",
             local_address,
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_coordinated_for_others(self) -> list[Task]:
         """Return all tasks of other peers that this peer coordinates."""
         sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND coordinator = '' ORDER BY n"
-        return [Task(*row) for row in self._db.read(sql)]
+        return [load_task(row) for row in self._db.read(sql)]
 
     def list_own_remote(self) -> list[Task]:
         """Return the user's tasks for other peers, each after its dependencies; none recurring."""
@@ -390,12 +396,12 @@ class TaskStore(TaskHistory):
             " coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS NOT NULL"
             " ORDER BY n"
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_own_replicas(self) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
         sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND submitter = '' ORDER BY n"
-        return [Task(*row) for row in self._db.read_cached(sql)]
+        return [load_task(row) for row in self._db.read_cached(sql)]
 
     def count_local_active(self) -> int:
         """Count the tasks that are running locally or waiting only for a free worker.
@@ -405,8 +411,8 @@ class TaskStore(TaskHistory):
         """
         sql = (
             f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running' AND worker "
-            "IS NULL)) AND method <> 'think' AND json_extract(options, '$.question') IS NULL"
-            " AND json_extract(options, '$.proposal') IS NULL"
+            "IS NULL)) AND method <> 'think' AND json_extract(origin, '$.question_id') IS NULL"
+            " AND json_extract(origin, '$.proposal_id') IS NULL"
         )
         return int(self._db.read_cached(sql)[0][0])
 
@@ -441,13 +447,13 @@ class TaskStore(TaskHistory):
 
     def set_code(self, task: Task, code: TaskCode) -> None:
         """Replace a task's merge queue and commits."""
-        encoded = canonical.encode(wire.dump(code)).decode()
+        encoded = encode_column(code)
         self._db.write("UPDATE task SET code = ? WHERE n = ?", encoded, task.row_id)
 
     def list_by_queue(self, queue_id: str) -> list[Task]:
         """Return the tasks of a merge queue, each after its dependencies."""
         sql = f"{_SELECT_TASKS} WHERE json_extract(code, '$.queue') = ? ORDER BY n"
-        return [Task(*row) for row in self._db.read(sql, queue_id)]
+        return [load_task(row) for row in self._db.read(sql, queue_id)]
 
     def list_awaiting_merge_queue(self) -> list[Task]:
         """Return the coordinated tasks that are `merging` or ready for a baseline, oldest first."""
@@ -456,7 +462,7 @@ class TaskStore(TaskHistory):
             f" {_SELECT_TASKS} WHERE state = 'waiting' AND waits + held = 0 AND coordinator = ''"
             f" AND {_NEEDS_BASELINE} ORDER BY since, n"
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def postpone(self, task: Task, reason: str, until_ms: int, interruptions: int) -> None:
         """Set the reason and the end of a task's delay, and its number of interruptions."""
@@ -574,7 +580,7 @@ class TaskStore(TaskHistory):
             task.row_id,
             state,
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def retry(self, task: Task, now_ms: int) -> list[Task]:
         """Requeue a finished task with fresh attempts, and the dependents that failed with it.
@@ -647,7 +653,7 @@ class TaskStore(TaskHistory):
         """Return the assigned attempts whose denial was not yet reported to their coordinator."""
         sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND state = 'failed' AND coordinator <> ''"
         sql += " AND worker IS NULL"
-        return [Task(*row) for row in self._db.read_cached(sql)]
+        return [load_task(row) for row in self._db.read_cached(sql)]
 
     def submit_result(
         self, task_id: str, attempt: int, result: str | None, metadata_json: str
@@ -718,7 +724,7 @@ class TaskStore(TaskHistory):
             rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE id = ?", ancestry[-1].cause)
             if not rows:
                 break
-            ancestry.append(Task(*rows[0]))
+            ancestry.append(load_task(rows[0]))
         return ancestry
 
     def start_session(
@@ -762,7 +768,7 @@ class TaskStore(TaskHistory):
     def list_by_plan(self, plan: str) -> list[Task]:
         """Return the tasks of a plan, each after its dependencies."""
         rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY n", plan)
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def set_plan_budget(self, plan: str, micro_usd: int) -> None:
         """Replace the spending limit that the tasks of a plan share."""
@@ -772,20 +778,20 @@ class TaskStore(TaskHistory):
     def list_reviewing(self) -> list[Task]:
         """Return the tasks coordinated here whose results wait for another agent's verdict."""
         sql = f"{_SELECT_TASKS} WHERE state = 'reviewing' AND coordinator = '' ORDER BY n"
-        return [Task(*row) for row in self._db.read_cached(sql)]
+        return [load_task(row) for row in self._db.read_cached(sql)]
 
     def list_open_reviews(self) -> list[Task]:
         """Return the unfinished or failed reviews that this peer coordinates or has asked for."""
         rows = self._db.read_cached(
             f"{_SELECT_TASKS} WHERE cause IS NOT NULL AND state NOT IN ('done', 'cancelled')"
-            " AND json_extract(options, '$.review_of') IS NOT NULL ORDER BY n"
+            " AND json_extract(origin, '$.review_of') IS NOT NULL ORDER BY n"
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_subtasks(self, task: Task) -> list[Task]:
         """Return the tasks that a task created, oldest first."""
         rows = self._db.read(f"{_SELECT_TASKS} WHERE cause = ? ORDER BY n", task.id)
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def list_dependencies(self, task: Task) -> list[Task]:
         """Return the tasks that a task depends on, finished or not, oldest first."""
@@ -793,7 +799,7 @@ class TaskStore(TaskHistory):
             f"{_SELECT_TASKS} WHERE n IN (SELECT before FROM task_after WHERE task = ?) ORDER BY n",
             task.row_id,
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def cancel_delays(self, now_ms: int) -> None:
         """Cancel the start delays and retry backoff of all waiting tasks.
@@ -815,7 +821,7 @@ class TaskStore(TaskHistory):
             " before = task.n AND later.state NOT IN ('done', 'failed', 'cancelled'))",
             day,
         )
-        return [Task(*row) for row in rows]
+        return [load_task(row) for row in rows]
 
     def delete(self, finished: Iterable[Task]) -> None:
         """Delete tasks and their notes. Their sessions are kept for usage accounting."""

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from peer.storage.database import Database
+from peer.storage.tasks.rows import encode_column
 from soma_protocol.tasks import State
 
 NEVER_SENT = -1
@@ -60,7 +61,11 @@ class TaskSyncStore:
     def update(self, row_id: int, **columns: object) -> None:
         """Set columns of the table `task`, bypassing the state machine."""
         assignments = ", ".join(f"{name} = ?" for name in columns)
-        self._db.write(f"UPDATE task SET {assignments} WHERE n = ?", *columns.values(), row_id)
+        self._db.write(
+            f"UPDATE task SET {assignments} WHERE n = ?",
+            *map(encode_column, columns.values()),
+            row_id,
+        )
 
     def raise_rev(self, row_id: int) -> None:
         """Have a task's record sent again after a change that no trigger sees, such as its cost."""

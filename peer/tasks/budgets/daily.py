@@ -69,10 +69,10 @@ def sum_costs(peer: LocalPeer, since_ms: int) -> dict[int, int]:
 
 def is_for_untrusted_peer(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task replies to a question or proposal whose author is not trusted."""
-    if not task.options.is_reply:
+    if not task.origin.is_reply:
         return False
     try:
-        author = peer.home.messages.get(task.options.question or task.options.proposal).author
+        author = peer.home.messages.get(task.origin.question_id or task.origin.proposal_id).author
     except NotFoundError:
         return True
     return not is_trusted_name(peer, peer.short_name(author))

@@ -183,7 +183,7 @@ def set_local_portion(peer: LocalPeer, task: Task, portion: Amounts) -> None:
     options = peer.home.tasks.get_by_row_id(task.row_id).options
     limited = replace(options, tokens=tokens, allowance=micro_usd)
     if limited != options:
-        peer.home.task_sync.update(task.row_id, options=limited.to_json_text())
+        peer.home.task_sync.update(task.row_id, options=limited)
 
 
 def has_spent_local_portion(peer: LocalPeer, task: Task) -> bool:
@@ -313,7 +313,7 @@ def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     daily = get_daily_budget(peer)
     reason = f"the task has cost a whole day's budget ({format_dollars(daily)})"
     yield Budget("money", daily - cost, reason, refills=False)
-    if task.options.is_reply:  # Its author could talk the agent into working all day.
+    if task.origin.is_reply:  # Its author could talk the agent into working all day.
         portion = autonomy_budget.get_usual_portion(peer)
         reason = f"an answer or a vote may cost at most {format_dollars(portion)}"
         yield Budget("money", portion - cost, reason, refills=False)
@@ -321,7 +321,7 @@ def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         available = autonomy_budget.compute_available_for_untrusted(peer, task)
         yield Budget("money", available, UNTRUSTED_SHARE_EXHAUSTED, refills=True)
     spending = autonomy_budget.compute_spending(peer, excluded=task)
-    is_for_goal = not task.options.is_reply
+    is_for_goal = not task.origin.is_reply
     is_only_reserved = autonomy_budget.compute_available(
         peer, spending._replace(reserved=0), is_for_goal=is_for_goal
     )
@@ -378,7 +378,7 @@ def _subtract_portions(unspent: int, portions: Sequence[_Portion], index: int) -
 
 def _sum_cost(peer: LocalPeer, task: Task) -> int:
     """Return the micro-USD that a task has cost, with its subtasks and reviews."""
-    return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.options.review_cost
+    return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.origin.review_cost
 
 
 def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:

@@ -69,8 +69,7 @@ def _is_announceable(peer: LocalPeer, task: Task) -> bool:
 
     Commands, answers, reviews and brain cycles are not work that another peer could duplicate.
     """
-    options = task.options
-    if options.private or options.question or options.review_of:
+    if task.options.private or task.origin.question_id or task.origin.review_of:
         return False
     if task.added_at <= peer.home.state.get_int(_UPGRADE_KEY):
         return False

@@ -26,7 +26,7 @@ from peer.governance.squads import list_squad_members
 from peer.health.liveness import evaluate_liveness
 from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits as budgets
 from peer.tasks.dispatch import assignee, engine_offers
@@ -78,7 +78,9 @@ def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
     return address if is_usable and can_assign_to(peer, address) else ""
 
 
-def validate_remote_task(peer: LocalPeer, text: str, method: str, options: TaskOptions) -> None:
+def validate_remote_task(
+    peer: LocalPeer, text: str, method: str, options: TaskOptions, origin: TaskOrigin
+) -> None:
     """Check that a new task can be dispatched to another peer.
 
     Args:
@@ -86,6 +88,7 @@ def validate_remote_task(peer: LocalPeer, text: str, method: str, options: TaskO
         text: The task description.
         method: The method that will run the task, such as `agent` or `echo`.
         options: The task options. `on` or `squad` is set, or both.
+        origin: The task's origin.
 
     Raises:
         UsageError: The options conflict, the text is too long, the method is unknown or local-only,
@@ -129,7 +132,7 @@ def validate_remote_task(peer: LocalPeer, text: str, method: str, options: TaskO
     if options.check and not select_coordinator(peer, options):
         from peer.tasks.policy import confinement  # Deferred: idle ticks load this module.
 
-        if confinement.select_sandbox_mode(peer, options, trusted=False) == "no-shell":
+        if confinement.select_sandbox_mode(peer, options, origin, trusted=False) == "no-shell":
             need = "checking another peer's work"
             raise UsageError(confinement.describe_missing_sandbox(peer, need))
 
@@ -192,7 +195,9 @@ def _explain_missing_workers(peer: LocalPeer) -> None:
     """Set or clear the reason of each pending task that waits for an upgrade or an engine."""
     for task in _list_pending_tasks(peer):
         reason = engine_offers.describe_outdated_workers(peer, task.options, task.submitter)
-        reason = reason or engine_offers.describe_missing_engine(peer, task.options, task.submitter)
+        reason = reason or engine_offers.describe_missing_engine(
+            peer, task.options, task.origin, task.submitter
+        )
         was_missing = task.reason.startswith(engine_offers.MISSING_WORKER_REASONS)
         if reason != task.reason and (reason or was_missing):
             with peer.home.transaction():
@@ -292,7 +297,7 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
             or (peer.full_address(name) == task.submitter and not options.on_submitter)
         ):
             continue
-        if not engine_offers.offers_engine(peer, name, options, task.submitter):
+        if not engine_offers.offers_engine(peer, name, options, task.origin, task.submitter):
             continue
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
             return {name: 1}
@@ -326,7 +331,7 @@ def _select_pinned_worker(peer: LocalPeer, task: Task) -> str | None:
     is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
     if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
         return None
-    has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)
+    has_engine = engine_offers.offers_engine(peer, name, task.options, task.origin, task.submitter)
     return name if has_engine else None
 
 

@@ -91,7 +91,7 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     check = canonical.decode(task.metadata_json.encode()).get("check")
     home.task_sync.update(
         task.row_id,
-        options=options.to_json_text(),
+        options=options,
         result=None,
         made=merge_state.encode_metadata({"check": check} if check else {}),
     )

@@ -15,7 +15,7 @@ from peer.core.config.providers import list_providers
 from peer.core.local_peer import LocalPeer
 from peer.governance.home_peers import open_home_peer
 from peer.governance.squads import list_squad_members
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -46,13 +46,16 @@ def can_coordinate(peer: LocalPeer, address: str, options: TaskOptions) -> bool:
     return not is_chosen or list_peer_engines(peer, peer.short_name(address)) is not None
 
 
-def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: str) -> bool:
+def offers_engine(
+    peer: LocalPeer, name: str, options: TaskOptions, origin: TaskOrigin, submitter: str
+) -> bool:
     """Return whether a peer can run a task with the engine and model that the task names.
 
     Args:
         peer: The local peer.
         name: The short name of the possible worker.
         options: The task's options.
+        origin: Its origin.
         submitter: The submitter's full address, or "" for the local peer.
     """
     if not (options.engine or options.model):
@@ -60,7 +63,7 @@ def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: s
     if not submitter and name == peer.name and options.on:
         return True  # The task runs like a local one, which may use any engine.
     engines = list_peer_engines(peer, name, is_own_task=not submitter) or []
-    if options.on and not options.by_agent:
+    if options.on and not origin.by_agent:
         engines += list_home_engines(peer, name, submitter)
     if options.engine:
         return options.engine in engines
@@ -88,22 +91,25 @@ def list_offering_peers(peer: LocalPeer, options: TaskOptions) -> list[str]:
         return []
     options = split_engine_option(options)
     names = sorted(peer.home.neighbours.all())
-    return [name for name in names if offers_engine(peer, name, options, "")]
+    return [name for name in names if offers_engine(peer, name, options, USER_ORIGIN, "")]
 
 
-def describe_missing_engine(peer: LocalPeer, options: TaskOptions, submitter: str = "") -> str:
+def describe_missing_engine(
+    peer: LocalPeer, options: TaskOptions, origin: TaskOrigin, submitter: str = ""
+) -> str:
     """Explain that no possible worker of a remote task offers its engine, or return "".
 
     Args:
         peer: The local peer.
         options: The task's options.
+        origin: Its origin.
         submitter: The submitter's full address, or "" for the local peer.
     """
     if not (options.engine or options.model):
         return ""
     options = split_engine_option(options)
     names = _list_eligible_workers(peer, options, submitter)
-    if any(offers_engine(peer, name, options, submitter) for name in names):
+    if any(offers_engine(peer, name, options, origin, submitter) for name in names):
         return ""
     offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
     need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"
@@ -169,7 +175,9 @@ def validate_remote_engine(peer: LocalPeer, options: TaskOptions) -> None:
         raise UsageError(f"{options.on or options.squad} offers no engine named {engine}; {remedy}")
 
 
-def check_tool_choice(peer: LocalPeer, options: TaskOptions) -> None:
+def check_tool_choice(
+    peer: LocalPeer, options: TaskOptions, origin: TaskOrigin = USER_ORIGIN
+) -> None:
     """Check the engine and model that an agent has passed to a pre-approved tool.
 
     Raises:
@@ -182,7 +190,7 @@ def check_tool_choice(peer: LocalPeer, options: TaskOptions) -> None:
     _validate_names(options)
     if options.is_remote and peer.name not in _list_possible_workers(peer, options):
         return  # The worker applies its own lists.
-    for candidate in ranking.list_candidates(peer, options)[:1]:
+    for candidate in ranking.list_candidates(peer, options, origin)[:1]:
         if refusal := ranking.find_choice_refusal(peer, candidate):
             raise UsageError(refusal)
 

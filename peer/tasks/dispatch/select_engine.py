@@ -105,7 +105,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         return EngineChoice(
             previous.engine, get_engine(peer, previous.engine), previous.requested_model, previous
         )
-    candidates = list_candidates(peer, task.options, task.failed_attempts)
+    candidates = list_candidates(peer, task.options, task.origin, task.failed_attempts)
     obstacles = {
         candidate: find_obstacle(*candidate)
         for candidate in candidates

@@ -59,8 +59,7 @@ def _list_dependent_tasks(peer: LocalPeer) -> list[Task]:
     return [
         task
         for task in (pending if secrets else ())
-        if (needed := load_account(peer, task.options.account).secrets)
-        and needed.items() <= secrets
+        if (needed := load_account(peer, task.origin.account).secrets) and needed.items() <= secrets
     ]
 
 

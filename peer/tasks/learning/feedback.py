@@ -98,7 +98,7 @@ def store_verdicts(peer: LocalPeer, task: Task, helped: str, wrong: str) -> list
 def publish_verdicts(peer: LocalPeer, task: Task) -> None:
     """Publish the stored verdicts of a task's agent. Repeating the call publishes nothing more."""
     verdicts = peer.home.tasks.get_insight_verdicts(task)
-    if not verdicts or task.options.no_lesson:
+    if not verdicts or task.origin.no_lesson:
         return
     scorer = ReputationScorer(peer.home, peer.address)
     if all(map(scorer.is_credible, _list_instructors(peer, task))):
@@ -111,10 +111,12 @@ def _list_instructors(peer: LocalPeer, task: Task) -> set[str]:
     ancestry = peer.home.tasks.list_ancestry(task)
     addresses = {address for entry in ancestry for address in (entry.submitter, entry.coordinator)}
     for entry in ancestry:
-        if entry.options.question and (question := peer.home.knowledge.get(entry.options.question)):
+        if entry.origin.question_id and (
+            question := peer.home.knowledge.get(entry.origin.question_id)
+        ):
             addresses |= list_reply_readers(question.item)
-        if entry.options.proposal and (
-            proposal := peer.home.votes.get_proposal(entry.options.proposal)
+        if entry.origin.proposal_id and (
+            proposal := peer.home.votes.get_proposal(entry.origin.proposal_id)
         ):
             addresses.add(proposal.author)
     return addresses - {""}

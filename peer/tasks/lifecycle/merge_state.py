@@ -111,7 +111,7 @@ def is_baseline_due(queue: MergeQueue) -> bool:
 
 def fix_base(peer: LocalPeer, task: Task) -> Task:
     """Start a task's new attempt at the tip of the integration branch, and return the task."""
-    if task.code.queue is None or task.options.review_of:  # A review keeps the reviewed commit.
+    if task.code.queue is None or task.origin.review_of:  # A review keeps the reviewed commit.
         return task
     tip = peer.home.merge_queues.get(task.code.queue).state.tip
     return update_authors(peer, _update_code(peer, task, base=tip, is_withdrawn=False))
@@ -133,7 +133,7 @@ def update_authors(peer: LocalPeer, task: Task) -> Task:
         peer,
         task,
         authors=tuple(sorted(authors)[: limits.held_tasks_max]),
-        has_agent_commits=any(other.options.by_agent for other in contributors),
+        has_agent_commits=any(other.origin.by_agent for other in contributors),
     )
 
 
@@ -207,7 +207,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
     _resume_paused_tasks(peer, queue)
     if is_baseline_due(queue):
         for task in peer.home.tasks.list_by_queue(queue.id):
-            if task.state in ("waiting", "open") and not task.options.review_of:
+            if task.state in ("waiting", "open") and not task.origin.review_of:
                 _update_code(peer, task, needs_baseline=True)
                 peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
 

@@ -17,7 +17,7 @@ from typing import Any
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import merge_state, transitions
 from soma_protocol import canonical, limits
@@ -51,7 +51,7 @@ def advance_reviews(peer: LocalPeer) -> None:
 
 def find_reviewed_task(peer: LocalPeer, review: Task) -> Task | None:
     """Return the task that a review is about. Only its coordinator and submitter have the link."""
-    task_id = review.options.review_of
+    task_id = review.origin.review_of
     is_linked = task_id and task_id == review.cause and peer.home.tasks.exists(task_id)
     return peer.home.tasks.get(task_id) if is_linked else None
 
@@ -59,7 +59,7 @@ def find_reviewed_task(peer: LocalPeer, review: Task) -> Task | None:
 def list_reviews(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the reviews of a task that are stored here, oldest first."""
     subtasks = peer.home.tasks.list_subtasks(task) if task.options.reviewer else ()
-    return [subtask for subtask in subtasks if subtask.options.review_of]
+    return [subtask for subtask in subtasks if subtask.origin.review_of]
 
 
 def get_review_summary(task: Task) -> dict[str, Any]:
@@ -77,13 +77,14 @@ def is_requested_review(peer: LocalPeer, record: TaskRecord, author: str) -> boo
     """
     store = peer.home.tasks
     options = record.options
-    if not options.review_of or not store.exists(options.review_of):
+    if not record.origin.review_of or not store.exists(record.origin.review_of):
         return False
-    task = store.get(options.review_of)
+    task = store.get(record.origin.review_of)
     expected = (_build_text(task), AGENT, "", task.options.reviewer, None, task.code.queue)
     actual = (record.text, record.method, options.check, options.on, record.plan, record.code.queue)
     return (
         (task.submitter, task.coordinator, task.term) == ("", author, record.term)
+        and bool(task.options.reviewer)
         and actual == expected
         and len(list_reviews(peer, task)) < _MAX_REVIEWS_PER_TASK
     )
@@ -146,17 +147,22 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
         return
     options = TaskOptions(
         on=peer.short_name(task.options.reviewer),
-        review_of=task.id,
         level=task.options.level,
         repo=task.options.repo,
         labels=task.options.labels,
         files=files,
         send_copies=task.options.send_copies,
-        by_agent=task.options.by_agent,
     )
     review_id = canonical.encode_base32(peer.entropy.random_bytes(16))
     review = store.add(
-        review_id, _build_text(task), AGENT, options, now_ms, priority=task.priority, cause=task.id
+        review_id,
+        _build_text(task),
+        AGENT,
+        options,
+        now_ms,
+        origin=TaskOrigin(review_of=task.id, by_agent=task.origin.by_agent),
+        priority=task.priority,
+        cause=task.id,
     )
     peer.home.task_sync.update(review.row_id, submitter=task.submitter, term=task.term)
     if task.submitter:

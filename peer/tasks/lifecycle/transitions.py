@@ -136,9 +136,9 @@ def finish_attempt(peer: LocalPeer, task: Task, result: str, metadata: str = "{}
     if task.coordinator:
         return end_assignment(peer, task, "result", result, metadata)
     event: Event = task.options.review_event or "done"
-    if (task.options.repo or task.options.check) and not task.options.review_of:
+    if (task.options.repo or task.options.check) and not task.origin.review_of:
         event = "enqueued"
-    if task.options.question:
+    if task.origin.question_id:
         return send_auto_answer(peer, task, result, metadata)
     with peer.home.db.atomic(durable=True):
         now_ms = peer.clock.wall_ms()
@@ -445,7 +445,7 @@ def is_question_handled(peer: LocalPeer, task: Task) -> bool:
     and is read in passing, so only a reply takes it away from the agent.
     """
     try:
-        question = peer.home.messages.get(task.options.question)
+        question = peer.home.messages.get(task.origin.question_id)
     except NotFoundError:
         return True  # The question has been deleted in the meantime.
     if question.state == "erased":
@@ -490,7 +490,7 @@ def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: str) -> b
             raise _AnswerObsoleteError
 
     try:
-        send_reply(peer, task.options.question, text, auto=True, in_transaction=finish_task)
+        send_reply(peer, task.origin.question_id, text, auto=True, in_transaction=finish_task)
     except _AnswerObsoleteError:
         with peer.home.transaction():
             peer.home.tasks.apply_event(

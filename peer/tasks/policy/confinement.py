@@ -20,7 +20,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.governance.home_peers import open_home_peer
 from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy import permissions
 from soma_protocol import canonical
@@ -35,7 +35,7 @@ SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
 def is_trusted(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
     is_foreign = _has_foreign_influence(peer, task)
-    return not (task.options.by_agent or task.code.has_agent_commits or is_foreign)
+    return not (task.origin.by_agent or task.code.has_agent_commits or is_foreign)
 
 
 def is_own_task(peer: LocalPeer, task: Task) -> bool:
@@ -44,7 +44,7 @@ def is_own_task(peer: LocalPeer, task: Task) -> bool:
     Autonomous work does not, because the planning agent acts on other peers' messages.
     """
     return not any(
-        other.options.autonomous or other.method == THINK or _has_foreign_influence(peer, other)
+        other.origin.autonomous or other.method == THINK or _has_foreign_influence(peer, other)
         for other in (task, *peer.home.tasks.list_ancestry(task))
     )
 
@@ -61,17 +61,17 @@ def is_sent_by_user(peer: LocalPeer, task: Task) -> bool:
         if submitter is None or not submitter.home.tasks.exists(task.id):
             return False
         original = submitter.home.tasks.get(task.id)
-        options = original.options
+        origin = original.origin
         return (
-            not (original.submitter or options.by_agent or options.autonomous or options.review_of)
+            not (original.submitter or origin.by_agent or origin.autonomous or origin.review_of)
             and (original.text, original.method) == (task.text, task.method)
-            and submitter.full_address(options.on) == peer.address
+            and submitter.full_address(original.options.on) == peer.address
             and permissions.list_involved_peers(submitter, original) <= {peer.address}
         )
 
 
 def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
-    is_foreign = task.options.is_reply or _has_remote_result(task)
+    is_foreign = task.origin.is_reply or _has_remote_result(task)
     return is_foreign or bool(permissions.list_involved_peers(peer, task))
 
 
@@ -79,7 +79,9 @@ def _has_remote_result(task: Task) -> bool:
     return "by" in canonical.decode(task.metadata_json.encode())
 
 
-def select_sandbox_mode(peer: LocalPeer, options: TaskOptions, *, trusted: bool) -> SandboxMode:
+def select_sandbox_mode(
+    peer: LocalPeer, options: TaskOptions, origin: TaskOrigin, *, trusted: bool
+) -> SandboxMode:
     """Decide whether a task's commands run sandboxed, unconfined or not at all on this machine.
 
     This may run a test command to see whether the sandbox works.
@@ -87,10 +89,11 @@ def select_sandbox_mode(peer: LocalPeer, options: TaskOptions, *, trusted: bool)
     Args:
         peer: The local peer.
         options: The task's options.
+        origin: Its origin.
         trusted: The result of `is_trusted`.
     """
     is_turned_off = peer.settings.work.sandbox == "off" or (options.no_sandbox and trusted)
-    if is_turned_off and not options.by_agent:
+    if is_turned_off and not origin.by_agent:
         return "off"
     problem = find_sandbox_problem(peer)
     if problem is None:
@@ -103,7 +106,7 @@ def runs_unconfined(peer: LocalPeer, task: Task) -> bool:
     # A claimed task can be abandoned, and a worker then runs it with its notes.
     if task.assignee not in (None, "", peer.address):
         return False
-    mode = select_sandbox_mode(peer, task.options, trusted=is_trusted(peer, task))
+    mode = select_sandbox_mode(peer, task.options, task.origin, trusted=is_trusted(peer, task))
     return mode in ("off", "unavailable")
 
 
@@ -119,10 +122,14 @@ def describe_missing_sandbox(peer: LocalPeer, need: str) -> str:
     return f"{need} needs a sandbox, and {peer.name} has none; {SANDBOX_REMEDY} there"
 
 
-def describe_missing_confinement(peer: LocalPeer, options: TaskOptions) -> str | None:
+def describe_missing_confinement(
+    peer: LocalPeer, options: TaskOptions, origin: TaskOrigin = USER_ORIGIN
+) -> str | None:
     """Return a warning if a new local task needs a sandbox and none is available, else None."""
-    by_agent = options.by_agent or is_called_by_agent()
-    mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)
+    by_agent = origin.by_agent or is_called_by_agent()
+    mode = select_sandbox_mode(
+        peer, options, replace(origin, by_agent=by_agent), trusted=not by_agent
+    )
     if mode in ("on", "off"):
         return None
     effect = "runs with your full permissions" if mode == "unavailable" else "cannot run commands"

@@ -29,7 +29,7 @@ from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import PolicyDecision, evaluate_run_policy
 from peer.governance.squads import list_common_squads
-from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
+from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions as queue
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
@@ -74,6 +74,7 @@ def authorize_task(
     text: str,
     parent: Task | None,
     options: TaskOptions = DEFAULT_TASK_OPTIONS,
+    origin: TaskOrigin = USER_ORIGIN,
 ) -> PolicyDecision:
     """Check that a task may be added, and return whether it needs approval first.
 
@@ -83,6 +84,7 @@ def authorize_task(
         text: The task description.
         parent: The task whose agent submits this one, or None for the user or another peer.
         options: The task options.
+        origin: The task's origin.
 
     Returns:
         The policy decision. The verdict `approve` means that a steward must approve the task.
@@ -91,7 +93,7 @@ def authorize_task(
         HumanNeededError: Policy forbids the task, or an agent may not submit it.
         UsageError: The options conflict, or shell tasks are disabled.
     """
-    if options.no_sandbox and options.by_agent:
+    if options.no_sandbox and origin.by_agent:
         raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
     if options.no_sandbox and options.is_remote:
         raise UsageError("--no-sandbox applies only to local tasks; remove it, or --on and --squad")
@@ -117,7 +119,7 @@ def authorize_task(
                 "a subtask can use only the check of its parent task; remove --check"
             )
     decision = _evaluate_run_policy(
-        peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
+        peer, method, options, origin, is_from_agent=parent is not None, is_remote=options.is_remote
     )
     _reject_if_forbidden(peer, decision)
     needs_approval = options.is_remote or decision.verdict == "approve"
@@ -193,6 +195,7 @@ def _evaluate_run_policy(
     peer: LocalPeer,
     method: str,
     options: TaskOptions,
+    origin: TaskOrigin,
     *,
     is_from_agent: bool,
     is_remote: bool = False,
@@ -212,7 +215,7 @@ def _evaluate_run_policy(
     is_shell_enabled = peer.settings.work.shell == "yes"
     if decision.verdict in ("approve", "forbidden"):
         return decision
-    if options.risky:
+    if origin.risky:
         return PolicyDecision(
             "approve", RUN_EFFECT, method, "the brain (the task planner) marked the task as risky"
         )
@@ -284,6 +287,7 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
         peer,
         task.method,
         options,
+        task.origin,
         is_from_agent=task.depth > 0,
         is_remote=is_remote,
         parties=sorted(parties),
@@ -376,11 +380,11 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
         `own` to act as the local peer, `folder` for only the task's directory and public knowledge,
         or `answer` for neither files nor commands.
     """
-    if task.options.is_reply:
+    if task.origin.is_reply:
         return "answer"
-    if task.options.review_of:  # Otherwise, a reviewer could land changes through a subtask.
+    if task.origin.review_of:  # Otherwise, a reviewer could land changes through a subtask.
         return "folder"
-    trusted_squads = set() if task.options.by_agent else {*peer.settings.work.full.split()}
+    trusted_squads = set() if task.origin.by_agent else {*peer.settings.work.full.split()}
     return (
         "own"
         if all(
@@ -488,7 +492,7 @@ def check_can_modify(peer: LocalPeer, task: Task, *, is_note: bool = False) -> N
     list_ancestry = peer.home.tasks.list_ancestry
     if caller is None:
         return
-    if task.options.review_of:
+    if task.origin.review_of:
         raise HumanNeededError(f"task {task.id[:8]} is a review, which no other task may modify")
     ancestor_ids = [ancestor.row_id for ancestor in list_ancestry(task)[1:]]
     if caller.row_id not in ancestor_ids and not (

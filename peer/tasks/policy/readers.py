@@ -21,8 +21,8 @@ def list_readers(peer: LocalPeer, task: Task) -> set[str]:
     readers: set[str] = set()
     for ancestor in peer.home.tasks.list_ancestry(task):
         readers |= permissions.list_involved_peers(peer, ancestor)
-        if ancestor.options.question:
-            question = peer.home.messages.get(ancestor.options.question)
+        if ancestor.origin.question_id:
+            question = peer.home.messages.get(ancestor.origin.question_id)
             if question.has_content:
                 readers |= list_reply_readers(
                     load_stored_item(question.data, bool(question.understood))

@@ -88,7 +88,7 @@ def _accept_task(peer: LocalPeer, item: Item) -> None:
     record = submission.task
     home = peer.home
     is_remote = record.options.on or record.options.squad
-    if record.submitter != item.head.author or not is_remote or record.options.review_of:
+    if record.submitter != item.head.author or not is_remote or record.origin.review_of:
         raise UsageError("the submission is invalid")
     if problem := records.find_inconsistency(record, peer.address):
         raise UsageError(f"the submission is invalid: {problem}")

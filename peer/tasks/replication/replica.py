@@ -13,7 +13,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle import merge_state, reviews, updates
@@ -83,19 +83,19 @@ def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
     task = records.add_foreign_task(peer, record, coordinator)
     if record.submitter != peer.address:
         return task
-    reviewed = peer.home.tasks.get(record.options.review_of or "")
+    reviewed = peer.home.tasks.get(record.origin.review_of)
     # The user's own options decide what may happen on this machine.
     options = TaskOptions(
         on=task.options.on,
-        review_of=reviewed.id,
         files=task.options.files,
         level=reviewed.options.level,
         repo=reviewed.options.repo,
         labels=reviewed.options.labels,
-        by_agent=reviewed.options.by_agent,
     )
-    columns = {"submitter": "", "cause": reviewed.id, "options": options.to_json_text()}
-    peer.home.task_sync.update(task.row_id, **columns)
+    origin = TaskOrigin(review_of=reviewed.id, by_agent=reviewed.origin.by_agent)
+    peer.home.task_sync.update(
+        task.row_id, submitter="", cause=reviewed.id, options=options, origin=origin
+    )
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 
@@ -111,7 +111,7 @@ def _find_record_problem(
         return "its record is inconsistent"
     if problem := records.find_inconsistency(record, author):
         return problem
-    if record.code.landed and (task or record).options.review_of:
+    if record.code.landed and (task or record).origin.review_of:
         return "a review cannot have commits to merge"
     if task is not None:
         return _find_update_problem(peer, task, record, author)

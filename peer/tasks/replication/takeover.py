@@ -90,7 +90,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         for task in tasks:
             if _get_sole_worker(peer, task) == old:
                 options = replace(task.options, on=peer.short_name(new))
-                peer.home.task_sync.update(task.row_id, options=options.to_json_text())
+                peer.home.task_sync.update(task.row_id, options=options)
         recipients = hand_over(peer, tasks, new)
     updates.flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
     return [peer.home.tasks.get_by_row_id(task.row_id) for task in tasks]
@@ -108,7 +108,7 @@ def _select_movable(peer: LocalPeer, candidates: Sequence[Task]) -> list[Task]:
     retry of a task that had stayed behind would not get its predecessors' commits. A plan with a
     budget moves whole, because its coordinator must know its total cost. Reviews never move.
     """
-    candidates = [task for task in candidates if not task.options.review_of]
+    candidates = [task for task in candidates if not task.origin.review_of]
     links = {
         task.id: {task.id, *(other.id for other in peer.home.tasks.list_dependencies(task))}
         for task in candidates
@@ -163,8 +163,10 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         recipients += _announce_term(peer, task, new, term)
         peer.home.task_sync.update(row_id, term=term, slot=None, held=0, rev=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
-        options = replace(task.options, lease=0, tokens=0, allowance=0, review_cost=review_cost)
-        peer.home.task_sync.update(row_id, options=options.to_json_text())
+        options = replace(task.options, lease=0, tokens=0, allowance=0)
+        peer.home.task_sync.update(
+            row_id, options=options, origin=replace(task.origin, review_cost=review_cost)
+        )
         if state == "waiting":
             peer.home.task_sync.update(row_id, result=None, question=None, not_before=0, why="")
         if task.code.queue is not None:

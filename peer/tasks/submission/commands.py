@@ -337,12 +337,13 @@ def drain_pending_tasks(
 
 
 def _export_task(task: Task) -> dict[str, object]:
-    options = canonical.decode(task.options_json.encode())
+    options = wire.dump_changed(task.options)
     return {
         "id": task.id,
         "text": task.text,
         "method": task.method,
         "options": options,
+        "origin": wire.dump_changed(task.origin),
         "priority": task.priority,
         "added_at": task.added_at,
     }

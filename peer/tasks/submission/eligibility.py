@@ -8,7 +8,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import format_minute, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.dispatch.engine_offers import (
@@ -25,7 +25,9 @@ _ENGINES_HINT = "`peer engines` on the worker shows the reason"
 _MAX_REASON_CHARS = 200
 
 
-def describe_blocker(peer: LocalPeer, method: str, options: TaskOptions) -> str | None:
+def describe_blocker(
+    peer: LocalPeer, method: str, options: TaskOptions, origin: TaskOrigin = USER_ORIGIN
+) -> str | None:
     """Explain which steward action or engine a new task needs before it can start.
 
     The prediction uses only local state. The worker makes the actual decision.
@@ -34,6 +36,7 @@ def describe_blocker(peer: LocalPeer, method: str, options: TaskOptions) -> str 
         peer: The submitting peer.
         method: The method that will run the task.
         options: The task options.
+        origin: The task's origin.
 
     Returns:
         A message for the submitter, or None if nothing is expected to block the task.
@@ -47,8 +50,8 @@ def describe_blocker(peer: LocalPeer, method: str, options: TaskOptions) -> str 
     if not is_external and (reason := find_exhausted_reason(peer)):
         return f"{reason}\nthe task waits until it recovers or a steward raises it: `peer spend`"
     if not options.is_remote:
-        return _describe_pause(peer, options)
-    if reason := describe_missing_engine(peer, options):
+        return _describe_pause(peer, options, origin)
+    if reason := describe_missing_engine(peer, options, origin):
         return f"{reason}\nthe task waits until one does; {_ENGINES_HINT}"
     candidates = (
         [peer.short_name(peer.full_address(options.on))]
@@ -69,9 +72,9 @@ def describe_blocker(peer: LocalPeer, method: str, options: TaskOptions) -> str 
     )
 
 
-def _describe_pause(peer: LocalPeer, options: TaskOptions) -> str | None:
+def _describe_pause(peer: LocalPeer, options: TaskOptions, origin: TaskOrigin) -> str | None:
     """Explain that every installed engine of a local task is paused, or return None."""
-    candidates = list_candidates(peer, options)
+    candidates = list_candidates(peer, options, origin)
     installed = list_installed_engines(peer, [name for name, _ in candidates])
     pauses = []
     for name, model in candidates:

@@ -16,6 +16,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.delivery.key_state import require_not_exported
 from peer.git.user_repository import UserRepository
+from peer.storage.tasks.options import USER_ORIGIN
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.dispatch import assign
@@ -24,7 +25,7 @@ from peer.tasks.lifecycle.transitions import check_dependencies
 from peer.tasks.policy import permissions
 from peer.tasks.submission import commands, submit
 from peer.tasks.submission.plan_file import Plan, unknown_dependency_error
-from soma_protocol import canonical
+from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import infer_method
@@ -60,10 +61,11 @@ def submit_plan(peer: LocalPeer, plan: Plan, key: str = "") -> tuple[list[Task],
                     peer,
                     task.text,
                     task.method,
-                    add_account(peer, task.options, task.method or infer_method(task.text)),
+                    task.options,
                     task.priority,
                     task.files,
                     parent,
+                    add_account(peer, USER_ORIGIN, task.method or infer_method(task.text)),
                 )
             with plan.locate_errors(name, "attach"):
                 staging = submit.stage_input_files(peer, prepared[name].id, task.files)
@@ -125,7 +127,7 @@ def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
     commits = {path: UserRepository(path).head for path in sorted(paths)}
     # An agent must not obtain the results of another submitter by repeating its plan.
     submitter = parent.id if parent else is_called_by_agent()
-    settings = [replace(option, repo="").to_json_text() for option in options]
+    settings = [wire.dump_changed(replace(option, repo="")) for option in options]
     content = json.dumps([tasks, settings, commits, submitter, key])
     return canonical.encode_base32(hashlib.sha256(content.encode()).digest()[:16])
 

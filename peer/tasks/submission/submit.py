@@ -21,7 +21,7 @@ from peer.core.validation import check_utf8, validate_text, validate_topics
 from peer.delivery.key_state import require_not_exported
 from peer.governance.policy import PolicyDecision
 from peer.storage.paths import make_private_folder
-from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
+from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.dispatch.announcements import may_announce_new_task
@@ -53,6 +53,7 @@ class PreparedTask(NamedTuple):
     text: str
     method: str
     options: TaskOptions
+    origin: TaskOrigin
     priority: int
     parent: Task | None
     decision: PolicyDecision
@@ -66,6 +67,7 @@ def add_task(
     *,
     method: str = "",
     options: TaskOptions | None = None,
+    origin: TaskOrigin = USER_ORIGIN,
     key: str | None = None,
     priority: int = 2,
     after: Sequence[str] = (),
@@ -80,6 +82,7 @@ def add_task(
         method: The method that runs the task. By default it is inferred from the text, with `agent`
             as the fallback.
         options: Further options, such as the repository or the peer to run on.
+        origin: The facts about the task's creation.
         key: An idempotency key. If a task with this key exists, it is returned instead.
         priority: From 0 (most urgent) to 4.
         after: ID prefixes of the tasks that must finish first.
@@ -105,7 +108,7 @@ def add_task(
             return existing
     if after and options.every:
         raise UsageError("a recurring task cannot depend on other tasks; remove --after")
-    prepared = prepare_task(peer, text, method, options, priority, files, parent)
+    prepared = prepare_task(peer, text, method, options, priority, files, parent, origin)
     dependencies = [peer.home.tasks.get(prefix) for prefix in after]
     prepared = prepare_repository(peer, choose_coordinator(peer, prepared, dependencies), {})
     with stage_input_files(peer, prepared.id, files) as names, peer.home.transaction():
@@ -155,7 +158,7 @@ def choose_coordinator(
     # A steward approves a task on its submitter, so it has to stay there.
     needs_approval = task.decision.verdict == "approve"
     shares_budget = task.parent is not None and limits.passes_on_budget(peer, task.parent)
-    is_local = stays_here or needs_approval or shares_budget or task.options.autonomous
+    is_local = stays_here or needs_approval or shares_budget or task.origin.autonomous
     coordinator = "" if is_local else select_coordinator(peer, task.options)
     others = [other for other in predecessors if other.coordinator != coordinator]
     if not task.options.repo:
@@ -178,6 +181,7 @@ def prepare_task(
     priority: int,
     files: Sequence[str],
     parent: Task | None,
+    origin: TaskOrigin = USER_ORIGIN,
 ) -> PreparedTask:
     """Validate and authorize a task without storing it. The caller checks its repository.
 
@@ -189,6 +193,7 @@ def prepare_task(
         priority: From 0 (most urgent) to 4.
         files: Paths of input files.
         parent: The task whose agent submits this one, if any.
+        origin: The facts about the task's creation.
 
     Raises:
         UsageError: The task or its options are invalid.
@@ -196,23 +201,23 @@ def prepare_task(
         HumanNeededError: Policy forbids the task.
     """
     if parent is not None or is_called_by_agent():
-        options = replace(options, by_agent=True)
+        origin = replace(origin, by_agent=True)
     if options.labels:
         options = replace(options, labels=validate_topics(options.labels))
     if parent is not None:
-        is_autonomous_task = options.autonomous or parent.is_autonomous
-        options = replace(options, autonomous=is_autonomous_task, account=parent.options.account)
+        is_autonomous_task = origin.autonomous or parent.is_autonomous
+        origin = replace(origin, autonomous=is_autonomous_task, account=parent.origin.account)
     if options.is_remote and options.engine:
         options = split_engine_option(options)
-    text, method = _validate_task(peer, text, method, options, priority)
+    text, method = _validate_task(peer, text, method, options, origin, priority)
     if parent is not None and parent.method == THINK and options.squad:
         # A peer that plans work is awake, and may be the best member for it.
         options = replace(options, on_submitter=True)
     if parent and not (options.engine or options.is_remote) and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=parent.options.engine)
-    if options.private or (parent is not None and parent.options.no_lesson):
-        options = replace(options, no_lesson=True)
+    if options.private or (parent is not None and parent.origin.no_lesson):
+        origin = replace(origin, no_lesson=True)
     if uses_agent(peer, method) and not may_announce_new_task(peer, parent):
         options = replace(options, private=True)  # This also binds the peer that runs it.
     if options.repo:
@@ -221,11 +226,11 @@ def prepare_task(
         options = replace(options, reviewer=peer.full_address(options.reviewer))
     if files or options.files:
         options = replace(options, files=tuple(files))
-    decision = permissions.authorize_task(peer, method, text, parent, options)
+    decision = permissions.authorize_task(peer, method, text, parent, options, origin)
     if parent is not None:  # A subtask is more urgent than its parent, which may be waiting for it.
         priority = min(priority, max(parent.priority - 1, 0))
     task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
-    return PreparedTask(task_id, text, method, options, priority, parent, decision)
+    return PreparedTask(task_id, text, method, options, origin, priority, parent, decision)
 
 
 def prepare_repository(peer: LocalPeer, task: PreparedTask, queues: QueueCache) -> PreparedTask:
@@ -279,7 +284,7 @@ def insert_task(
     if parent is not None:
         permissions.check_predecessors(peer, parent, dependencies)
     permissions.check_brain_task_limit(peer, parent)
-    if options.autonomous and not is_autonomous(peer):
+    if task.origin.autonomous and not is_autonomous(peer):
         raise HumanNeededError("autonomy is off; the user can run `peer autonomy on`")
     check_dependencies(
         task.method, [peer.home.tasks.get_by_row_id(other.row_id) for other in dependencies]
@@ -294,6 +299,7 @@ def insert_task(
         options,
         now_ms,
         key=key,
+        origin=task.origin,
         priority=task.priority,
         after=dependencies,
         not_before_ms=next_occurrence_ms(peer, options.every, now_ms) if options.every else 0,
@@ -326,7 +332,7 @@ def _store_as_replica(peer: LocalPeer, added: Task, task: PreparedTask) -> Task:
 
 
 def _validate_task(
-    peer: LocalPeer, text: str, method: str, options: TaskOptions, priority: int
+    peer: LocalPeer, text: str, method: str, options: TaskOptions, origin: TaskOrigin, priority: int
 ) -> tuple[str, str]:
     """Return the validated text and method of a new task, or raise UsageError."""
     if not 0 <= priority <= 4:
@@ -338,12 +344,12 @@ def _validate_task(
         raise UsageError(
             f"invalid sleep duration {text[:40]!r}; use a form such as `5 seconds` or `2 minutes`"
         )
-    if options.review_of or options.review_cost:
+    if origin.review_of or origin.review_cost:
         raise UsageError("only a task's coordinator adds reviews; use the option `reviewer`")
     if options.reviewer:
-        validate_remote_task(peer, text, tasks.AGENT, TaskOptions(on=options.reviewer))
+        validate_remote_task(peer, text, tasks.AGENT, TaskOptions(on=options.reviewer), origin)
     if options.is_remote:
-        validate_remote_task(peer, text, method, options)
+        validate_remote_task(peer, text, method, options, origin)
     elif not _is_local_method(peer, method):
         raise UsageError(
             f"unknown method {method[:40]!r}; choose from {', '.join(list_methods(peer))}"
@@ -466,6 +472,7 @@ def _add_occurrence(peer: LocalPeer, template: Task, now_ms: int) -> None:
                 options,
                 now_ms,
                 key=key,
+                origin=template.origin,
                 priority=template.priority,
                 cause=template.id,
             )

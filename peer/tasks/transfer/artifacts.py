@@ -293,7 +293,7 @@ def record_received(
         purpose = "assignment" if task.submitter else "replica"
     sender = item.head.author
     queue = peer.home.merge_queues.find(task.code.queue)
-    if purpose == "result" and task.options.review_of:
+    if purpose == "result" and task.origin.review_of:
         queue = None  # A reviewer's commits are never imported.
     channel = None if queue is None else commit_transfer.name_channel(peer, queue, sender)
     if queue is not None and channel is not None and purpose != "result":

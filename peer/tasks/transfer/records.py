@@ -6,13 +6,13 @@ In the database, "" stands for the local peer; a record has only full addresses.
 from __future__ import annotations
 
 import hashlib
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.core.text import one_line
 from peer.mail.save_attachments import sanitize_filename
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task, TaskAttempt
 from peer.tasks.lifecycle.merge_state import encode_metadata
 from peer.tasks.lifecycle.updates import truncate_for_message
@@ -20,7 +20,7 @@ from peer.tasks.transfer import usage
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
-from soma_protocol.records import field_names, replace
+from soma_protocol.records import project, replace
 from soma_protocol.task_messages import (
     MAX_RECORD_ATTEMPTS,
     MAX_RECORD_NOTES,
@@ -29,6 +29,7 @@ from soma_protocol.task_messages import (
     NoteRecord,
     ResultMetadata,
     SharedOptions,
+    SharedOrigin,
     TaskRecord,
     TaskState,
     TaskSubmission,
@@ -60,7 +61,10 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         name=task.name,
         plan=task.plan,
         after=tuple(predecessor.id for predecessor in store.list_dependencies(task)),
-        options=_share_options(peer, task.options),
+        options=project(
+            SharedOptions, task.options, on=task.options.on and peer.full_address(task.options.on)
+        ),
+        origin=project(SharedOrigin, task.origin),
         state=task.state,
         reason=one_line(task.reason, 1_000),
         worker=(task.assignee or peer.address) if task.state == "running" else None,
@@ -81,15 +85,6 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         code=task.code,
         queue=None if queue is None else queue.state,
     )
-
-
-def _share_options(peer: LocalPeer, options: TaskOptions) -> SharedOptions:
-    values = {
-        name: value for name in field_names(SharedOptions) if (value := getattr(options, name))
-    }
-    if options.on:
-        values["on"] = peer.full_address(options.on)
-    return SharedOptions(**values)
 
 
 def _list_attempt_records(peer: LocalPeer, task: Task) -> tuple[AttemptRecord, ...]:
@@ -175,20 +170,17 @@ def _shorten_assignment(assignment: Assignment, detail_bytes: int) -> Assignment
     )
 
 
-def load_options(peer: LocalPeer, record: TaskRecord) -> TaskOptions:
+def _load_options(peer: LocalPeer, record: TaskRecord) -> TaskOptions:
     """Return the local options for another peer's task."""
-    values: dict[str, Any] = {
-        name: value
-        for name in field_names(SharedOptions)
-        if (value := getattr(record.options, name))
-    }
-    values["files"] = tuple(map(sanitize_filename, record.options.files))
-    if record.options.on:
-        values["on"] = peer.short_name(record.options.on)
-    if record.code.queue:
-        folder = record.id if peer.folder is None else get_task_dir(peer, record.id)
-        values["repo"] = f"{folder}/{WORKSPACE}"
-    return TaskOptions(**values)
+    shared = record.options
+    folder = record.id if peer.folder is None else get_task_dir(peer, record.id)
+    return project(
+        TaskOptions,
+        shared,
+        files=tuple(map(sanitize_filename, shared.files)),
+        on=shared.on and peer.short_name(shared.on),
+        repo=f"{folder}/{WORKSPACE}" if record.code.queue else "",
+    )
 
 
 def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
@@ -203,8 +195,9 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         record.id,
         record.text,
         record.method,
-        load_options(peer, record),
+        _load_options(peer, record),
         peer.clock.wall_ms(),
+        origin=project(TaskOrigin, record.origin),
         priority=record.priority,
         name=record.name,
         plan=derive_plan_id(record, coordinator or record.submitter),
@@ -233,8 +226,12 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         record: The first record of the new term.
         sender: The full address of its author.
     """
-    options = load_options(peer, record).to_json_text()
-    peer.home.task_sync.update(task.row_id, options=options, plan=derive_plan_id(record, sender))
+    peer.home.task_sync.update(
+        task.row_id,
+        options=_load_options(peer, record),
+        origin=project(TaskOrigin, record.origin),
+        plan=derive_plan_id(record, sender),
+    )
     peer.home.tasks.delete_undelivered_notes(task)
 
 

@@ -24,7 +24,7 @@ from peer.core.text import one_line
 from peer.sandbox.policy import SandboxAdditions
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy import confinement
 from peer.tasks.workspace.check_slots import open_check_slot
@@ -254,8 +254,8 @@ def _open_runner(
         not (other.submitter or other.coordinator) and confinement.is_trusted(peer, other)
         for other in tasks
     )
+    origin = TaskOrigin(by_agent=any(other.origin.by_agent for other in tasks))
     options = TaskOptions(
-        by_agent=any(other.options.by_agent for other in tasks),
         no_sandbox=all(other.options.no_sandbox for other in ([task] if task else tasks)),
     )
     with open_check_slot(peer, task) as slot:
@@ -263,7 +263,7 @@ def _open_runner(
             peer=peer,
             name=slot.name,
             lock_fd=slot.lock_fd,
-            sandbox_mode=confinement.select_sandbox_mode(peer, options, trusted=is_trusted),
+            sandbox_mode=confinement.select_sandbox_mode(peer, options, origin, trusted=is_trusted),
             is_trusted=is_trusted,
             timeout_minutes=config.timeout,
             log=log,

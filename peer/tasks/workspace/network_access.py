@@ -85,7 +85,7 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> str:
 def find_attempt_blocker(peer: LocalPeer, task: Task) -> str:
     """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
     queue = peer.home.merge_queues.find(task.code.queue)
-    if queue is None or (peer.settings.work.sandbox == "off" and not task.options.by_agent):
+    if queue is None or (peer.settings.work.sandbox == "off" and not task.origin.by_agent):
         return ""
     return find_access_blocker(peer, queue)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from peer.storage import statistics
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
+from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import AgentRun, Task, TaskAttempt, TaskNote
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
@@ -85,10 +85,11 @@ def add_task(
     text: str,
     now_ms: int,
     options: TaskOptions = DEFAULT_TASK_OPTIONS,
+    origin: TaskOrigin = USER_ORIGIN,
 ) -> Task:
     """Add an agent task, bypassing policy."""
     with _get_home(owner).db.atomic():
-        return _get_home(owner).tasks.add(task_id, text, "agent", options, now_ms)
+        return _get_home(owner).tasks.add(task_id, text, "agent", options, now_ms, origin=origin)
 
 
 def add_plan_tasks(owner: HomeOwner, plan: str, after: dict[str, list[str]]) -> dict[str, Task]:
@@ -202,7 +203,7 @@ def set_task_options(owner: HomeOwner, task: Task, **changes: object) -> None:
     """Change some of a task's options without validating them."""
     options = replace(get_task(owner, task.id).options, **changes)
     with _get_home(owner).db.atomic():
-        _get_home(owner).task_sync.update(task.row_id, options=options.to_json_text())
+        _get_home(owner).task_sync.update(task.row_id, options=options)
 
 
 def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:

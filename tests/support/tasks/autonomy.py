@@ -113,7 +113,7 @@ class AutonomousTeam:
 
     def run_agent(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
         """Pay for one attempt and return its outcome."""
-        kind = "plan" if task.method == THINK else "vote" if task.options.proposal else "work"
+        kind = "plan" if task.method == THINK else "vote" if task.origin.proposal_id else "work"
         prompt = task.text
         if kind == "plan":
             prompt = build_planning_prompt(peer, task.text)

@@ -13,7 +13,7 @@ from peer.core.local_peer import LocalPeer, open_peer
 from peer.git.user_repository import UserRepository
 from peer.storage.paths import select_identity
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.submission import submit
 from peer.tasks.workspace.checks import CheckResult, run_checks
@@ -47,8 +47,10 @@ class CheckedRepository:
     def submit(self, task_check: str = "", *, by_agent: bool = False, **config: object) -> Task:
         """Commit a `.peer.toml` with these values, and add a task."""
         write_config(self.path, **config)
-        options = TaskOptions(repo=str(self.path), check=task_check, by_agent=by_agent)
-        self.task = submit.add_task(self.peer, "fix the price", options=options)
+        options = TaskOptions(repo=str(self.path), check=task_check)
+        self.task = submit.add_task(
+            self.peer, "fix the price", options=options, origin=TaskOrigin(by_agent=by_agent)
+        )
         return self.task
 
     @property
