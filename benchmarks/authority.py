@@ -105,7 +105,9 @@ def _install_documents(peer: LocalPeer, signed: SignedDocuments) -> None:
     peer.identity = replace(peer.identity, network=network_id, cluster="lab.eu")
     for data in (*signed.roots, signed.roster):
         head = canonical.decode(data)["head"]["signed"]
-        peer.share.write(layout.document_path(head["of"], head["number"], head["hash"]), data)
+        peer.share.write(
+            layout.document_path(head["document_type"], head["number"], head["hash"]), data
+        )
     for path in steward_documents.iter_document_paths(peer.share):
         if steward_documents.fetch_document(peer.share, path) not in (*signed.roots, signed.roster):
             peer.share.remove(path)

@@ -91,7 +91,7 @@ def _linked_networks(source: str, target: str) -> Iterator[tuple[Network, LocalP
             bridge = network.peers["gate"]
             bridge.folder = None
             bridge.linked = {other.peers["gate"].identity.cluster: other.peers["gate"]}
-            bridge.next_beat_ms = 0
+            bridge.next_tick_ms = 0
         for network in (source_network, target_network):
             run_tick(network.peers["gate"])
         yield source_network, target_network.peers["gate"]

@@ -128,7 +128,7 @@ class _FakeNeighbours:
                 seq=self.seq,
                 tick=self.seq,
                 at=now,
-                next_beat_ms=self.core.next_beat_ms,
+                next_tick_ms=self.core.next_tick_ms,
                 lifecycle="idle",
                 heads=heads,
             )

@@ -201,7 +201,7 @@ class OutboxApi(PeerBase):
             valid_from_ms=valid_from_ms,
             valid_until_ms=valid_until_ms,
             supersedes=superseded_ids,
-            derived=source_ids,
+            derived_from=source_ids,
             repository=resolve_repository(self.context, repository, everywhere=everywhere),
             squad=resolve_squad(self.context, squad, (*superseded_ids, *source_ids)),
         )
@@ -212,7 +212,7 @@ class OutboxApi(PeerBase):
         text: str,
         *,
         topics: Iterable[str] = (),
-        first: Iterable[str] | None = None,
+        preferred_peers: Iterable[str] | None = None,
         squad: str | None = None,
     ) -> Sent:
         """Publish a question to all peers. Answers arrive in the inbox.
@@ -222,19 +222,25 @@ class OutboxApi(PeerBase):
         Args:
             text: The question.
             topics: Its topics.
-            first: Up to three peers to ask first, in order. Defaults to the likeliest to know.
+            preferred_peers: Up to three peers to ask first, in order. Defaults to the likeliest to
+                know.
             squad: One of this peer's squads, if only its members should get the question.
 
         Returns:
-            The result of publishing. Its `first` lists those peers, and its `answer` is the answer
-            that this home already has, if any.
+            The result of publishing. Its `preferred_peers` lists those peers, and its `answer` is
+            the answer that this home already has, if any.
         """
         from peer.knowledge.questions.asking import ask_question
         from peer.knowledge.scope import resolve_repository
 
         repository = resolve_repository(self.context, None, everywhere=False)
         return ask_question(
-            self.context, text, topics=topics, first=first, repository=repository, squad=squad
+            self.context,
+            text,
+            topics=topics,
+            preferred_peers=preferred_peers,
+            repository=repository,
+            squad=squad,
         )
 
     def announce(self, text: str, *, topics: Iterable[str] = (), goals: Iterable[str] = ()) -> Sent:
@@ -256,7 +262,7 @@ class OutboxApi(PeerBase):
 
         body = build_announcement(text, topics, goals)
         sent = self._publish(body)
-        return replace(sent, flag=get_authorization(self.context).policy.check_goals(body.serves))
+        return replace(sent, flag=get_authorization(self.context).policy.check_goals(body.goals))
 
     def alert(self, text: str, *, severity: Severity = "warn") -> Sent:
         """Publish an alert about this peer's health, with severity "info", "warn" or "critical"."""
@@ -387,7 +393,7 @@ class OutboxApi(PeerBase):
         peer = self.context
         if peer.caller.session_id is not None or is_called_by_agent():
             if isinstance(body, Dispute):
-                return send_feedback(peer, id, "wrong", body.because)
+                return send_feedback(peer, id, "wrong", body.reason)
             return send_feedback(peer, id, "helped")
         recipients, target = resolve_opinion_target(peer, id)
         sent = send_items(peer, recipients, [body], re=target.id, thread=target.thread)

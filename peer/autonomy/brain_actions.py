@@ -75,7 +75,7 @@ def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> str:
     try:
         if proposal["goal"] not in load_goals(peer):
             raise UsageError(f"unknown goal {proposal['goal'][:40]}")
-        _validate_causes(peer, task, proposal["because"])
+        _validate_causes(peer, task, proposal["causes"])
         if action == "do":
             summary = describe_added_task(_add_task(peer, task, proposal))
         elif is_mailbox:

@@ -54,7 +54,7 @@ best available member gets it, or one such member in `peer`. Give `topics`, whic
 - `ask` puts the question in `details` to the team. Ask if you lack a fact that a peer may know.
 - `propose` starts a vote on `value` for a votable `key`, with the reason in `details`.
 - `wait` ends planning until something happens. Choose it if nothing is worth its cost.
-In `because`, list the ID of a goal or of a trigger above. A task is refused if it repeats one from
+In `causes`, list the ID of a goal or of a trigger above. A task is refused if it repeats one from
 the past week, overlaps another peer's work or is about managing tasks. List the IDs of insights
 that helped you in `helped`, and of those that you know to be false in `wrong`."""
 

@@ -24,7 +24,7 @@ _REQUIRED_FIELDS: Final[dict[str, dict[str, Any]]] = {
         "enum": ["low", "high"],
         "description": "use high if a human should approve the task first",
     },
-    "because": {
+    "causes": {
         "type": "array",
         "items": {"type": "string"},
         "description": "the IDs of the goals or triggers that justify the task",

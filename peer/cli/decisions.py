@@ -44,8 +44,8 @@ def decide_request(
         "id": subject.id,
         "decision": decision.decision,
         "scope": subject.scope,
-        "of": subject.hash,
-        "because": reason,
+        "subject": subject.hash,
+        "reason": reason,
         "digest": decision.digest,
         "changed": not decision.already_signed,
     }

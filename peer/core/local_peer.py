@@ -71,7 +71,7 @@ class LocalPeer:
         entropy: The source of random bytes.
         folder: The peer's directory, or None for an in-memory peer.
         next_signer: The key that awaits a steward's approval; see `peer.delivery.key_state`.
-        next_beat_ms: The interval until the next tick, as announced in heartbeats.
+        next_tick_ms: The interval until the next tick, as announced in heartbeats.
         settings: The peer's settings.
         caller: The user or session on whose behalf messages are sent.
         cached_blobs: The attachment store, once `blobs` has opened it.
@@ -99,7 +99,7 @@ class LocalPeer:
     entropy: Entropy
     folder: str | None = None
     next_signer: Signer | None = None
-    next_beat_ms: int = 6 * HOUR_MS
+    next_tick_ms: int = 6 * HOUR_MS
     settings: Settings = field(default_factory=Settings)
     caller: Caller = field(default_factory=Caller)
     cached_blobs: BlobStore | None = None
@@ -272,7 +272,7 @@ def open_peer(
         entropy=entropy,
         folder=folder,
         settings=settings,
-        next_beat_ms=load_announced_interval_ms(home),
+        next_tick_ms=load_announced_interval_ms(home),
         call_with_timeout=partial(call_with_timeout, share=share),
     )
     if watchdog_share is not None:
@@ -287,4 +287,4 @@ def load_announced_interval_ms(home: Home) -> int:
     with different settings does not change the announced interval.
     """
     data = home.state.get_bytes("beat")
-    return 6 * HOUR_MS if data is None else int(canonical.decode(data)["signed"]["next_beat_ms"])
+    return 6 * HOUR_MS if data is None else int(canonical.decode(data)["signed"]["next_tick_ms"])

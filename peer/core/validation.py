@@ -90,8 +90,10 @@ def validate_goal_ids(goals: Iterable[str]) -> tuple[str, ...]:
     A single string counts as one id. This does not check that the goals exist.
     """
     distinct = tuple(dict.fromkeys([goals] if isinstance(goals, str) else goals))
-    if len(distinct) > limits.serves_max:
-        raise UsageError(f"too many goals ({len(distinct)}); give at most {limits.serves_max}")
+    if len(distinct) > limits.announced_goals_max:
+        raise UsageError(
+            f"too many goals ({len(distinct)}); give at most {limits.announced_goals_max}"
+        )
     return tuple(map(validate_goal_id, distinct))
 
 

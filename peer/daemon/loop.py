@@ -222,7 +222,7 @@ class DaemonLoop:
         peer = self._peer
         started_ms = self._now_ms()
         wall_ms = peer.clock.wall_ms()
-        peer.next_beat_ms = peer.settings.schedule.announced_interval_ms(peer.address, wall_ms)
+        peer.next_tick_ms = peer.settings.schedule.announced_interval_ms(peer.address, wall_ms)
         is_retry = bool(self._outage_backoff_ms)
         has_started = False
         try:
@@ -242,7 +242,7 @@ class DaemonLoop:
         self._deferred_reason = None
         if self._should_stop() and not report.seq:
             return
-        self._schedule.record_tick(peer.next_beat_ms)
+        self._schedule.record_tick(peer.next_tick_ms)
         self._outage_backoff_ms = 0
         self._scanner.select_folders()
         self._refresh_watches()
@@ -298,7 +298,7 @@ class DaemonLoop:
         self._emit("away", error=str(error))
         slot = None
         if self._schedule.wait_ms() == 0:
-            slot = self._schedule.skip_slot(self._peer.next_beat_ms)
+            slot = self._schedule.skip_slot(self._peer.next_tick_ms)
         has_unreported_slot = self._has_unreported_slot
         self._has_unreported_slot = False
         if (slot is not None or has_unreported_slot) and not is_reported:

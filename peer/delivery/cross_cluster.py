@@ -174,7 +174,7 @@ def _select_bridge_and_pages(peer: LocalPeer, audience: str) -> tuple[str, list[
         last_row_id = 0
     if not awaits_receipt or is_late:
         backoff = 2 ** (attempts // len(bridges))
-        due_ms = peer.age_ms + RECEIPT_TIMEOUT_TICKS * peer.next_beat_ms * backoff
+        due_ms = peer.age_ms + RECEIPT_TIMEOUT_TICKS * peer.next_tick_ms * backoff
     unsent = [page for page in pages if page.row_id > last_row_id]
     if unsent:
         state.put(route_key, f"{attempts} {due_ms} {unsent[-1].row_id}")

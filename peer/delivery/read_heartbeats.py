@@ -68,8 +68,8 @@ def read_member_heartbeats(
                 if heartbeat is not None:
                     heartbeats.append(heartbeat)
                     _apply_feed_head(peer, heartbeat, data)
-                    if heartbeat.seen is not None:
-                        _check_witnessed_page(peer, heartbeat.seen, compared)
+                    if heartbeat.witnessed_header is not None:
+                        _check_witnessed_page(peer, heartbeat.witnessed_header, compared)
                     if heartbeat.sessions or member.name in peers_with_sessions:
                         store_remote_sessions(peer, member.name, heartbeat, neighbour)
                     if heartbeat.tasks or member.name in peers_with_tasks:
@@ -122,7 +122,9 @@ def _store_cluster_reports(
 def _list_announced_orders(heartbeat: Heartbeat) -> list[str]:
     """Return the distinct digests of the orders that a heartbeat's author claims to have."""
     heads = [head.get("signed") for head in heartbeat.heads]
-    orders = [head for head in heads if isinstance(head, dict) and head.get("of") == ORDER]
+    orders = [
+        head for head in heads if isinstance(head, dict) and head.get("document_type") == ORDER
+    ]
     return sorted({str(head.get("hash"))[:64] for head in orders})
 
 
@@ -224,7 +226,7 @@ def _build_neighbour(
         # An outage is not a normal interval, and would distort the mean for days.
         if classify_liveness(interval_ms, previous.next_ms, mean_ms) != "dead":
             mean_ms = update_mean_interval(mean_ms, interval_ms)
-    has_mail = int(peer.name in heartbeat.mail)
+    has_mail = int(peer.name in heartbeat.pending_recipients)
     state = previous.state if previous else "unknown"
     return Neighbour(
         name,
@@ -234,7 +236,7 @@ def _build_neighbour(
         heartbeat.tick,
         heartbeat.at,
         heartbeat.lifecycle,
-        heartbeat.next_beat_ms,
+        heartbeat.next_tick_ms,
         mean_ms,
         now.boot_id,
         now.monotonic_ms,

@@ -185,7 +185,7 @@ def _validate_stream_receipt(
     if stream_receipt.audience != recipient:
         return stream_receipt  # For a feed, a receipt reports only damaged pages.
     sent = peer.home.sent
-    furthest = max([stream_receipt.received, *(high for _, high in stream_receipt.have)])
+    furthest = max([stream_receipt.received, *(high for _, high in stream_receipt.received_ranges)])
     head = sent.get_page(stream_receipt.epoch, recipient, stream_receipt.received)
     if furthest > sent.get_last_seq(stream_receipt.epoch, recipient):
         reason: str | None = (
@@ -199,7 +199,7 @@ def _validate_stream_receipt(
     else:
         reason = None
     if stream_receipt.epoch != peer.home.state.epoch:
-        return replace(stream_receipt, have=()) if reason is None else None
+        return replace(stream_receipt, received_ranges=()) if reason is None else None
     if reason is None:
         return stream_receipt
     sent.stop_stream(stream_receipt.epoch, recipient, reason)

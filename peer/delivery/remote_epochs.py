@@ -70,7 +70,7 @@ def record_ended_epoch_heartbeat(peer: LocalPeer, heartbeat: Heartbeat) -> None:
     """
     now_ms = peer.clock.wall_ms()
     state = peer.home.state
-    if abs(now_ms - heartbeat.at) > MAX_HEARTBEAT_AGE_INTERVALS * heartbeat.next_beat_ms:
+    if abs(now_ms - heartbeat.at) > MAX_HEARTBEAT_AGE_INTERVALS * heartbeat.next_tick_ms:
         return
     key = f"returned:{heartbeat.author}"
     epoch, seq, previous_count = (state.get_text(key) or "- 0 0").split()

@@ -29,7 +29,7 @@ _URGENT_FIELDS = (
     "halted",
     "software",
     "feed",
-    "mail",
+    "pending_recipients",
     "heads",
     "work",
     "summaries",
@@ -53,10 +53,10 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     current = canonical.decode(
         canonical.encode(wire.dump(build_heartbeat(peer, "idle", 1, halted)))
     )
-    gap_until_next_tick_ms = abs(current["at"] - last["at"]) + peer.next_beat_ms
+    gap_until_next_tick_ms = abs(current["at"] - last["at"]) + peer.next_tick_ms
     is_on_time = (
         1 / _MAX_INTERVAL_RATIO
-        < gap_until_next_tick_ms / last["next_beat_ms"]
+        < gap_until_next_tick_ms / last["next_tick_ms"]
         < _MAX_INTERVAL_RATIO
     )
     return (
@@ -163,15 +163,15 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         seq=seq,
         tick=state.get_int("tick"),
         at=peer.clock.wall_ms(),
-        next_beat_ms=peer.next_beat_ms,
+        next_tick_ms=peer.next_tick_ms,
         lifecycle=lifecycle,
         halted=halted,
         software=version.NAME,
         governance=GOVERNANCE_VERSION,
         feed=feed,
-        mail=tuple(pull_recipients[: limits.mail_flags_max]),
+        pending_recipients=tuple(pull_recipients[: limits.pending_recipients_max]),
         heads=get_heartbeat_heads(peer),
-        seen=_sample_witnessed_page(peer),
+        witnessed_header=_sample_witnessed_page(peer),
         work=_load_capacity(peer),
         summaries=load_bundle_head(peer),
     )
@@ -193,9 +193,9 @@ def _load_capacity(peer: LocalPeer) -> Capacity | None:
         return None
     fields = canonical.decode(data)
     return Capacity(
-        free=fields.pop("free"),
+        free_slots=fields.pop("free_slots"),
         version=fields.pop("version", 1),
-        answers=fields.pop("answers", None),
+        answers_questions=fields.pop("answers_questions", None),
         epoch=peer.home.state.get_text(INVITED_EPOCH_KEY),
         **{name: tuple(values) for name, values in fields.items()},
     )

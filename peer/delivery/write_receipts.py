@@ -145,9 +145,9 @@ def _detect_clone_in_receipt(peer: LocalPeer, author: str, data: bytes | None) -
         return False
     epoch = peer.home.state.epoch
     received = peer.home.received
-    is_ahead = receipt.reader_epoch == epoch and receipt.n > received.get_receipt_number(author)
+    is_ahead = receipt.reader_epoch == epoch and receipt.seq > received.get_receipt_number(author)
     if is_ahead or epoch in receipt.earlier_epochs:
-        pause_for_clone(peer, f"receipt {receipt.n} for {author}")
+        pause_for_clone(peer, f"receipt {receipt.seq} for {author}")
     return True
 
 
@@ -168,7 +168,7 @@ def build_receipt(peer: LocalPeer, author: str, number: int) -> Receipt:
         key=peer.signer.key,
         reader_epoch=peer.home.state.epoch,
         earlier_epochs=peer.home.state.earlier_epochs[-limits.earlier_epochs_max :],
-        n=number,
+        seq=number,
         at=peer.clock.wall_ms(),
         author=author,
         streams=tuple(_build_stream_receipt(peer, stream) for stream in feeds + streams),
@@ -200,6 +200,6 @@ def _build_stream_receipt(peer: LocalPeer, stream: IncomingStream) -> StreamRece
         received=stream.received,
         head=stream.head,
         processed=received.get_processed_seq(stream),
-        have=to_ranges(received.list_seqs_after_gap(stream)),
+        received_ranges=to_ranges(received.list_seqs_after_gap(stream)),
         refused=tuple(RefusedPage(seq=seq, rule=rule) for seq, rule in refused),
     )

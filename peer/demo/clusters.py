@@ -123,9 +123,9 @@ class _ClusterDemo:
             "lab", "mallory", Insight(text="Pump 7 may run dry for an hour.")
         )
         self.publish(
-            "lab", "ben", Dispute(because="It seized after four minutes."), re=false_claim_id
+            "lab", "ben", Dispute(reason="It seized after four minutes."), re=false_claim_id
         )
-        self.publish("lab", STEWARD, Dispute(because="It did; I was there."), re=false_claim_id)
+        self.publish("lab", STEWARD, Dispute(reason="It did; I was there."), re=false_claim_id)
         self.run_rounds(4)
         self._print_claim_reach(false_claim_id)
 
@@ -174,7 +174,7 @@ class _ClusterDemo:
 
     def publish(self, team: str, author: str, body: Body, re: str | None = None) -> str:
         """Publish an item in a team's cluster, print it, and return its id."""
-        text = getattr(body, "text", "") or getattr(body, "because", "")
+        text = getattr(body, "text", "") or getattr(body, "reason", "")
         self._print_wrapped(f"{author}@{team} ({body.kind}): {text}")
         return self.networks[team].send(author, ALL, body, re)
 

@@ -50,7 +50,7 @@ class SampleScript:
         step().send("smith", "librarian", question)
         step().ask_mentor("smith")
         for name, plan in (("smith", "I rename 10,000 files."), ("core", "I count what is lost.")):
-            announcement = Announcement(text=plan, topics=_TOPICS, serves=("safe-drives",))
+            announcement = Announcement(text=plan, topics=_TOPICS, goals=("safe-drives",))
             step().send(name, "all", announcement)
         step().send("warden", "all", Announcement(text="I draw a logo for us."))
         question = Question(text="Which drives have you tried so far?")
@@ -60,7 +60,7 @@ class SampleScript:
         self._tick_peers()
         step().reply("scout", question_id, Answer(text="NFS, SMB and one Syncthing folder."))
         step().send("smith", "all", Endorsement(text="So it is: the retry helps."), insight_id)
-        step().send("warden", "all", Dispute(because="20 ms were too few for mine."), insight_id)
+        step().send("warden", "all", Dispute(reason="20 ms were too few for mine."), insight_id)
         step().send("warden", "all", Alert(text="My disk is 97 % full."))
         step().halt("warden", "its disk is full")
 

@@ -120,5 +120,5 @@ def _describe_order(order: Row) -> tuple[str, list[str]]:
         ]
         if names:
             lines.append(f"{label}: {', '.join(names)}")
-    subject = describe_halt(order["scope"], order["because"])
+    subject = describe_halt(order["scope"], order["reason"])
     return f"{order['order'].capitalize()} of {subject}, {format_minute(order['at'])}", lines

@@ -151,8 +151,8 @@ def _list_message_tags(message: Message) -> list[str]:
         tags.append("about " + " ".join(details["topics"]))
     if details.get("confidence") is not None:
         tags.append(f"confidence {details['confidence']:g}")
-    if details.get("serves"):
-        tags.append("for goal " + " ".join(details["serves"]))
+    if details.get("goals"):
+        tags.append("for goal " + " ".join(details["goals"]))
     if details.get("flag"):
         tags.append("serves no goal" if details["flag"] == "no-goal" else "names an unknown goal")
     if details.get("over") is not None:
@@ -188,7 +188,7 @@ def format_claim(claim: Claim, max_lines: int | None = None) -> list[str]:
     if claim.supported_by:
         lines.append(f"    endorsed by {sanitize_line(', '.join(claim.supported_by))}")
     for dispute in claim.disputed_by:
-        reason = f": {sanitize_line(dispute['because'])}" if dispute["because"] else ""
+        reason = f": {sanitize_line(dispute['reason'])}" if dispute["reason"] else ""
         lines.append(f"    disputed by {sanitize_line(dispute['from'])}{reason}")
     if claim.inconsistent:
         names = sanitize_line(", ".join(claim.inconsistent))

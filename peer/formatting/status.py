@@ -68,7 +68,7 @@ def _format_blockers(status: Status) -> Iterator[str]:
         lost_key_texts = (notice.text for notice in status.concerns if notice.key == "lost-key")
         yield next(lost_key_texts, "not admitted yet") + ", see below"
     elif status.halts:
-        halts = "; ".join(describe_halt(halt["scope"], halt["because"]) for halt in status.halts)
+        halts = "; ".join(describe_halt(halt["scope"], halt["reason"]) for halt in status.halts)
         yield f"halted by a steward: {halts}"
     elif status.hidden_orders:
         yield "paused: a steward's order was announced but is missing from the shared folder"

@@ -51,7 +51,7 @@ def audit_other_bridges(link: Link) -> int:
             forged_ids = sorted(
                 set(item_ids) - link.remote.home.knowledge.get_many(item_ids).keys()
             )
-            disputes = [link.compose(Dispute(because=reason), re=item_id) for item_id in forged_ids]
+            disputes = [link.compose(Dispute(reason=reason), re=item_id) for item_id in forged_ids]
             disputes_to_send += [dispute for dispute in disputes if dispute is not None]
             offenders.append((item.head.author, reason))
     with home.transaction(durable=bool(disputes_to_send)):

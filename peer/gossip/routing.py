@@ -160,7 +160,7 @@ def _is_blocked(link: Link, mail: RelayedMail) -> bool:
     items = mail.document.items if isinstance(mail.document, Page) else ()
     evaluate = get_authorization(link.remote).policy.evaluate
     return is_muted(link.peer.home, mail.author, []) or any(
-        isinstance(item, Item) and evaluate("carry", item.head.kind).verdict == "forbidden"
+        isinstance(item, Item) and evaluate("forward", item.head.kind).verdict == "forbidden"
         for item in items
     )
 

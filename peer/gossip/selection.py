@@ -131,7 +131,7 @@ class Selection:
         for node in self._opinions.values():
             target_id = get_target_id(node)
             if self._peer.home.relays.filter_pending(self._link.source, [target_id]):
-                self.deferred[node.id] = self._age_ms + self._peer.next_beat_ms, _AFTER_TARGET
+                self.deferred[node.id] = self._age_ms + self._peer.next_tick_ms, _AFTER_TARGET
 
     def _review_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
         """Yield the eligible claims and questions, and set the eligible opinions aside."""
@@ -172,7 +172,7 @@ class Selection:
             return None
         decision = self._appraiser.decide_claim(node.author, edges, bridges)
         if decision == "held":
-            self._defer(node.id, _HELD, self._peer.next_beat_ms)
+            self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
         is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
         is_awaited = is_answer or self._demand.is_advertised_question(node)
@@ -211,7 +211,7 @@ class Selection:
 
         The author's timestamp is ignored, because backdating would skip the review.
         """
-        interval_ms = self._peer.next_beat_ms
+        interval_ms = self._peer.next_tick_ms
         # Without the margin, a tick that starts slightly early would add a whole interval.
         review_ms = review_ticks * interval_ms - interval_ms // 20
         queued_ms = self._age_ms - self.due[node.id].since_ms

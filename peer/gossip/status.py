@@ -44,7 +44,7 @@ class LinkStatus(JsonModel):
         admit: The command that a steward of `cluster` must run first, or None if it is authorized.
         last: When the bridge last forwarded an item.
         left: How many more items this week's budget allows.
-        waiting: Queued items, each with `id`, `kind`, `text`, `until` and `because`.
+        waiting: Queued items, each with `id`, `kind`, `text`, `until` and `reason`.
         more: The number of queued items omitted from `waiting`.
         others: Other bridges from the same source.
         error: The error that makes the shared folder unavailable, if any.
@@ -341,11 +341,11 @@ def _build_status(
 
 
 def _describe_delay(peer: LocalPeer, pending: PendingForward) -> Row:
-    """Return when a queued item is due (`until`) and why it was deferred (`because`)."""
+    """Return when a queued item is due (`until`) and why it was deferred (`reason`)."""
     due_wall_ms = peer.clock.wall_ms() - peer.age_ms + pending.due_ms
     return {
         "until": format_timestamp(due_wall_ms),
-        "because": pending.reason or "the item will be checked in the next tick",
+        "reason": pending.reason or "the item will be checked in the next tick",
     }
 
 
@@ -358,13 +358,13 @@ def list_forward_destinations(home: str, cluster: str, item_id: str) -> tuple[Ro
         item_id: The full id of the item.
 
     Returns:
-        One row per cluster (`to`). `until` and `because` are None unless the item is still queued.
+        One row per cluster (`to`). `until` and `reason` are None unless the item is still queued.
     """
     destinations: list[Row] = []
     for folder, identity in list_identities(home, "peers", errors=[]):
         if identity.cluster != cluster:
             with _open_identity(folder, identity) as peer:
-                destination = {"to": identity.cluster, "until": None, "because": None}
+                destination = {"to": identity.cluster, "until": None, "reason": None}
                 queued = [
                     pending
                     for source, pending in peer.home.relays.list_pending(item_id)

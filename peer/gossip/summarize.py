@@ -47,7 +47,7 @@ def compute_input_stamp(peer: LocalPeer) -> str:
     state = peer.home.state
     inputs = (
         peer.clock.wall_ms() // HOUR_MS,
-        peer.next_beat_ms,
+        peer.next_tick_ms,
         peer.signer.key,
         state.get_int(REVISION_KEY),
         sorted(get_authorization(peer).all_halts),
@@ -101,7 +101,7 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
 
 def _choose_renewal_ms(peer: LocalPeer) -> int:
     """Return a few tick intervals in whole hours, so that jitter does not change the summary."""
-    hours = max(round(RENEWAL_TICKS * peer.next_beat_ms / HOUR_MS), 1)
+    hours = max(round(RENEWAL_TICKS * peer.next_tick_ms / HOUR_MS), 1)
     return min(hours * HOUR_MS, MAX_RENEWAL_MS)
 
 

@@ -245,8 +245,8 @@ def _apply_decision(peer: LocalPeer, auth: Authorization, request: ApprovalRecor
     now = peer.clock.wall_ms()
     decision = auth.get_decision(request.hash, peer.address)
     if decision is not None and decision.decision == "deny":
-        peer.home.approvals.drop_item(request.item, "denied", decision.because, now)
-        suffix = f": {decision.because}" if decision.because else ""
+        peer.home.approvals.drop_item(request.item, "denied", decision.reason, now)
+        suffix = f": {decision.reason}" if decision.reason else ""
         _report_rejection(peer, request, f"denied by a steward{suffix}")
         return
     is_approved = decision is not None and (decision.until is None or now < decision.until)

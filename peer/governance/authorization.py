@@ -584,9 +584,9 @@ def get_pause_end_ms(peer: LocalPeer, digest: str, body: Order) -> int | None:
         digest: The digest of the order.
         body: The halt or pause order.
     """
-    if body.ms is None:
+    if body.duration_ms is None:
         return None
-    return peer.home.state.get_int(f"paused:{digest}") + body.ms
+    return peer.home.state.get_int(f"paused:{digest}") + body.duration_ms
 
 
 def _load_applicable_charters(peer: LocalPeer, effective: EffectiveDocuments) -> list[Charter]:
@@ -605,7 +605,7 @@ def _load_valid_decisions(peer: LocalPeer, trust: Trust) -> dict[str, tuple[Deci
     for stored in peer.home.documents.list_by_type(DECISION):
         body = parse_stored_body(Decision, stored.data)
         if body.decision == "deny" or is_still_valid(stored, trust):
-            by_request.setdefault(body.of, []).append(body)
+            by_request.setdefault(body.subject, []).append(body)
     return {request_hash: tuple(bodies) for request_hash, bodies in by_request.items()}
 
 

@@ -72,14 +72,14 @@ def list_goals(
 
     Args:
         charters: The charters, in any order.
-        include_inactive: Also list retired and overridden goals, and add `state` and `because`.
+        include_inactive: Also list retired and overridden goals, and add `state` and `reason`.
     """
     rows: list[dict[str, Any]] = []
     for charter in build_policy(list(charters)).charters:
         for goal in charter.goals:
             row: dict[str, Any] = {"id": goal.id, "text": goal.text, "scope": charter.scope}
             if include_inactive:
-                rows.append(row | {"state": goal.state, "because": goal.because})
+                rows.append(row | {"state": goal.state, "reason": goal.reason})
             elif goal.state == "active" and not _is_overridden(rows, row):
                 rows.append(row)
     return rows
@@ -125,4 +125,4 @@ def _evaluate_announcement(peer: LocalPeer, message: StoredMessage) -> GoalWarni
     """Check an announcement against its author's goals and return the warning, if any."""
     body = load_stored_item(message.data, understood=True).body
     assert isinstance(body, Announcement)
-    return load_policy(peer.home, peer.identity.network, message.author).check_goals(body.serves)
+    return load_policy(peer.home, peer.identity.network, message.author).check_goals(body.goals)

@@ -26,12 +26,12 @@ def flag_announcement_without_goal(received: Received, view: HandlerView) -> lis
     item = received.item
     assert isinstance(item.body, Announcement)
     goals = view.get_goals(item.head.author)
-    flag = check_served_goals(goals, item.body.serves)
+    flag = check_served_goals(goals, item.body.goals)
     if flag is None:
         return []
     excerpt = " ".join(item.body.text.split())[:200]
     goal_ids = {goal.id for goal in goals}
-    unknown_ids = ", ".join(goal_id for goal_id in item.body.serves if goal_id not in goal_ids)
+    unknown_ids = ", ".join(goal_id for goal_id in item.body.goals if goal_id not in goal_ids)
     problem = "serves no goal" if flag == "no-goal" else "names an unknown goal"
     text = (
         f"an announcement from {item.head.author} "

@@ -1,6 +1,6 @@
 """Evaluate charter policy, budgets and rate limits for the actions of the local peer.
 
-The verdicts are `free` (allowed), `notice` (allowed and reported to the stewards), `approve` (needs
+The verdicts are `allowed`, `notice` (allowed and reported to the stewards), `approve` (needs
 approval) and `forbidden`. Every item that leaves a home is evaluated here, whether a handler or a
 user wrote it.
 
@@ -55,7 +55,7 @@ class PolicyDecision:
     """The result of checking one action against the charters.
 
     Attributes:
-        verdict: `free` (allowed), `notice` (allowed and reported), `approve` (needs a steward's
+        verdict: `allowed`, `notice` (allowed and reported), `approve` (needs a steward's
             approval) or `forbidden`.
         effect: The action, such as `send`, `publish` or `run`.
         kind: The kind of item, or the task method for `run`.
@@ -111,17 +111,17 @@ def _evaluate_kind(
     effect = effect_for_audience(audience, peer.address)
     is_to_mailbox = audience != ALL and peer.short_name(audience) in auth.mailboxes
     if kind in EXEMPT_KINDS or is_to_mailbox or auth.is_mailbox:
-        return PolicyDecision("free", effect, kind, exempt=True)
+        return PolicyDecision("allowed", effect, kind, exempt=True)
     if not auth.policy.has_network_charter:
         return PolicyDecision("forbidden", effect, kind, _NO_CHARTER_REASON)
     match = auth.policy.evaluate(effect, kind)
     matched_effect = effect
     # A message to another cluster must also satisfy the rules for forwarding.
     if audience != ALL and "@" in peer.short_name(audience):
-        forward_match = auth.policy.evaluate("carry", kind)
+        forward_match = auth.policy.evaluate("forward", kind)
         if STRICTNESS.index(forward_match.verdict) > STRICTNESS.index(match.verdict):
             match = forward_match
-            matched_effect = "carry"
+            matched_effect = "forward"
     verdict = match.verdict
     if verdict == "approve" and kind in KINDS_WITHOUT_APPROVAL:
         verdict = "notice"
@@ -150,7 +150,7 @@ def evaluate_local_effect(peer: LocalPeer, effect: str) -> PolicyDecision:
     auth = get_authorization(peer)
     if not auth.policy.has_network_charter and not auth.is_mailbox:
         return PolicyDecision("forbidden", effect, "", _NO_CHARTER_REASON)
-    match = RuleMatch("free") if auth.is_mailbox else auth.policy.evaluate(effect, "")
+    match = RuleMatch("allowed") if auth.is_mailbox else auth.policy.evaluate(effect, "")
     verdict: Verdict = "forbidden" if match.verdict == "approve" else match.verdict
     return PolicyDecision(verdict, effect, "", _describe_rule(match, effect, ""))
 
@@ -179,7 +179,7 @@ def _hash_rules(auth: Authorization) -> str:
     if not auth.decisions and not any(charter.policy for charter in auth.policy.charters):
         return ""
     decisions = sorted(
-        (decision.of, decision.decision, decision.scope, str(decision.until))
+        (decision.subject, decision.decision, decision.scope, str(decision.until))
         for group in auth.decisions.values()
         for decision in group
     )
@@ -208,7 +208,7 @@ def find_exceeded_budget(peer: LocalPeer, effect: str, count: int) -> str | None
     excluded_kinds = EXEMPT_KINDS if published else EXEMPT_KINDS | {Relay.kind}
     for budget in () if auth.is_mailbox else auth.policy.get_budgets(effect):
         approvals = peer.home.approvals
-        since_ms = now - budget.ms
+        since_ms = now - budget.window_ms
         used = approvals.count_written(
             published=published, since_ms=since_ms, exclude=excluded_kinds
         )
@@ -216,7 +216,7 @@ def find_exceeded_budget(peer: LocalPeer, effect: str, count: int) -> str | None
             continue
         message = (
             f"charter budget exceeded: at most {budget.amount} × {effect} in "
-            f"{format_duration(budget.ms / 1000, round_up=True)}"
+            f"{format_duration(budget.window_ms / 1000, round_up=True)}"
         )
         if count > budget.amount:
             return message
@@ -226,7 +226,7 @@ def find_exceeded_budget(peer: LocalPeer, effect: str, count: int) -> str | None
             exclude=excluded_kinds,
             ordinal=used + count - budget.amount,
         )
-        wait_ms = (oldest_ms or now) + budget.ms - now
+        wait_ms = (oldest_ms or now) + budget.window_ms - now
         return f"{message}; try again in {format_duration(wait_ms / 1000, round_up=True)}"
     return None
 

@@ -105,7 +105,7 @@ def _affects_local_peer(peer: LocalPeer, document: StewardDocument) -> bool:
             return not auth.all_halts.keys().isdisjoint(lifts)
         case Order(scope=scope):
             return is_in_scope(peer.address, scope) and not auth.halted
-        case Decision(decision=verdict, scope=scope, of=request_hash):
+        case Decision(decision=verdict, scope=scope, subject=request_hash):
             requested = (request.hash for request in peer.home.approvals.list_open())
             proposed = (entry.hash for entry in peer.home.votes.list_proposals())
             known_verdicts = {entry.decision for entry in auth.decisions.get(request_hash, ())}

@@ -294,7 +294,7 @@ def _store_document(peer: LocalPeer, document: StewardDocument) -> None:
     checked again (AUTH-20).
     """
     now = peer.clock.wall_ms()
-    if isinstance(document.body, Order) and document.body.ms is not None:
+    if isinstance(document.body, Order) and document.body.duration_ms is not None:
         peer.home.state.put(f"paused:{document.digest}", peer.age_ms)
     for digest in peer.home.documents.save(document, now):
         peer.home.notices.resolve(f"hidden:{digest}", now)

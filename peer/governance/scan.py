@@ -34,7 +34,7 @@ class DocumentScan:
         withheld = (
             (row.type, row.number, row.digest) for row in peer.home.documents.list_withheld()
         )
-        announced = (*((head.of, head.number, head.hash) for head in heads), *withheld)
+        announced = (*((head.document_type, head.number, head.hash) for head in heads), *withheld)
         self._peer = peer
         self._announced = {layout.document_path(*fields) for fields in announced}
         self._quarantined = peer.home.quarantine.list_files(steward_documents.FOLDERS)

@@ -20,8 +20,8 @@ from soma_protocol.records import replace
 
 BodyT = TypeVar("BodyT", bound=Body)
 
-_TEXT_FIELDS = ("text", "because", "mend", "value", "repository")
-_LIST_FIELDS = ("evidence", "lines", "topics", "serves")
+_TEXT_FIELDS = ("text", "reason", "mend", "value", "repository")
+_LIST_FIELDS = ("evidence", "lines", "topics", "goals")
 
 
 def refuse_secrets(caller: Caller, text: str, label: str) -> None:

@@ -82,17 +82,17 @@ def _verify_head(peer: LocalPeer, value: dict[str, Any]) -> DocumentHead:
 
 def is_superseded(peer: LocalPeer, head: DocumentHead) -> bool:
     """Return whether the effective document is at least as new as the one that a head names."""
-    if head.of == ORDER:
+    if head.document_type == ORDER:
         return False
     current = authorization.get_effective_document(
-        peer.home, peer.identity.network, head.of, head.scope
+        peer.home, peer.identity.network, head.document_type, head.scope
     )
     return current is not None and current.number >= head.number
 
 
 def get_document_path(head: DocumentHead) -> str:
     """Return the shared-folder path of the document that a signed reference (head) points to."""
-    return layout.document_path(head.of, head.number, head.hash)
+    return layout.document_path(head.document_type, head.number, head.hash)
 
 
 def record_withheld(
@@ -115,7 +115,9 @@ def record_withheld(
     with peer.home.transaction():
         for verified in sorted(heads, key=lambda entry: entry.head.hash):
             head = verified.head
-            entry = StoredDocument(head.hash, head.of, head.scope, head.number, verified.data)
+            entry = StoredDocument(
+                head.hash, head.document_type, head.scope, head.number, verified.data
+            )
             limit = (
                 MAX_WITHHELD_PER_STEWARD
                 if is_binding_withheld_order(entry, peer.address, trust)
@@ -146,7 +148,7 @@ def _find_signers_over_limit(
 
 def _report_withheld(peer: LocalPeer, head: DocumentHead, reporter: str | None) -> str:
     """Open a notice for one withheld document and return its text."""
-    type_name = head.of.split("/")[1]
+    type_name = head.document_type.split("/")[1]
     text = (
         f"a steward-signed {type_name} for {head.scope} is missing from the shared folder: "
         f"{get_document_path(head)}"

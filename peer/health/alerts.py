@@ -160,7 +160,7 @@ def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | Non
 def _may_publish_later(peer: LocalPeer) -> bool:
     """Return whether only a rate limit or a budget, and not policy, can block an alert."""
     decision = evaluate_policy(peer, [Alert.kind], ALL)
-    return not get_authorization(peer).is_mailbox and decision.verdict in ("free", "notice")
+    return not get_authorization(peer).is_mailbox and decision.verdict in ("allowed", "notice")
 
 
 def _alert_notice_key(peer: LocalPeer, alert_id: str) -> str:

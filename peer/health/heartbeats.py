@@ -20,7 +20,7 @@ from soma_protocol.errors import NotFoundError, RuleError, ShareError
 from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_registry import layout
 
-_HEAD_FIELDS = ("of", "scope", "number")
+_HEAD_FIELDS = ("document_type", "scope", "number")
 _CACHED_FIELDS = ("seq", "tick", "epoch", "at", "lifecycle")
 
 
@@ -36,7 +36,7 @@ def get_next_tick_ms(peer: LocalPeer) -> int | None:
     The time is in the past if a tick is overdue. Returns None before the first heartbeat.
     """
     heartbeat = _load_own_heartbeat(peer)
-    return None if heartbeat is None else heartbeat.at + heartbeat.next_beat_ms
+    return None if heartbeat is None else heartbeat.at + heartbeat.next_tick_ms
 
 
 def describe_heartbeat(peer: LocalPeer, name: str | None) -> Row:
@@ -88,7 +88,7 @@ def _describe_remote_heartbeat(peer: LocalPeer, auth: Authorization, name: str) 
         # The heartbeat arrived after the last tick. Its own timestamp is the best estimate within
         # that range.
         last_ms = min(now_ms, max(heartbeat.at, get_last_tick_ms(peer) or 0))
-    interval_ms = None if heartbeat is None else heartbeat.next_beat_ms
+    interval_ms = None if heartbeat is None else heartbeat.next_tick_ms
     fields = _heartbeat_fields(heartbeat)
     if heartbeat is None and cached is not None:
         interval_ms = cached.next_ms
@@ -136,7 +136,9 @@ def _format_tick_times(now_ms: int, last_ms: int | None, next_ms: int | None) ->
 def _heartbeat_fields(heartbeat: Heartbeat | None) -> Row:
     """Return a heartbeat's JSON fields. The time `at` comes from its author's clock."""
     if heartbeat is None:
-        return dict.fromkeys((*_CACHED_FIELDS, "halted", "software", "feed", "mail", "heads"))
+        return dict.fromkeys(
+            (*_CACHED_FIELDS, "halted", "software", "feed", "pending_recipients", "heads")
+        )
     feed = heartbeat.feed
     return {
         "seq": heartbeat.seq,
@@ -147,7 +149,7 @@ def _heartbeat_fields(heartbeat: Heartbeat | None) -> Row:
         "halted": heartbeat.halted,
         "software": heartbeat.software,
         "feed": feed and {"epoch": feed.epoch, "seq": feed.seq, "floor": feed.floor},
-        "mail": list(heartbeat.mail),
+        "pending_recipients": list(heartbeat.pending_recipients),
         "heads": [_summarize_head(head) for head in heartbeat.heads],
     }
 

@@ -105,7 +105,7 @@ def _apply_grace_period(
     unresponsive = {row.name: row.state for row in rows if states[row.name] in _UNRESPONSIVE_STATES}
     # Neighbours that already got a grace period do not trigger another one.
     deferred = [name for name in (store.get_text("held") or "").split() if name in unresponsive]
-    if _get_ms_since_last_check(peer) > MAX_GRACE_INTERVALS * peer.next_beat_ms:
+    if _get_ms_since_last_check(peer) > MAX_GRACE_INTERVALS * peer.next_tick_ms:
         deferred = []  # The stored names belong to an earlier outage.
     newly_unresponsive = [
         name

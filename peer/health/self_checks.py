@@ -196,7 +196,7 @@ def check_missed_ticks(peer: LocalPeer) -> list[HealthIssue]:
     threshold = peer.settings.checks.missed_ticks
     elapsed_ms = peer.since_last_tick_ms
     # A link-only peer is allowed to be offline.
-    if not threshold or elapsed_ms < 2 * peer.next_beat_ms or peer.identity.for_link:
+    if not threshold or elapsed_ms < 2 * peer.next_tick_ms or peer.identity.for_link:
         return []
     now_ms = peer.clock.wall_ms()
     missed = _count_due_ticks(peer, now_ms - elapsed_ms, now_ms) - 1

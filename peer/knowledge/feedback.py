@@ -115,7 +115,7 @@ def _rate_claim(peer: LocalPeer, claim: KnowledgeNode, verdict: Verdict, reason:
     if verdict == "wrong":
         # A secret that is cut short would no longer be recognised.
         because = one_line(mask_secrets(reason), MAX_REASON_CHARS)
-        body = Dispute(because=because or DEFAULT_REASON)
+        body = Dispute(reason=because or DEFAULT_REASON)
     thread = claim.item.head.thread or claim.id
     # The claim's own depth is ignored, or its author could use it to become immune to feedback.
     sent = send_items(peer, [audience], [body], re=claim.id, thread=thread, depth=1)

@@ -55,7 +55,7 @@ def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     effects: list[Effect] = []
     # To avoid duplicate answers to a broadcast, a peer that was not asked first quotes only its own
     # insight.
-    own_only = not is_direct and view.address not in item.body.first
+    own_only = not is_direct and view.address not in item.body.preferred_peers
     if claim := view.find_answer(item.body, own_only=own_only):
         effects.append(Send(to=item.head.author, body=quote_insight(claim)))
     if is_direct and view.has_agent:
@@ -84,7 +84,7 @@ def quote_insight(claim: FoundClaim) -> Answer:
         details.append("contested")
     if body.repository:
         details.append(f"repository {body.repository}")
-    return Answer(text=f"{text} ({', '.join(details)})", claims=(claim.item.id,))
+    return Answer(text=f"{text} ({', '.join(details)})", insights=(claim.item.id,))
 
 
 def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
@@ -105,7 +105,7 @@ def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
         return []
     # The asker gets a note, because an answer would mark the question as answered.
     text = f"I do not know the answer, so I forwarded your question to {best[0]}"
-    referral = replace(item.body, first=(), asker=author)
+    referral = replace(item.body, preferred_peers=(), asker=author)
     return [Send(to=best[0], body=referral, acknowledgement=Note(text=text))]
 
 
@@ -126,7 +126,7 @@ def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
         f"I am working on that, too: {' '.join(text.split())[:300]}" for _, text in overlapping
     ]
     claims = tuple(item_id for item_id, _ in overlapping)
-    return [Send(to=item.head.author, body=Answer(text="\n".join(lines), claims=claims))]
+    return [Send(to=item.head.author, body=Answer(text="\n".join(lines), insights=claims))]
 
 
 def has_overlap(first: Announcement, second: Announcement) -> bool:

@@ -33,7 +33,7 @@ class Claim(models.KnowledgeItem):
         evidence: The references that the author gave.
         belief: Adds up to 1 with `disbelief` and `uncertainty`.
         supported_by: The peers that endorse the claim.
-        disputed_by: One row per disputing peer, with `from`, `id` and `because`.
+        disputed_by: One row per disputing peer, with `from`, `id` and `reason`.
         inconsistent: Peers that both endorsed and disputed it; their opinions are ignored.
     """
 
@@ -59,7 +59,7 @@ class ClaimExplanation(Claim):
         led_to: The items derived from it.
         more: The number of rows omitted from `opinions`, `replaced_by` and `led_to`.
         forwarded: The clusters to which this home's bridges forwarded it or may still forward it.
-            Each row has `to`, and `until` and `because` while the claim is queued.
+            Each row has `to`, and `until` and `reason` while the claim is queued.
     """
 
     opinions: tuple[Row, ...]
@@ -238,7 +238,7 @@ class Provenance:
                 first_by_author.setdefault(edge.author, edge)
         nodes = self._get_visible([edge.id for edge in first_by_author.values()])
         return [
-            {"from": self._label(edge), "id": edge.id, "because": _get_text(nodes.get(edge.id))}
+            {"from": self._label(edge), "id": edge.id, "reason": _get_text(nodes.get(edge.id))}
             for edge in first_by_author.values()
         ]
 

@@ -13,7 +13,7 @@ The rules, in order:
 3. A reader in another cluster does not see an item with the topic `local`, or an item that builds
    on one at any depth: an answer, correction, derived insight, endorsement, dispute or retraction.
    The lesson of a task is exempt once a person has endorsed it, unless it belongs to a squad.
-4. A reader in another cluster does not see an item that a charter's `carry` rule holds back.
+4. A reader in another cluster does not see an item that a charter's `forward` rule holds back.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
 6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
    and every reader belong to that squad. This limits what agents get, but is not secrecy: anyone
@@ -130,7 +130,7 @@ def find_released_lessons(peer: LocalPeer) -> set[str]:
 
 def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:
     body = answer.item.body
-    return body.claims if isinstance(body, Answer) else ()
+    return body.insights if isinstance(body, Answer) else ()
 
 
 def _find_retracted(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
@@ -162,6 +162,6 @@ def is_blocked_by_charter(peer: LocalPeer, author: str, kind: str) -> bool:
         policies.append(load_policy(peer.home, peer.identity.network, author))
     return any(
         not policy.has_network_charter
-        or policy.evaluate("carry", kind).verdict not in ("free", "notice")
+        or policy.evaluate("forward", kind).verdict not in ("allowed", "notice")
         for policy in policies
     )

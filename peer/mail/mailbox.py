@@ -41,14 +41,14 @@ _SESSION_FIELDS = ("to_session", "to_squad", "from_session", "repository", "wake
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
     "note": ("text",),
     "question": ("text", "topics", "asker", "squad"),
-    "answer": ("text", "claims"),
+    "answer": ("text", "insights"),
     "alert": ("text", "severity"),
 }
 _OPTIONAL_BODY_FIELDS = (
     "topics",
     "severity",
     "evidence",
-    "claims",
+    "insights",
     "mend",
     "rule",
     "key",
@@ -368,9 +368,9 @@ class Mailbox:
         """Return the goals that an announcement serves, and a warning if they are not current."""
         from peer.governance.goals import load_policy
 
-        goal_ids = body.get("serves") or []
+        goal_ids = body.get("goals") or []
         policy = load_policy(self.home, self.identity.network, author)
-        return {"serves": goal_ids, "flag": policy.check_goals(goal_ids)}
+        return {"goals": goal_ids, "flag": policy.check_goals(goal_ids)}
 
     def _render_text(self, kind: str, body: Row) -> str:
         """Return the display text of a body of any kind, with quoted text marked by `>`."""
@@ -422,7 +422,7 @@ class Mailbox:
                     self._stewards.add(address)
                 for index, entry in enumerate(member["keys"]):
                     key_state = entry.get("state", "active")
-                    role = f"{_INVITED}/{index}" if index or member.get("reused") else _INVITED
+                    role = f"{_INVITED}/{index}" if index or member.get("reuse_count") else _INVITED
                     if key_state == "compromised" and role in member.get("roles", ()):
                         key_state = _INVITED
                     self._key_states[address, entry["key"]] = key_state
@@ -447,8 +447,8 @@ def _extract_text(body: Row) -> str:
         setting = f"{body.get('key')} = {body['value']}"
         if "yes" in body:
             return f"{'yes' if body['yes'] else 'no'} to {setting}"
-        return "\n".join(filter(None, (setting, str(body.get("because") or ""))))
-    return str(body.get("text") or body.get("because") or "")
+        return "\n".join(filter(None, (setting, str(body.get("reason") or ""))))
+    return str(body.get("text") or body.get("reason") or "")
 
 
 def _describe_attachment(attachment: Row) -> Row:

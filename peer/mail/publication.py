@@ -74,9 +74,7 @@ def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automa
             return
     retractions = home.knowledge.get_incoming_links([insight_id], ("retracts",))
     if all(link.author != peer.address for link in retractions.get(insight_id, ())):
-        queue_publication(
-            peer, Retraction(because=reason), is_automatic=is_automatic, re=insight_id
-        )
+        queue_publication(peer, Retraction(reason=reason), is_automatic=is_automatic, re=insight_id)
 
 
 def flush_feed(peer: LocalPeer) -> None:

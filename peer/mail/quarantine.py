@@ -83,7 +83,7 @@ def _describe_json(value: Any) -> str:
     signed = value.get("signed")
     if not isinstance(signed, dict) or not (document_type := _format_scalar(signed.get("type"))):
         return f"JSON, but not a signed document, with {_describe_fields(value)}"
-    names = ("author", "reader", "name", "audience", "seq", "n", "version", "scope", "cluster")
+    names = ("author", "reader", "name", "audience", "seq", "version", "scope", "cluster")
     claims = [f"{name} {text}" for name in names if (text := _format_scalar(signed.get(name)))]
     return f"claims to be {document_type}" + (f": {', '.join(claims)}" if claims else "")
 

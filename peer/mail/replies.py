@@ -212,7 +212,7 @@ def resolve_opinion_target(peer: LocalPeer, prefix: str) -> tuple[list[str], Sto
     if message.is_internal and message.auto and message.kind == Answer.kind:
         body = load_stored_item(message.data, understood=True).body
         assert isinstance(body, Answer)
-        return resolve_opinion_target(peer, body.claims[0])
+        return resolve_opinion_target(peer, body.insights[0])
     is_received = not (message.is_local or message.is_internal)
     if message.kind == Answer.kind and message.audience == peer.address and is_received:
         return [message.author], message
@@ -278,7 +278,7 @@ def retract_item(peer: LocalPeer, prefix: str, reason: str) -> Sent | Cancelled:
         prefix: The start of the item's id.
         reason: The reason for the retraction; may be empty.
     """
-    body = Retraction(because=validate_text(reason) if reason else "")
+    body = Retraction(reason=validate_text(reason) if reason else "")
     message = get_retractable_item(peer, prefix)
     if message.state == "asked" or message.id in {
         item.id for item in peer.home.approvals.list_unpaged()

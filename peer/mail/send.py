@@ -129,7 +129,7 @@ def build_insight(
     valid_from_ms: int | None = None,
     valid_until_ms: int | None = None,
     supersedes: tuple[str, ...] = (),
-    derived: tuple[str, ...] = (),
+    derived_from: tuple[str, ...] = (),
     repository: str | None = None,
     squad: str | None = None,
     task: str | None = None,
@@ -144,7 +144,7 @@ def build_insight(
         valid_from_ms: When it becomes valid.
         valid_until_ms: When it expires.
         supersedes: The full ids of the insights that it replaces.
-        derived: The full ids of the items that it is derived from.
+        derived_from: The full ids of the items that it is derived from.
         repository: The identifier of the repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all peers.
         task: The id of the task whose lesson it is.
@@ -161,9 +161,9 @@ def build_insight(
             "the insight's validity would end before it starts; change the start or end time"
         )
     evidence_lines = validate_evidence(evidence)
-    if max(len(supersedes), len(derived)) > limits.claims_max:
+    if max(len(supersedes), len(derived_from)) > limits.cited_insights_max:
         raise UsageError(
-            f"an insight can supersede or derive from at most {limits.claims_max} insights"
+            f"an insight can supersede or derive from at most {limits.cited_insights_max} insights"
         )
     return Insight(
         text=validate_text(text),
@@ -173,7 +173,7 @@ def build_insight(
         valid_from=valid_from_ms,
         valid_until=valid_until_ms,
         supersedes=supersedes,
-        derived=derived,
+        derived_from=derived_from,
         repository=repository,
         squad=squad,
         task=task,
@@ -196,7 +196,7 @@ def build_announcement(text: str, topics: Iterable[str], goals: Iterable[str] = 
     """
     valid_topics = validate_topics(topics)
     goal_ids = validate_goal_ids(goals)
-    return Announcement(text=validate_text(text), topics=valid_topics, serves=goal_ids)
+    return Announcement(text=validate_text(text), topics=valid_topics, goals=goal_ids)
 
 
 def build_alert(text: str, severity: Severity) -> Alert:
@@ -208,7 +208,7 @@ def build_alert(text: str, severity: Severity) -> Alert:
 
 def build_dispute(reason: str) -> Dispute:
     """Validate the reason and build the body of an item that disputes a claim."""
-    return Dispute(because=validate_text(reason))
+    return Dispute(reason=validate_text(reason))
 
 
 def validate_proposal(key: str, value: str, reason: str) -> tuple[str, str, str]:
@@ -377,7 +377,7 @@ class Sent:
             awaits a steward's approval.
         flag: A warning about the goals of an announcement; see `Peer.announce`.
         waiting: The ids of the items that await approval.
-        first: The peers that a question was addressed to first; see `Peer.ask`.
+        preferred_peers: The peers that a question was addressed to first; see `Peer.ask`.
         answer: The answer to a question that the asker's own home has, which is untrusted text.
         answer_id: The id of that answer, by which it can be endorsed or disputed.
         warnings: Hints that a session, or an address in another cluster, may be mistyped.
@@ -392,7 +392,7 @@ class Sent:
     state: Literal["queued", "delivered", "held"]
     flag: GoalWarning | None = None
     waiting: tuple[str, ...] = ()
-    first: tuple[str, ...] = ()
+    preferred_peers: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
     answer: str | None = None

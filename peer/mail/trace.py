@@ -413,7 +413,7 @@ def _inspect_receipt(
         yield "refused", path, f"the file is not a valid receipt: {error}", None
         return
     status, text = _describe_page_status(receipt, *position)
-    text = f"receipt {receipt.n} from {recipient}: {text}"
+    text = f"receipt {receipt.seq} from {recipient}: {text}"
     yield status, path, text, (receipt.reader, receipt.key)
 
 

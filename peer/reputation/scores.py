@@ -240,7 +240,7 @@ class _Ledger:
             result
             for result in self.home.task_results.list_all()
             if (member := self._find_member(result.worker)) is None
-            or not member.reused
+            or not member.reuse_count
             or member.get_key_state(result.key or "") in ("active", "retired")
         ]
 
@@ -392,7 +392,7 @@ class _Ledger:
         of_reused_names = [
             opinion
             for opinion in opinions
-            if (holder := members[opinion.author]) is not None and holder.reused
+            if (holder := members[opinion.author]) is not None and holder.reuse_count
         ]
         keys = self.home.knowledge.get_signing_keys({opinion.target for opinion in of_reused_names})
         return {

@@ -250,7 +250,7 @@ class Instance:
             signer=self.signer,
             clock=self.clock,
             entropy=self.entropy,
-            next_beat_ms=self.every_ms,
+            next_tick_ms=self.every_ms,
             handlers=self._handlers,
             cached_blobs=self.blobs,
             checks=self.checks,

@@ -176,8 +176,8 @@ def _decrypt_item(item: dict[str, Any], seed: bytes, network: str, audience: str
         _derive_key(seed, b"", b"soma/encryption-key/1")
     )
     try:
-        ephemeral = _decode_base64(item["body"]["ephemeral"])
-        ciphertext = _decode_base64(item["body"]["box"])
+        ephemeral = _decode_base64(item["body"]["ephemeral_key"])
+        ciphertext = _decode_base64(item["body"]["ciphertext"])
         secret = private_key.exchange(X25519PublicKey.from_public_bytes(ephemeral))
         salt = ephemeral + private_key.public_key().public_bytes_raw()
         key = _derive_key(secret, salt, b"soma/encrypted/1")
@@ -240,7 +240,7 @@ class HeartbeatLog:
         body = document.body
         records = self._by_name.setdefault(name, {})
         records[data] = HeartbeatRecord(
-            at_ms, body["epoch"], body["seq"], body["next_beat_ms"], data
+            at_ms, body["epoch"], body["seq"], body["next_tick_ms"], data
         )
         if len(records) > MAX_LOGGED_HEARTBEATS:
             del records[next(iter(records))]

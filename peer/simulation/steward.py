@@ -239,7 +239,7 @@ class SimulatedSteward:
             network=self.network,
             decision="approve" if approve else "deny",
             scope=address,
-            of=request_hash,
+            subject=request_hash,
             salt=canonical.encode_base32(self.signing.entropy.random_bytes(16)),
             at=now_ms,
             until=now_ms + APPROVAL_TTL_MS if approve else None,

@@ -450,7 +450,7 @@ def _replace_key(member: Member, card: Card, change: KeyChange) -> Member:
         # A holder of the old keys must not be able to pose as the new owner.
         old_keys = [replace(entry, state="compromised") for entry in member.keys]
     if change in (None, "reuse"):  # A new owner does not inherit the previous owner's roles.
-        member = replace(member, roles=(), reused=member.reused + 1)
+        member = replace(member, roles=(), reuse_count=member.reuse_count + 1)
     elif not member.active:  # Revocation ended its coordinator roles; a new key does not undo that.
         roles = [role for role in member.roles if not role.startswith(COORDINATOR_ROLE_PREFIX)]
         member = replace(member, roles=tuple(roles))

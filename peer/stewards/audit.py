@@ -110,7 +110,7 @@ def read_history(
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), network)
     archived = list(archived)
     # The roots that this home trusts go before their rivals (ROOT-12).
-    roots = [data for data in archived if f'"of":"{ROOT}"'.encode() in data]
+    roots = [data for data in archived if f'"document_type":"{ROOT}"'.encode() in data]
     roots += [root.data for home, _ in homes for root in home.documents.list_by_type(ROOT)]
     catalog = build_catalog(roots, share, first_root, now_ms)
     trusts = catalog.list_former_trusts()
@@ -366,7 +366,7 @@ def _format_row(
     lines: list[str],
 ) -> dict[str, Any]:
     """Return the JSON row that describes one document."""
-    subject = subjects.get(document.body.of) if isinstance(document.body, Decision) else None
+    subject = subjects.get(document.body.subject) if isinstance(document.body, Decision) else None
     return {
         "at": format_timestamp(document.body.at),
         "document": document.type.split("/")[1],
@@ -376,7 +376,7 @@ def _format_row(
         "state": _get_document_state(document, catalog),
         "summary": lines[0] if subject is None else f"{lines[0]}; {lines[1]}",
         "details": lines[1:],
-        "because": getattr(document.body, "because", "") or None,
+        "reason": getattr(document.body, "reason", "") or None,
         "about": subject,
         "file": _get_path(document),
         "hash": document.digest,

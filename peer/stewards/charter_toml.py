@@ -73,17 +73,17 @@ _SECTION_COMMENTS = {
     "values": ("The principles that guide the agents, one line each.",),
     "goals": (
         "The goals. Agents refer to a goal by its id, so do not change ids. A finished goal",
-        'has state = "retired" and may give a reason with because = "…".',
+        'has state = "retired" and may give a reason with reason = "…".',
     ),
     "policy": (
         "Rules for agents. The first matching rule applies.",
         "effect: send, publish, … or * for any. kind: note, insight, … or * for any.",
-        "verdict: free (allowed), notice (reported to stewards), approve (needs approval) or",
+        "verdict: allowed, notice (reported to stewards), approve (needs approval) or",
         "forbidden. The effect run covers tasks; its kind is a method such as agent or shell.",
     ),
     "budgets": (
         "Rate limits: at most `amount` in any period of length `per` (30m, 1h, 7d).",
-        "what: an effect, tokens, or money (in millionths of a currency unit), for each peer;",
+        "resource: an effect, tokens, or money (in millionths of a currency unit), for each peer;",
         "cluster-tokens or cluster-money for all members of a cluster together.",
     ),
     "votable": (
@@ -95,7 +95,7 @@ _SECTION_COMMENTS = {
 _EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     "goals": {"id": "clean-stock", "text": "Know what we have."},
     "policy": {"effect": "publish", "kind": "insight", "verdict": "approve"},
-    "budgets": {"what": "send", "amount": 20, "per": "1h"},
+    "budgets": {"resource": "send", "amount": 20, "per": "1h"},
     "votable": {"key": "pace", "cluster": "lab", "roster": 3},
 }
 
@@ -129,7 +129,11 @@ def _to_table(entry: Goal | Rule | VotableKey) -> dict[str, Any]:
 
 def _budget_to_table(budget: Budget) -> dict[str, Any]:
     """Return a budget's fields, with its period as a duration such as `1h`."""
-    return {"what": budget.what, "amount": budget.amount, "per": format_exact_duration(budget.ms)}
+    return {
+        "resource": budget.resource,
+        "amount": budget.amount,
+        "per": format_exact_duration(budget.window_ms),
+    }
 
 
 def _render_tables(name: str, rows: list[dict[str, Any]]) -> str:
@@ -155,9 +159,9 @@ _WORD: Final = (
 _LINE: Final = f"one line of at most {limits.line_chars_max} characters"
 # The expected value of each key, for error messages.
 _EXPECTED_VALUES: Final = {
-    **dict.fromkeys(("id", "what", "key"), _WORD),
+    **dict.fromkeys(("id", "resource", "key"), _WORD),
     **dict.fromkeys(("effect", "kind"), f"* or {_WORD}"),
-    "because": _LINE,
+    "reason": _LINE,
     "values": f'a list of lines such as ["Honesty."], each {_LINE}',
     **dict.fromkeys(("amount", "replaces"), "an integer of at least 0"),
     "roster": "an integer of at least 1",
@@ -199,10 +203,13 @@ def parse_draft(text: str) -> CharterDraft:
     if inconsistency is not None:
         raise UsageError(inconsistency)
     for budget in draft.budgets:
-        if budget.what in CLUSTER_RESOURCES and budget.ms > REPORTED_DAYS * UNITS_MS["d"]:
+        if (
+            budget.resource in CLUSTER_RESOURCES
+            and budget.window_ms > REPORTED_DAYS * UNITS_MS["d"]
+        ):
             raise UsageError(
                 f"members report only their last {REPORTED_DAYS} days; give the budget "
-                f"{budget.what} a `per` of at most {REPORTED_DAYS}d"
+                f"{budget.resource} a `per` of at most {REPORTED_DAYS}d"
             )
     return draft
 
@@ -226,7 +233,7 @@ def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
     """Check one table of a section, and convert its `per` duration to milliseconds."""
     if not isinstance(row, dict):
         return row
-    _check_keys(location, row, ["per" if name == "ms" else name for name in allowed_keys])
+    _check_keys(location, row, ["per" if name == "window_ms" else name for name in allowed_keys])
     for key, choices in (("state", GOAL_STATES), ("verdict", STRICTNESS)):
         if key in row and row[key] not in choices:
             raise _make_value_error(location, key, row[key])
@@ -235,7 +242,7 @@ def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
     per = re.fullmatch(r"([0-9]{1,16})(ms|s|m|h|d)", str(row["per"]))
     if per is None or not int(per[1]):
         raise _make_value_error(location, "per", row["per"])
-    return {**row, "ms": int(per[1]) * UNITS_MS[per[2]]}
+    return {**row, "window_ms": int(per[1]) * UNITS_MS[per[2]]}
 
 
 def _check_keys(location: str, row: Mapping[str, Any], allowed_keys: list[str]) -> None:
@@ -254,7 +261,7 @@ def _explain_validation_error(value: Any, error: RuleError) -> UsageError:
     if not path or path[0] not in value:
         return UsageError(_sanitize_excerpt(error.reason))
     location = f"{path[0]}, entry {int(path[1]) + 1}: " if len(path) > 1 else ""
-    if path[-1] == "ms":  # Report the duration as it was typed.
+    if path[-1] == "window_ms":  # Report the duration as it was typed.
         path[-1] = "per"
     for step in path:
         value = value[int(step)] if isinstance(value, list) else value.get(step, _MISSING)

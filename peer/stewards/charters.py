@@ -262,7 +262,7 @@ def retire_goal(
             f"the charter of {scope_name} has no goal {goal_id}; list the goals with `peer goal "
             "list`"
         )
-    retired = replace(existing, state="retired", because=reason or existing.because)
+    retired = replace(existing, state="retired", reason=reason or existing.reason)
     changed = tuple(retired if other.id == goal_id else other for other in goals)
     return _sign_goals(signing, scope, base, changed, retired)
 

@@ -156,7 +156,7 @@ def _format_outgoing_request(peer: LocalPeer, approval: ApprovalRecord) -> Row:
         "from": peer.name,
         "to": peer.short_name(approval.audience),
         "state": approval.state,
-        "because": approval.reason,
+        "reason": approval.reason,
         "rule": approval.rule,
         "effect": approval.effect,
         "at": format_timestamp(approval.requested_ms),
@@ -182,14 +182,14 @@ def _format_incoming_request(
     }
     if isinstance(request, RuleError):
         empty_content = _describe_missing_content("", body.item)
-        return {"id": message.id, "state": "invalid", "because": str(request), "hash": None} | (
+        return {"id": message.id, "state": "invalid", "reason": str(request), "hash": None} | (
             {"signed": None} | row | empty_content
         )
     state, reason = _get_request_state(peer, request, body)
     return {
         "id": request.item.id,
         "state": state,
-        "because": reason,
+        "reason": reason,
         "hash": request.hash,
         "signed": describe_decision_signers(peer, request.hash, request.author),
         **row,
@@ -207,7 +207,7 @@ def _describe_content(item: Item) -> Row:
     ]
     return {
         "kind": get_policy_kind(item),
-        "text": str(body.get("text") or body.get("because") or ""),
+        "text": str(body.get("text") or body.get("reason") or ""),
         "encrypted": item.head.kind == Encrypted.kind,
         "attachments": files,
         "item": fields,
@@ -224,9 +224,9 @@ def _get_request_state(peer: LocalPeer, request: ParsedRequest, body: Request) -
     decision = get_authorization(peer).get_decision(request.hash, request.author)
     now = peer.clock.wall_ms()
     if decision is not None and decision.decision == "deny":
-        return "denied", decision.because
+        return "denied", decision.reason
     if decision is not None and (decision.until is None or now < decision.until):
-        return "approved", decision.because
+        return "approved", decision.reason
     return ("open" if now < body.until else "expired"), ""
 
 
@@ -336,13 +336,11 @@ def _quote_item(item: Item) -> tuple[str, ...]:
     """Return the requester's text and every other field that would be sent, as lines."""
     fields = canonical.decode(item.data)
     body = fields.get("body") or {}
-    lines = str(body.get("text") or body.get("because") or "").split("\n")
+    lines = str(body.get("text") or body.get("reason") or "").split("\n")
     # This is a list, so that a name used in both the body and the item hides neither value.
-    extra_fields = [
-        (name, value) for name, value in body.items() if name not in ("text", "because")
-    ]
-    if body.get("text") and body.get("because"):
-        extra_fields.append(("because", body["because"]))
+    extra_fields = [(name, value) for name, value in body.items() if name not in ("text", "reason")]
+    if body.get("text") and body.get("reason"):
+        extra_fields.append(("reason", body["reason"]))
     extra_fields += [
         (name, value) for name, value in fields.items() if name not in _STANDARD_ITEM_FIELDS
     ]
@@ -439,11 +437,11 @@ def sign_decision(
             network=signing.identity.network,
             decision="approve" if approve else "deny",
             scope=subject.scope,
-            of=subject.hash,
+            subject=subject.hash,
             salt=canonical.encode_base32(signing.entropy.random_bytes(16)),
             at=now,
             until=now + APPROVAL_TTL_DAYS * DAY_MS if approve else None,
-            because=reason,
+            reason=reason,
         )
     )
     with peer.home.transaction():
@@ -469,7 +467,7 @@ def _find_pending_decision(
         (
             body
             for body in bodies
-            if (body.of, body.decision, body.scope) == (subject.hash, verdict, subject.scope)
+            if (body.subject, body.decision, body.scope) == (subject.hash, verdict, subject.scope)
             and (verdict == "deny" or now < (body.until or 0) <= now + max_ttl_ms)
         ),
         None,
@@ -488,6 +486,6 @@ def _find_existing_decisions(signing: SigningSession, subject: DecisionSubject) 
         assert isinstance(body, Decision)
         is_denial = body.decision == "deny" and scope_contains(body.scope, subject.scope)
         is_current = body.scope == subject.scope and (body.until is None or now < body.until)
-        if body.of == subject.hash and (is_denial or is_current):
+        if body.subject == subject.hash and (is_denial or is_current):
             digests[body.decision] = document.digest
     return digests

@@ -299,7 +299,7 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
         scope=scope,
         key=key,
         at=signing.clock.wall_ms(),
-        because=reason,
+        reason=reason,
     )
     # The revocation goes first, so that the key's holder gains no time.
     document = signing.sign(body)

@@ -68,7 +68,7 @@ _ROLES: Final = {
     "approval": "approve agents' requests (any one of them can deny)",
 }
 _VERDICTS: Final = {
-    "free": "allowed",
+    "allowed": "allowed",
     "notice": "allowed and reported to stewards",
     "approve": "needs approval",
     "forbidden": "forbidden",
@@ -206,7 +206,7 @@ def collect_labels(wanted: set[str], documents: Iterable[StewardDocument]) -> di
                 }
             case Root(stewards=stewards) | Delegation(stewards=stewards):
                 candidates = {steward.key: f"steward {steward.name}" for steward in stewards}
-            case Order(order=order_type, scope=scope, because=reason):
+            case Order(order=order_type, scope=scope, reason=reason):
                 candidates = {
                     document.digest: f"the {order_type} of {_describe_target(scope, reason)}"
                 }
@@ -236,7 +236,7 @@ def _format_expiry(timestamp_ms: float) -> str:
 
 def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -> list[str]:
     """Describe a revocation, order or decision, which has no earlier version to compare with."""
-    target = _describe_target(body.scope, body.because)
+    target = _describe_target(body.scope, body.reason)
     match body:
         case Revocation(key=key):
             owner = f" of {labels[key]}" if key in labels else ""
@@ -249,7 +249,7 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
                     " roster with no earlier version by another steward"
                 ),
             ]
-        case Decision(of=request_hash, until=until):
+        case Decision(subject=request_hash, until=until):
             verb = "approves" if body.decision == "approve" else "denies"
             lines = [
                 f"{verb} a request for {target}",
@@ -262,9 +262,11 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
                 *(f"lifts {labels.get(digest, f'the order {digest[:16]}')}" for digest in lifts),
             ]
     duration = (
-        "until stewards resume it" if body.ms is None else f"for {format_exact_duration(body.ms)}"
+        "until stewards resume it"
+        if body.duration_ms is None
+        else f"for {format_exact_duration(body.duration_ms)}"
     )
-    reason = f": {collapse_whitespace(body.because)}" if body.because else ""
+    reason = f": {collapse_whitespace(body.reason)}" if body.reason else ""
     return [f"{body.order}s {_describe_target(body.scope)} {duration}{reason}"]
 
 
@@ -408,15 +410,15 @@ def _iter_member_statements(member: Member) -> Iterator[Statement]:
             note = ", so it assigns and merges that squad's tasks"
         permission = frozenset((role,)) & {STEWARD_ROLE}
         yield Statement((name, role), f"{name} has the role {role}{note}", allows=permission)
-    if member.reused:
+    if member.reuse_count:
         label = f"number of times the name {name} changed owner"
-        yield Statement((name, "reused"), label, f"{member.reused}")
+        yield Statement((name, "reuse_count"), label, f"{member.reuse_count}")
 
 
 def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
     """Yield the goals, values, rules, budgets, votable keys and skills of a charter."""
     for goal in body.goals:
-        reason = f" because {collapse_whitespace(goal.because)}" if goal.because else ""
+        reason = f" because {collapse_whitespace(goal.reason)}" if goal.reason else ""
         state = f" ({goal.state}{reason})" if reason or goal.state != "active" else ""
         yield Statement(
             ("goal", goal.id), f"goal {goal.id}", collapse_whitespace(goal.text) + state
@@ -454,11 +456,11 @@ def _describe_unknown_verdict(rule: Rule) -> str:
 def _describe_budget(budget: Budget) -> str:
     """Describe a budget's limit and period."""
     amount = f"{budget.amount:,}"
-    resource = CLUSTER_RESOURCES.get(budget.what, budget.what)
+    resource = CLUSTER_RESOURCES.get(budget.resource, budget.resource)
     if resource == "money":
         amount = f"{budget.amount / 1_000_000:,.6f}".rstrip("0").rstrip(".")
-    subject = resource if resource == budget.what else f"{resource} of the whole cluster"
-    return f"{subject} at most {amount} in any {format_exact_duration(budget.ms)}"
+    subject = resource if resource == budget.resource else f"{resource} of the whole cluster"
+    return f"{subject} at most {amount} in any {format_exact_duration(budget.window_ms)}"
 
 
 def _describe_action(effect: str, kinds: str) -> str:
@@ -472,13 +474,14 @@ def _warn_about_unknown_terms(body: StewardBody) -> Iterator[str]:
     if not isinstance(body, Charter):
         return
     effects = {effect.name for effect in get_args(Effect)}
-    terms = [(rule.effect, {"*", "carry", RUN_EFFECT, *effects}) for rule in body.policy]
+    terms = [(rule.effect, {"*", "forward", RUN_EFFECT, *effects}) for rule in body.policy]
     # The kind of a `run` rule is a task method, and users can define their own methods.
     terms += [
         (rule.kind, {"*", *BODY_TYPES_BY_KIND}) for rule in body.policy if rule.effect != RUN_EFFECT
     ]
     terms += [
-        (budget.what, {"tokens", "money", *CLUSTER_RESOURCES, *effects}) for budget in body.budgets
+        (budget.resource, {"tokens", "money", *CLUSTER_RESOURCES, *effects})
+        for budget in body.budgets
     ]
     for term in dict.fromkeys(term for term, known_terms in terms if term not in known_terms):
         yield f"{WARNING}{term} is unknown to this release, so entries that use it have no effect"
@@ -527,12 +530,12 @@ def _warn_about_relaxed_rules(new: StewardBody, old: StewardBody) -> Iterator[st
 
 def _find_verdict(rules: Iterable[Rule], kind: str) -> Verdict:
     """Return the verdict of the first rule that matches a kind; unknown verdicts forbid."""
-    name = next((rule.verdict for rule in rules if rule.kind in ("*", kind)), "free")
+    name = next((rule.verdict for rule in rules if rule.kind in ("*", kind)), "allowed")
     return next((verdict for verdict in STRICTNESS if verdict == name), "forbidden")
 
 
 def _implies_limit(budget: Budget, limit: Budget) -> bool:
     """Return whether staying within `budget` guarantees staying within `limit`."""
-    if budget.what != limit.what or not budget.ms:
+    if budget.resource != limit.resource or not budget.window_ms:
         return budget == limit
-    return budget.amount * max(-(-limit.ms // budget.ms), 1) <= limit.amount
+    return budget.amount * max(-(-limit.window_ms // budget.window_ms), 1) <= limit.amount

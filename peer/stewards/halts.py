@@ -88,8 +88,8 @@ def sign_halt(
         scope=scope,
         salt=canonical.encode_base32(signing.entropy.random_bytes(16)),
         at=signing.clock.wall_ms(),
-        because=reason,
-        ms=duration_ms,
+        reason=reason,
+        duration_ms=duration_ms,
     )
     return signing.sign(body)
 

@@ -264,7 +264,9 @@ def _limit_floods(
 def _rank_for_keeping(document: StoredDocument) -> tuple[bool, float, int, str]:
     """Sort restrictions before grants, longer halts before shorter ones, and newer before older."""
     body = document.load_body()
-    duration_ms = body.ms if isinstance(body, Order) and body.ms is not None else inf
+    duration_ms = (
+        body.duration_ms if isinstance(body, Order) and body.duration_ms is not None else inf
+    )
     return not is_restrictive(body), -duration_ms, -body.at, document.digest
 
 

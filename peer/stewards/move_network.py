@@ -141,5 +141,7 @@ def list_unmoved_members(share: Share, roster: Roster, earlier: Iterable[Roster]
     return [
         name
         for name, heads in read_member_heads(share, roster, names).items()
-        if not any(head.of == ROSTER and head.number >= moved_in_version for head in heads)
+        if not any(
+            head.document_type == ROSTER and head.number >= moved_in_version for head in heads
+        )
     ]

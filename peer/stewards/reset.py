@@ -515,7 +515,7 @@ def sign_reset(
             raise UsageError(f"the kept changes conflict: {inconsistency}", "keep fewer members")
     # Peers that do not enforce resets still understand a revocation.
     revocations = [
-        Revocation(network=root.network, scope="*", key=key, at=root.at, because="stolen")
+        Revocation(network=root.network, scope="*", key=key, at=root.at, reason="stolen")
         for key in sorted(plan.stolen)
     ]
     bodies: list[Roster | Revocation] = [*rosters, *revocations]

@@ -149,7 +149,13 @@ def replay_key_handovers(before: Roster, previous: Roster, honest: Roster) -> Ro
             return member
         old = previous.get_member(member.name)
         new = honest.get_member(member.name)
-        if old and new and old.keys == member.keys and new.active and new.reused == member.reused:
+        if (
+            old
+            and new
+            and old.keys == member.keys
+            and new.active
+            and new.reuse_count == member.reuse_count
+        ):
             return replace(member, keys=new.keys)
         return member
 

@@ -158,8 +158,8 @@ def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str |
         return f"{name} has no valid heartbeat, so it may not be running; {remedy}"
     if heartbeat.is_outdated:
         return f"{describe_outdated([name])}, which cannot coordinate; {UPGRADE_REMEDY}"
-    if heartbeat.next_beat_ms > _MAX_COORDINATOR_INTERVAL_MS:
-        interval = format_duration(heartbeat.next_beat_ms / 1000)
+    if heartbeat.next_tick_ms > _MAX_COORDINATOR_INTERVAL_MS:
+        interval = format_duration(heartbeat.next_tick_ms / 1000)
         return f"{name} ticks only every {interval}, which delays every step of a task; {remedy}"
     return None
 

@@ -130,7 +130,7 @@ def list_signed_halts(peer: LocalPeer) -> list[Row]:
 
 def format_halt_row(halt: Order) -> Row:
     """Return a halt's scope, reason and signing time as a JSON row."""
-    return {"scope": halt.scope, "because": halt.because, "at": format_timestamp(halt.at)}
+    return {"scope": halt.scope, "reason": halt.reason, "at": format_timestamp(halt.at)}
 
 
 def describe_decision_signers(peer: LocalPeer, request_hash: str, address: str) -> str | None:
@@ -273,7 +273,7 @@ def _is_effective(peer: LocalPeer, document: StewardDocument) -> bool:
         return document.digest in auth.all_halts
     if isinstance(body, Decision):
         is_expired = body.until is not None and peer.clock.wall_ms() >= body.until
-        return not is_expired and auth.get_decision(body.of, body.scope) == body
+        return not is_expired and auth.get_decision(body.subject, body.scope) == body
     if isinstance(body, Order):
         return effective.trust.authorizes(document.digest, body, document.keys)
     return (

@@ -72,7 +72,7 @@ def extract_body_text(body: Any) -> str:
 
 
 def _iter_text_fields(body: dict[str, Any]) -> Iterator[str]:
-    for field in ("text", "because", "topics", "evidence"):
+    for field in ("text", "reason", "topics", "evidence"):
         value = body.get(field)
         if isinstance(value, str):
             yield value

@@ -116,7 +116,7 @@ def _check_local_policy(peer: LocalPeer, effect: Effect) -> str | None:
     if not isinstance(effect, StoreKnowledge | RecordEvidence):
         return None
     decision = policy.evaluate_local_effect(peer, effect.name)
-    if decision.verdict != "free":
+    if decision.verdict != "allowed":
         peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
     return decision.rule if decision.verdict == "forbidden" else None
 

@@ -107,7 +107,7 @@ def _publish_if_permitted(peer: LocalPeer) -> bool:
     # The new heartbeat would overwrite the evidence of a second copy of this peer.
     key_state.detect_invitation_reuse(peer)
     key_state.detect_clone_in_heartbeat(peer)
-    peer.next_beat_ms = load_announced_interval_ms(peer.home)
+    peer.next_tick_ms = load_announced_interval_ms(peer.home)
     publish_current_heartbeat(peer, halted=authorization.halted)
     return True
 

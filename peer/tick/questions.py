@@ -130,7 +130,7 @@ class _FollowUp:
             return
         equivalent = self.log.list_equivalent(question.body, question.asker)
         answer = repeat_researched_answer(peer, equivalent) if question.node.is_public else None
-        if answer is not None and question.list_cited_ids().isdisjoint(answer.claims):
+        if answer is not None and question.list_cited_ids().isdisjoint(answer.insights):
             self._store_own_answer(question, answer)
             return
         if self._has_news and len(question.list_cited_ids()) < MAX_QUOTATIONS:
@@ -176,11 +176,12 @@ class _FollowUp:
             assert isinstance(quotation.body, Answer)
             message = home.messages.get(quotation.id)
             if message.read_at is None and (
-                quotation.body.claims in seen or history.is_discredited(self._peer, message.author)
+                quotation.body.insights in seen
+                or history.is_discredited(self._peer, message.author)
             ):
                 with home.transaction(durable=False):
                     home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
-            seen.add(quotation.body.claims)
+            seen.add(quotation.body.insights)
 
     def _dismiss_settled_question(self, question: QuestionHistory) -> None:
         """Mark another peer's published question as read once it needs no answer any more."""
@@ -249,7 +250,7 @@ class _FollowUp:
         is_assigned = assignment is not None and assignment.researcher == peer.address
         if answer := auto_answer.find_reusable_answer(peer, question, equivalent):
             # An asker that knows a copy of this answer has already put it into its own inbox.
-            known = peer.home.knowledge.get(question.body.known or "")
+            known = peer.home.knowledge.get(question.body.known_answer or "")
             is_known = known is not None and known.kind == Answer.kind and not is_assigned
             if not is_known and self._send(question, question.asker, answer):
                 self._report(question, "answered")
@@ -303,7 +304,7 @@ class _FollowUp:
         """
         peer = self._peer
         decision = policy.evaluate_policy(peer, [body.kind], audience)
-        if decision.verdict not in ("free", "notice"):
+        if decision.verdict not in ("allowed", "notice"):
             return False
         is_within_limit = policy.is_within_auto_send_limit(peer, audience)
         if not is_within_limit or policy.find_exceeded_budget(peer, decision.effect, 1):

@@ -176,7 +176,7 @@ def announce_next_tick(peer: LocalPeer) -> None:
     if not lock.is_held(peer.folder, lock.DAEMON_LOCK):
         schedule = peer.settings.schedule
         now_ms = peer.clock.wall_ms()
-        peer.next_beat_ms = schedule.announced_interval_ms(peer.address, now_ms)
+        peer.next_tick_ms = schedule.announced_interval_ms(peer.address, now_ms)
 
 
 @contextmanager

@@ -149,7 +149,7 @@ def _summarize_halts(peer: LocalPeer, since_ms: int) -> RankedEntries:
     for halt in get_authorization(peer).all_halts.values():
         if halt.at >= since_ms:
             target = "all peers" if halt.scope == "*" else peer.short_name(halt.scope)
-            yield 8, halt.at, _make_entry(halt.at, f"a steward halted {target}", halt.because)
+            yield 8, halt.at, _make_entry(halt.at, f"a steward halted {target}", halt.reason)
 
 
 def _summarize_tasks(peer: LocalPeer, since_ms: int) -> RankedEntries:

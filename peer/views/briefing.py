@@ -291,7 +291,7 @@ def _withhold_insights(
     withheld = {
         node.id
         for node in nodes
-        if node.kind == Insight.kind or getattr(node.item.body, "claims", None)
+        if node.kind == Insight.kind or getattr(node.item.body, "insights", None)
     }
     if quotes_any:
         scope = build_scope(peer, resolve_repository(peer, None, everywhere=False))

@@ -86,7 +86,7 @@ class OrderStatus(JsonModel):
     digest: str
     order: str
     scope: str
-    because: str
+    reason: str
     at: str
     clusters: tuple[ClusterConfirmation, ...]
 
@@ -212,7 +212,7 @@ def _iter_orders(
         is_recent = peer.clock.wall_ms() - order.at < RESUME_LISTED_MS
         if clusters and (order.order != "resume" or is_recent or is_awaited):
             signed_at = format_timestamp(order.at)
-            yield OrderStatus(digest, order.order, order.scope, order.because, signed_at, clusters)
+            yield OrderStatus(digest, order.order, order.scope, order.reason, signed_at, clusters)
 
 
 def _list_affected_scopes(peer: LocalPeer, digest: str, orders: dict[str, Order]) -> list[str]:

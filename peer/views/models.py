@@ -87,7 +87,7 @@ class Approval(JsonModel):
         state: "open", "approved" or "denied". If unanswered, "lapsed" for the requester and
             "expired" for the steward. Also "forbidden" by a newer charter, "withdrawn" by its
             author, or "invalid".
-        because: The reason given for the decision.
+        reason: The reason given for the decision.
         rule: The policy rule that requires approval.
         effect: The action that the sender wants to perform on the item.
         at: The time of the request.
@@ -102,7 +102,7 @@ class Approval(JsonModel):
     sender: str
     to: str
     state: str
-    because: str
+    reason: str
     rule: str
     effect: str
     at: str

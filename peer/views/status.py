@@ -586,7 +586,7 @@ def _member_row(member: Member) -> Row:
         "active": member.active,
         "fingerprint": active[0] if active else None,
         "keys": len(member.keys),
-        "reused": member.reused,
+        "reuse_count": member.reuse_count,
         "squads": list(member.squads),
     }
 
@@ -594,4 +594,4 @@ def _member_row(member: Member) -> Row:
 def _revoked_row(body: Revocation) -> Row:
     """Describe a key that is revoked within a scope."""
     fingerprint = format_key_fingerprint(body.key)
-    return {"fingerprint": fingerprint, "scope": body.scope, "because": body.because}
+    return {"fingerprint": fingerprint, "scope": body.scope, "reason": body.reason}

@@ -132,7 +132,7 @@ def _load_vetoed_hashes(peer: LocalPeer) -> frozenset[str]:
         for stored in peer.home.documents.list_by_type(DECISION)
     ]
     return frozenset(
-        decision.of
+        decision.subject
         for decision in decisions
         if decision.decision == "deny" and scope_contains(decision.scope, peer.identity.cluster)
     )

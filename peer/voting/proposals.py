@@ -55,7 +55,7 @@ class ProposalStatus(JsonModel):
         id: The id of the proposal's item.
         key: The setting that is voted on.
         value: The proposed value.
-        because: The proposer's reason.
+        reason: The proposer's reason.
         sender: The proposer's name.
         at: When it was proposed, as a formatted timestamp.
         state: `open`, `agreed`, `rejected` (too many members voted no), `vetoed`, `void` (its
@@ -77,7 +77,7 @@ class ProposalStatus(JsonModel):
     id: str
     key: str
     value: str
-    because: str
+    reason: str
     sender: str
     at: str
     state: ProposalState
@@ -161,7 +161,7 @@ def publish_proposal(
                 f"proposal {short_id} already proposes this value; vote for it with `peer vote "
                 f"cast {short_id} yes`"
             )
-    body = Proposal(key=key, roster=votable.roster, version=version, value=value, because=reason)
+    body = Proposal(key=key, roster=votable.roster, version=version, value=value, reason=reason)
     return send_items(peer, [ALL], [body], depth=int(auto))
 
 
@@ -260,7 +260,7 @@ def _build_status(
         id=proposal.id,
         key=proposal.key,
         value=proposal.value,
-        because=proposal.reason,
+        reason=proposal.reason,
         sender=to_short_name(proposal.author, peer.identity.cluster),
         at=format_timestamp(proposal.timestamp_ms),
         state=state,

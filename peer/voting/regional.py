@@ -88,7 +88,7 @@ class RegionalVote(NamedTuple):
 
     def build_electorate(self, roster: Roster) -> Electorate:
         """Return the voters of one cluster in this vote."""
-        return replace(build_electorate(roster, self.slot.members), roster=self.slot.roster)
+        return replace(build_electorate(roster, self.slot.roster_hash), roster=self.slot.roster)
 
 
 class RegionalVotes:

@@ -104,7 +104,7 @@ def get_agreed_values(peer: LocalPeer) -> dict[str, AgreedValue]:
 def _has_current_electors(peer: LocalPeer, votable: VotableKey, slot: Slot) -> bool:
     """Return whether a slot's voters match the roster that now has that version number."""
     electors = votable.electors if votable.is_regional else get_electors(peer, slot.roster)
-    return electors is not None and electors.digest == slot.members
+    return electors is not None and electors.digest == slot.roster_hash
 
 
 def get_open_version(peer: LocalPeer, votable: VotableKey) -> int:
@@ -342,7 +342,7 @@ def _find_double_signers(
 ) -> list[str]:
     """Return the names of the members whose ballots appear in more than one certificate."""
     electors = get_electors(peer, slot.roster)
-    if electors is None or electors.digest != slot.members:
+    if electors is None or electors.digest != slot.roster_hash:
         return []
     count_by_name: dict[str, int] = {}
     for stored in conflicting:

@@ -176,7 +176,7 @@ def _list_headline_problems(status: Status) -> list[str]:
     if status.outage_since:
         return [f"The shared folder cannot be used: {status.outage_error}."]
     problems = [
-        f"You are halted: {halt['because']}." if halt["because"] else "You are halted."
+        f"You are halted: {halt['reason']}." if halt["reason"] else "You are halted."
         for halt in status.halts
     ]
     unresponsive = [

@@ -259,7 +259,7 @@ class Attempt:
         heartbeat_seq = canonical.decode(self.peer.home.state.get_bytes("report") or b"{}").get(
             "seq", 0
         )
-        self._lease_age_ms += min(elapsed_ms, self.peer.next_beat_ms)
+        self._lease_age_ms += min(elapsed_ms, self.peer.next_tick_ms)
         if heartbeat_seq not in (0, self._heartbeat_seq):
             self._heartbeat_seq = heartbeat_seq
             self._lease_age_ms = 0

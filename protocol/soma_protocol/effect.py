@@ -43,7 +43,7 @@ class Publish:
 class StoreKnowledge:
     """A message handler's request to store the message as knowledge, under additional topics."""
 
-    name: ClassVar[str] = "remember"
+    name: ClassVar[str] = "store-knowledge"
     topics: tuple[str, ...]
 
 
@@ -83,21 +83,21 @@ class Escalate:
 class DelegateAnswer:
     """A message handler's request to let an agent answer the question if it stays unread."""
 
-    name: ClassVar[str] = "delegate"
+    name: ClassVar[str] = "delegate-answer"
 
 
 @record(kw_only=True)
 class HandleTask:
     """A message handler's request to pass a task offer or task update to the task queue."""
 
-    name: ClassVar[str] = "engage"
+    name: ClassVar[str] = "handle-task"
 
 
 @record(kw_only=True)
 class ResolveAlert:
     """A message handler's request to mark the sender's earlier alert, `about`, as resolved."""
 
-    name: ClassVar[str] = "settle"
+    name: ClassVar[str] = "resolve-alert"
     about: str
 
 
@@ -120,7 +120,7 @@ class RecordEscalation:
         resolved: Whether the author reports the problem as fixed.
     """
 
-    name: ClassVar[str] = "enter"
+    name: ClassVar[str] = "record-escalation"
     topic: str
     resolved: bool = False
 

@@ -162,9 +162,9 @@ def encrypt_item(
         del fields["attachments"]
     plaintext = canonical.encode(fields)
     ephemeral = DecryptionKey(seed)
-    key = _derive_box_key(ephemeral, canonical.decode_base64(recipient_key, 32), ephemeral.public)
+    key = _derive_item_key(ephemeral, canonical.decode_base64(recipient_key, 32), ephemeral.public)
     associated_data = build_associated_data(network, head.author, audience, head.salt)
-    box = ChaCha20Poly1305(key).encrypt(_NONCE, plaintext, associated_data)
+    ciphertext = ChaCha20Poly1305(key).encrypt(_NONCE, plaintext, associated_data)
     outer_head = replace(
         head,
         kind=Encrypted.kind,
@@ -173,7 +173,9 @@ def encrypt_item(
             Attachment(sha256=attachment.sha256, size=size) for attachment, size in files
         ),
     )
-    encrypted = Encrypted(ephemeral=ephemeral.key, box=canonical.encode_base64(box))
+    encrypted = Encrypted(
+        ephemeral_key=ephemeral.key, ciphertext=canonical.encode_base64(ciphertext)
+    )
     return build_item(outer_head, encrypted), plaintext
 
 
@@ -193,14 +195,16 @@ def decrypt_item(
         return None
     associated_data = build_associated_data(network, item.head.author, audience, item.head.salt)
     try:
-        ephemeral = canonical.decode_base64(encrypted.ephemeral, 32)
-        box = canonical.decode_base64(encrypted.box, len(encrypted.box) * 3 // 4)
+        ephemeral = canonical.decode_base64(encrypted.ephemeral_key, 32)
+        ciphertext = canonical.decode_base64(
+            encrypted.ciphertext, len(encrypted.ciphertext) * 3 // 4
+        )
     except RuleError:
         return None
     for key in decryption_keys:
         try:
-            cipher = ChaCha20Poly1305(_derive_box_key(key, ephemeral, ephemeral, key.public))
-            return parse_plaintext(item, cipher.decrypt(_NONCE, box, associated_data))
+            cipher = ChaCha20Poly1305(_derive_item_key(key, ephemeral, ephemeral, key.public))
+            return parse_plaintext(item, cipher.decrypt(_NONCE, ciphertext, associated_data))
         except (InvalidTag, ValueError, RuleError):
             continue
     return None
@@ -236,7 +240,7 @@ def build_associated_data(network: str, author: str, audience: str, salt: str) -
     return canonical.encode(fields)
 
 
-def _derive_box_key(
+def _derive_item_key(
     private_key: DecryptionKey,
     remote_key: bytes,
     ephemeral: bytes,

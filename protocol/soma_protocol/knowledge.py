@@ -102,10 +102,10 @@ def extract_edges(item: Item) -> tuple[tuple[EdgeKind, str], ...]:
         case Retraction():
             edges = [("retracts", reply_to)]
         case Answer():
-            edges = [("answers", reply_to), *(("derived-from", target) for target in body.claims)]
+            edges = [("answers", reply_to), *(("derived-from", target) for target in body.insights)]
         case Insight():
             edges = [("supersedes", target) for target in body.supersedes]
-            edges += [("derived-from", target) for target in body.derived]
+            edges += [("derived-from", target) for target in body.derived_from]
     return tuple(
         dict.fromkeys((kind, target) for kind, target in edges if target and target != item.id)
     )

@@ -44,7 +44,7 @@ from soma_protocol.wire import (
 
 Severity = Literal["info", "warn", "critical"]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
-Claims = Annotated[tuple[ItemId, ...], AtMost(limits.claims_max)]
+Claims = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
 
 
 @record(kw_only=True)
@@ -60,22 +60,22 @@ class Question:
     """The body of a question, which any recipient may answer.
 
     Attributes:
-        first: The peers that the author considers the best experts, who should answer first. Only
-            the first of them lets its agent research the question.
+        preferred_peers: The peers that the author considers the best experts, who should answer
+            first. Only the first of them lets its agent research the question.
         asker: The original asker, if the author forwards the question. The answer is meant for that
             peer.
         repository: The repository that it is about, as in `Insight`, or None if that is unknown.
-        known: The id of an item that the author has already found as a possible answer.
+        known_answer: The id of an item that the author has already found as a possible answer.
         squad: The only squad whose members it is for, or None for all peers.
     """
 
     kind: ClassVar[str] = "question"
     text: Text
     topics: Topics = ()
-    first: Annotated[tuple[AddressText, ...], AtMost(limits.first_max)] = ()
+    preferred_peers: Annotated[tuple[AddressText, ...], AtMost(limits.preferred_peers_max)] = ()
     asker: AddressText | None = None
     repository: Line | None = None
-    known: ItemId | None = None
+    known_answer: ItemId | None = None
     squad: Word | None = None
 
 
@@ -96,11 +96,11 @@ class Research:
 
 @record(kw_only=True)
 class Answer:
-    """The body of a reply to a question. `claims` are the ids of the insights that support it."""
+    """The body of a reply to a question. `insights` are the ids of the insights that support it."""
 
     kind: ClassVar[str] = "answer"
     text: Text
-    claims: Claims = ()
+    insights: Claims = ()
 
 
 @record(kw_only=True)
@@ -112,7 +112,7 @@ class Insight:
         valid_from: The time from which it applies, in milliseconds since the Unix epoch.
         valid_until: The time at which it stops applying.
         supersedes: The ids of the insights that it replaces.
-        derived: The ids of the insights that it was derived from.
+        derived_from: The ids of the insights that it was derived from.
         repository: The repository that it applies to: the normalised URL of its origin, or else its
             root commit. None if it applies everywhere.
         squad: The squad that it applies to, or None for all peers.
@@ -129,7 +129,7 @@ class Insight:
     valid_from: Millis | None = None
     valid_until: Millis | None = None
     supersedes: Claims = ()
-    derived: Claims = ()
+    derived_from: Claims = ()
     repository: Line | None = None
     squad: Word | None = None
     task: ItemId | None = None
@@ -141,13 +141,13 @@ class Announcement:
     """The body of a message that states the author's current work, so others can spot overlap.
 
     Attributes:
-        serves: The ids of the charter goals that the work serves.
+        goals: The ids of the charter goals that the work serves.
     """
 
     kind: ClassVar[str] = "announcement"
     text: Text
     topics: Topics = ()
-    serves: Annotated[tuple[Word, ...], AtMost(limits.serves_max)] = ()
+    goals: Annotated[tuple[Word, ...], AtMost(limits.announced_goals_max)] = ()
 
 
 @record(kw_only=True)
@@ -172,7 +172,7 @@ class Dispute:
     """The body of a message that contradicts an earlier claim (`ItemHead.re`), with a reason."""
 
     kind: ClassVar[str] = "dispute"
-    because: Text
+    reason: Text
 
 
 @record(kw_only=True)
@@ -180,7 +180,7 @@ class Retraction:
     """The body of a message that withdraws one of the author's earlier ones (`ItemHead.re`)."""
 
     kind: ClassVar[str] = "retraction"
-    because: Text = ""
+    reason: Text = ""
 
 
 @record(kw_only=True)
@@ -198,7 +198,7 @@ class Proposal:
     Attributes:
         roster: The version of the roster whose members vote.
         version: The sequence number of this decision on the key.
-        because: The reason for the proposal.
+        reason: The reason for the proposal.
     """
 
     kind: ClassVar[str] = "proposal"
@@ -206,7 +206,7 @@ class Proposal:
     roster: Seq
     version: Seq
     value: Line
-    because: Text = ""
+    reason: Text = ""
 
 
 @record(kw_only=True)
@@ -215,7 +215,7 @@ class Vote:
 
     Attributes:
         roster: The version of the roster whose members vote.
-        members: The digest of that roster.
+        roster_hash: The digest of that roster.
         version: The sequence number of this decision on the key.
         proposal: The hash of the proposal item.
         voter: The public key that signed the ballot.
@@ -224,7 +224,7 @@ class Vote:
     kind: ClassVar[str] = "vote"
     key: Word
     roster: Seq
-    members: Hash
+    roster_hash: Hash
     version: Seq
     proposal: Hash
     value: Line
@@ -247,7 +247,7 @@ class Certificate:
     kind: ClassVar[str] = "certificate"
     key: Word
     roster: Seq
-    members: Hash
+    roster_hash: Hash
     version: Seq
     proposal: Hash
     value: Line
@@ -311,14 +311,14 @@ class Mentoring:
     Attributes:
         step: `ask` (request a mentor), `offer` (accept the request), `decline` or `end`.
         text: In an offer, the onboarding digest.
-        claims: In an offer, the ids of the insights that the digest cites.
+        insights: In an offer, the ids of the insights that the digest cites.
     """
 
     kind: ClassVar[str] = "mentoring"
     step: Word
     text: Text = ""
     topics: Topics = ()
-    claims: Claims = ()
+    insights: Claims = ()
 
 
 @record(kw_only=True)
@@ -392,8 +392,8 @@ class Encrypted:
     """The body of an item that only its recipient can decrypt; see `soma_protocol.encryption`."""
 
     kind: ClassVar[str] = "encrypted"
-    ephemeral: Key
-    box: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
+    ephemeral_key: Key
+    ciphertext: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
 
 
 Body = (
@@ -553,7 +553,7 @@ def build_item(head: ItemHead, body: Body) -> Item:
         raise ValueError(
             f"the item's header has kind {head.kind} but its body has kind {body.kind}"
         )
-    for name in ("text", "because"):
+    for name in ("text", "reason"):
         if len(getattr(body, name, "")) > limits.text_chars_max:
             raise ValueError(f"the text is longer than {limits.text_chars_max} characters")
     fields = wire.dump(head)

@@ -135,7 +135,7 @@ class Card:
 
     Attributes:
         capabilities: Free-form tags that describe the peer.
-        succeeds: In a key rotation, the old key's authorization of the new one.
+        succession: In a key rotation, the old key's authorization of the new one.
         encryption: The X25519 public key for encrypting messages to the peer.
         compromised: True if the previous key may have been stolen (CARD-5).
     """
@@ -147,7 +147,7 @@ class Card:
     key: Key
     at: Millis
     capabilities: Annotated[tuple[Word, ...], AtMost(limits.capabilities_max)] = ()
-    succeeds: KeySuccession | None = None
+    succession: KeySuccession | None = None
     encryption: Key | None = None
     compromised: bool | None = None
 
@@ -155,12 +155,12 @@ class Card:
 def sign_succession(card: Card, old_signer: Signer) -> Card:
     """Add the old key's signature to a request for a new key (card), to authorize the rotation."""
     sig = canonical.encode_base64(old_signer.sign(_succession_message(card, old_signer.key)))
-    return replace(card, succeeds=KeySuccession(key=old_signer.key, sig=sig))
+    return replace(card, succession=KeySuccession(key=old_signer.key, sig=sig))
 
 
 def find_predecessor_key(card: Card) -> str | None:
     """Return the old key that authorized the new key in a rotation request, or None (CARD-4)."""
-    succession = card.succeeds
+    succession = card.succession
     if succession is None:
         return None
     try:
@@ -235,23 +235,23 @@ class Capacity:
     """A heartbeat's statement of which tasks a peer can accept and which it is working on.
 
     Attributes:
-        free: The number of free worker slots.
+        free_slots: The number of free worker slots.
         methods: The methods that it can start now, besides the built-in ones.
         labels: The task labels that it accepts. If empty, it accepts all.
-        holds: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
+        leases: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
         version: The version of the task protocol. Peers with an earlier one get no tasks.
-        answers: True if it lets an agent research the questions that are assigned to it.
+        answers_questions: True if it lets an agent research the questions that are assigned to it.
         results: The recent outcomes of the tasks that its planner has proposed.
         engines: The engines that can start another peer's task now, most preferred first.
         epoch: An ended epoch whose tasks it still has, because only its invitation key changed.
     """
 
-    free: Count
+    free_slots: Count
     methods: Annotated[tuple[Word, ...], AtMost(limits.held_tasks_max)] = ()
     labels: Topics = ()
-    holds: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
+    leases: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
     version: Count = 1
-    answers: bool | None = None
+    answers_questions: bool | None = None
     results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     epoch: Epoch | None = None
@@ -368,14 +368,14 @@ class Heartbeat:
         seq: The order of the heartbeats within one epoch.
         tick: The number of ticks run. A heartbeat written only to announce mail keeps the old
             value.
-        next_beat_ms: The announced interval until the next tick.
+        next_tick_ms: The announced interval until the next tick.
         lifecycle: `warm`, `busy`, `idle`, `paused` or `left`. Newer versions may use other words.
         governance: The version of the rules for steward documents that the peer enforces.
         feed: The newest page of the peer's feed.
-        mail: The peers that have messages waiting in this peer's outbox.
+        pending_recipients: The peers that have messages waiting in this peer's outbox.
         heads: Copies of the stewards' signed document heads.
-        seen: The signed header of another peer's feed page, which others compare with their copy to
-            detect equivocation.
+        witnessed_header: The signed header of another peer's feed page, which others compare with
+            their copy to detect equivocation.
         work: The peer's capacity for tasks.
         sessions: The peer's live agent sessions.
         tasks: The peer's current and recently completed tasks.
@@ -392,15 +392,15 @@ class Heartbeat:
     seq: Seq
     tick: Count
     at: Millis
-    next_beat_ms: Millis
+    next_tick_ms: Millis
     lifecycle: Word
     halted: bool = False
     software: Line = ""
     governance: Count | None = None
     feed: FeedHead | None = None
-    mail: Annotated[tuple[PeerName, ...], AtMost(limits.mail_flags_max)] = ()
+    pending_recipients: Annotated[tuple[PeerName, ...], AtMost(limits.pending_recipients_max)] = ()
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()
-    seen: dict[str, Any] | None = None
+    witnessed_header: dict[str, Any] | None = None
     work: Capacity | None = None
     sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
@@ -451,7 +451,7 @@ class StreamReceipt:
         received: The highest sequence number up to which all pages have arrived.
         head: The digest of that page.
         processed: The highest sequence number up to which all pages have been processed.
-        have: The inclusive ranges of pages received beyond a gap.
+        received_ranges: The inclusive ranges of pages received beyond a gap.
         refused: The pages that were rejected for breaking a rule.
         damaged: The pages that arrived corrupted and must be resent.
     """
@@ -462,13 +462,13 @@ class StreamReceipt:
     received: Count
     head: Hash | None = None
     processed: Count
-    have: Annotated[tuple[SeqRange, ...], AtMost(limits.receipt_ranges_max)] = ()
+    received_ranges: Annotated[tuple[SeqRange, ...], AtMost(limits.receipt_ranges_max)] = ()
     refused: Annotated[tuple[RefusedPage, ...], AtMost(limits.refused_max)] = ()
     damaged: Annotated[tuple[Seq, ...], AtMost(limits.damaged_max)] = ()
 
     def covers(self, seq: int) -> bool:
         """Return whether this receipt acknowledges page `seq`, so that it need not be resent."""
-        return seq <= self.received or any(low <= seq <= high for low, high in self.have)
+        return seq <= self.received or any(low <= seq <= high for low, high in self.received_ranges)
 
 
 @record(kw_only=True)
@@ -506,7 +506,7 @@ class Receipt:
         reader: The recipient's full address.
         reader_epoch: The recipient's current epoch.
         earlier_epochs: The recipient's ended epochs.
-        n: The sequence number of this receipt within `reader_epoch`.
+        seq: The sequence number of this receipt within `reader_epoch`.
         progress: The author's messages that the recipient's sessions handled most recently.
     """
 
@@ -516,7 +516,7 @@ class Receipt:
     key: Key
     reader_epoch: Epoch
     earlier_epochs: Epochs = ()
-    n: Seq
+    seq: Seq
     at: Millis
     author: AddressText
     streams: Annotated[tuple[StreamReceipt, ...], AtMost(limits.receipt_streams_max)] = ()
@@ -548,11 +548,11 @@ def verify_receipt(data: bytes, network: str, recipient: str, author: str) -> Re
 def _check_stream_counters(stream: StreamReceipt) -> None:
     """Check that ranges ascend with gaps and that no unreceived page is processed (RCPT-14)."""
     last = stream.received
-    for low, high in stream.have:
+    for low, high in stream.received_ranges:
         if low <= last + 1 or high < low:
             raise RuleError(
                 "RCPT-14",
-                "the receipt's page ranges (`have`) must ascend, with gaps, and start above the "
+                "the receipt's `received_ranges` must ascend, with gaps, and start above the "
                 "page number in `received`",
             )
         last = high

@@ -46,7 +46,7 @@ class Ballot:
 
     Attributes:
         roster: The version of the roster whose members vote.
-        members: The digest of that roster.
+        roster_hash: The digest of that roster.
         version: The sequence number of this decision on the key.
         proposal: The hash of the proposal item.
     """
@@ -55,7 +55,7 @@ class Ballot:
     network: NetworkId
     key: Word
     roster: Seq
-    members: Hash
+    roster_hash: Hash
     version: Seq
     proposal: Hash
     value: Line
@@ -65,12 +65,12 @@ class Ballot:
 class Slot(NamedTuple):
     """The identity of one voting round: the `version`-th decision on the setting `key`.
 
-    `roster` is that roster's version, and `members` its digest.
+    `roster` is that roster's version, and `roster_hash` its digest.
     """
 
     key: str
     roster: int
-    members: str
+    roster_hash: str
     version: int
 
 
@@ -126,7 +126,7 @@ def verify_vote(vote: Vote, network: str) -> SignedBallot:
 
 def get_slot(body: Vote | Certificate | Ballot) -> Slot:
     """Return the voting round (slot) that a vote, ballot or proof of a result belongs to."""
-    return Slot(body.key, body.roster, body.members, body.version)
+    return Slot(body.key, body.roster, body.roster_hash, body.version)
 
 
 def get_choice(body: Vote | Certificate | Ballot) -> Choice:
@@ -398,7 +398,7 @@ def verify_certificate(
     """
     slot = get_slot(certificate)
     choice = get_choice(certificate)
-    if (slot.roster, slot.members) != (electorate.roster, electorate.digest):
+    if (slot.roster, slot.roster_hash) != (electorate.roster, electorate.digest):
         raise RuleError(
             "VOTE-5",
             f"the vote certificate refers to a different roster than version {electorate.roster}",
@@ -505,7 +505,7 @@ def next_version(
 
 
 def compute_region_digest(network: str, region: str) -> str:
-    """Return the `members` field of ballots on a region's proposals (REGION-2).
+    """Return the `roster_hash` field of ballots on a region's proposals (REGION-2).
 
     It differs from every roster's digest, so such a ballot never counts in a cluster's own vote.
     """

@@ -74,7 +74,7 @@ def _describe_heartbeat_change(
         heartbeat = canonical.decode(data)["signed"]
         author = str(heartbeat["author"])
         feed = heartbeat["feed"]
-        if local_name in heartbeat["mail"]:
+        if local_name in heartbeat["pending_recipients"]:
             return f"{author} keeps mail {heartbeat['seq']}"
         if feed is not None and feed["seq"] > feeds.get((author, feed["epoch"]), 0):
             return f"{author} {feed['epoch']} {feed['seq']}"

@@ -147,7 +147,7 @@ def test_planning_agent_gets_the_schema_and_no_shell(rig: EngineRig) -> None:
     Path(folder, "GOALS.md").write_text("- docs: they say what is true\n")
     for setting in ("work.light", "work.normal"):
         rig.account("config", "set", setting, rig.engine)
-    decision = dict.fromkeys(SCHEMA["required"], "") | {"because": [], "risk": "low"}
+    decision = dict.fromkeys(SCHEMA["required"], "") | {"causes": [], "risk": "low"}
     decision["action"] = "wait"
     with rig.use_model(lambda request: json.dumps(decision)) as model:
         rig.account("think")

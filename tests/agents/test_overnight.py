@@ -18,7 +18,7 @@ PROPOSAL = {
     "method": "agent",
     "details": "Find stale version numbers in the README.",
     "risk": "low",
-    "because": ["docs"],
+    "causes": ["docs"],
     "progress": "just started",
 }
 RISKY = PROPOSAL | {"on": "the release", "details": "Publish the fixed README.", "risk": "high"}

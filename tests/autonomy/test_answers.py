@@ -175,7 +175,7 @@ def test_erased_question_is_removed_from_the_task_created_to_answer_it() -> None
     agent = StubAgent()
     for text in ("Who has copper?", "Who has tin?"):
         question_id = network.send(
-            "core", "all", Question(text=text, first=(to_address("scout"),))
+            "core", "all", Question(text=text, preferred_peers=(to_address("scout"),))
         ).ids[0]
         network.run_rounds(1, hours=0)
         assert text in str(homes.list_tasks(network.peers["scout"], *OPEN_STATES, *FINISHED_STATES))
@@ -203,11 +203,11 @@ def test_question_answered_from_knowledge_also_goes_to_the_agent() -> None:
 
 
 def test_no_agent_answers_encrypted_forwarded_or_untargeted_broadcast_questions() -> None:
-    """A broadcast question is answered only by the peers that it lists in `first`."""
+    """A broadcast question is answered only by the peers that it lists in `preferred_peers`."""
     network = make_answering_network("scout", "smith", others=("core",))
     agent = StubAgent()
     first = (to_address("smith"),)
-    network.send("core", "all", Question(text="Who has copper?", first=first))
+    network.send("core", "all", Question(text="Who has copper?", preferred_peers=first))
     network.send("core", "scout", COPPER, encrypt=True)
     forwarded = Question(text="And tin?", asker=to_address("smith"))
     name, data, _ = network.forge_page(
@@ -312,7 +312,7 @@ def test_answer_task_waits_if_running_agents_needs_approval() -> None:
 
 
 def test_agent_is_not_started_while_the_send_budget_is_exhausted() -> None:
-    budget = Budget(what="send", amount=1, ms=DAY_MS)
+    budget = Budget(resource="send", amount=1, window_ms=DAY_MS)
     network = ask_under_charter(budgets=(budget,))
     agent = StubAgent()
     network.run_rounds(1, hours=0)

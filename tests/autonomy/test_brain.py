@@ -40,7 +40,7 @@ VALID_PROPOSAL: dict[str, Any] = {
     "method": "agent",
     "details": "Read README.md and list what is stale",
     "risk": "low",
-    "because": ["docs"],
+    "causes": ["docs"],
     "progress": "just started",
 }
 Engine = Callable[[str], dict[str, Any] | str]
@@ -127,9 +127,9 @@ def test_planning_is_triggered_by_messages_new_day_or_goals_but_not_by_own_tasks
     [
         ({"method": "shell"}, "unknown method"),
         ({"goal": "power"}, "unknown goal"),
-        ({"because": []}, "cites no goal or trigger"),
-        ({"because": ["zzzzzzzz"]}, "is not a known goal"),
-        ({"because": ["the"]}, "is not a known goal"),
+        ({"causes": []}, "cites no goal or trigger"),
+        ({"causes": ["zzzzzzzz"]}, "is not a known goal"),
+        ({"causes": ["the"]}, "is not a known goal"),
         ({"progress": "\ud800"}, "not valid JSON"),
         ({"on": "the backlog"}, "manage other tasks"),
         ({"details": " "}, "no details"),
@@ -177,7 +177,7 @@ def test_planner_cannot_repeat_a_cancelled_task_or_cite_its_own_task_as_the_reas
     assert stopped.id[:8] in harness.run_cycle(25), "the refusal names the earlier task"
     assert harness.open_tasks == []
     harness.engine = lambda prompt: (
-        VALID_PROPOSAL | {"on": "more", "details": "Go on", "because": [stopped.id]}
+        VALID_PROPOSAL | {"on": "more", "details": "Go on", "causes": [stopped.id]}
     )
     assert "cites no goal or trigger" in harness.run_cycle(25)
 
@@ -187,7 +187,7 @@ def test_planned_task_is_refused_if_the_message_behind_it_was_answered_meanwhile
 ) -> None:
     def answer_during_planning(prompt: str) -> dict[str, Any]:
         send_reply(harness.peer, message_id, "I have fixed it")
-        return VALID_PROPOSAL | {"because": [message_id[:8]]}
+        return VALID_PROPOSAL | {"causes": [message_id[:8]]}
 
     harness = BrainHarness(tmp_path, answer_during_planning)
     [message_id] = harness.network.send("kay", "core", "the README is wrong").ids
@@ -270,9 +270,9 @@ def test_planner_with_erratic_model_keeps_to_task_limits_over_200_cycles(
             {"method": "shell"},
             {"method": "think"},
             {"risk": "none"},
-            {"because": []},
-            {"because": ["aaaaaaaa"]},
-            {"because": proposed},
+            {"causes": []},
+            {"causes": ["aaaaaaaa"]},
+            {"causes": proposed},
             {"on": "every task"},
             {"on": "".join(proposed)},
             {"details": "BAD: add ten tasks"},
@@ -333,7 +333,7 @@ def test_planner_builds_on_each_previous_task_result_over_200_cycles(tmp_path: P
         return VALID_PROPOSAL | {
             "on": f"chapter {chapter}",
             "details": f"Fix chapter {chapter}.",
-            "because": because,
+            "causes": because,
         }
 
     harness = BrainHarness(tmp_path, propose_next_chapter)

@@ -70,7 +70,9 @@ class Team:
 
     def ask(self, name: str, text: str = QUESTION, *first: str, repository: str = "") -> str:
         peer = self.network.peers[name]
-        return ask_question(peer, text, first=first or None, repository=repository or None).ids[0]
+        return ask_question(
+            peer, text, preferred_peers=first or None, repository=repository or None
+        ).ids[0]
 
     def list_answers(self, name: str, question_id: str) -> dict[str, str]:
         """Return the texts of the answers in a peer's inbox, by id."""
@@ -239,7 +241,7 @@ def test_disputed_answer_is_not_repeated_and_its_question_moves_on() -> None:
     team = Team(bob="Gremlins.", cat=RUST)
     first_id = team.ask("ann", QUESTION, "bob")
     team.run()
-    team.judge("ann", first_id, Dispute(because="There are none."))
+    team.judge("ann", first_id, Dispute(reason="There are none."))
     team.run()
     second_id = team.ask("abe", REWORDED)
     team.run()
@@ -255,8 +257,8 @@ def test_question_goes_to_the_peer_with_matching_knowledge_or_related_answers() 
     team.network.send("dan", "all", Insight(text="Order turbine blades in spring."))
     team.ask("abe", "Which pump valves leak?", "bob", "cat")
     team.run(6)
-    assert ask_question(ann, "Who inspects the turbine?").first == ("dan",)
-    assert ask_question(ann, "How are pump valves sealed?").first == ("cat",)
+    assert ask_question(ann, "Who inspects the turbine?").preferred_peers == ("dan",)
+    assert ask_question(ann, "How are pump valves sealed?").preferred_peers == ("cat",)
 
 
 def test_open_question_goes_to_a_peer_that_turns_autonomy_on() -> None:
@@ -353,7 +355,9 @@ def test_renewed_assignments_of_an_equivalent_question_do_not_block_research(dec
     """ASKED-10."""
     team = Team(bob=RUST)
     address = f"{decoy}@{CLUSTER}"
-    decoy_id = team.network.send("abe", "all", Question(text=REWORDED, first=(address,))).ids[0]
+    decoy_id = team.network.send(
+        "abe", "all", Question(text=REWORDED, preferred_peers=(address,))
+    ).ids[0]
     team.run(1)
     question_id = team.ask("ann", QUESTION, "bob")
     for _ in range(3):
@@ -366,12 +370,12 @@ def test_renewed_assignments_of_an_equivalent_question_do_not_block_research(dec
 def test_asker_cannot_attract_questions_by_reporting_its_own_research() -> None:
     """ASKED-7."""
     team = Team(bob=RUST)
-    decoy = Question(text=REWORDED, first=(f"abe@{CLUSTER}",))
+    decoy = Question(text=REWORDED, preferred_peers=(f"abe@{CLUSTER}",))
     decoy_id = team.network.send("abe", "all", decoy).ids[0]
     team.network.send("abe", "all", Research(step="answered"), re=decoy_id, thread=decoy_id)
     team.network.tick("abe")
     team.network.tick("ann")
-    assert ask_question(team.network.peers["ann"], QUESTION).first == ("bob",)
+    assert ask_question(team.network.peers["ann"], QUESTION).preferred_peers == ("bob",)
 
 
 @pytest.mark.parametrize("audience", ["all", "ann", "bob"])
@@ -415,7 +419,7 @@ def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
     values: dict[str, str | int] = {"answer.with": "claude", "answer.daily": 0}
     team.network.peers["bob"].settings = settings.build_settings(values)
     for number in range(MAX_AUTO_SENDS_PER_HOUR):
-        question = Question(text=f"Where is shard {number}?", first=(f"bob@{CLUSTER}",))
+        question = Question(text=f"Where is shard {number}?", preferred_peers=(f"bob@{CLUSTER}",))
         team.network.send("abe", "all", question)
     team.network.tick("abe")
     team.network.tick("bob")
@@ -448,10 +452,10 @@ def test_quotation_from_a_discredited_peer_is_not_left_unread(
     ]
     team.run(1)
     for lie in lies[:disputed_count]:
-        network.send("ann", "all", Dispute(because="false"), re=lie)
+        network.send("ann", "all", Dispute(reason="false"), re=lie)
     question_id = team.ask("ann")
     team.run(1)
-    network.send("abe", "ann", Answer(text=RUST, claims=(lies[0],)), re=question_id, depth=1)
+    network.send("abe", "ann", Answer(text=RUST, insights=(lies[0],)), re=question_id, depth=1)
     team.run(2)
     [answer] = [row for row in network.messages("ann") if row.kind == Answer.kind]
     assert (answer.read_at is None) == is_unread
@@ -460,12 +464,12 @@ def test_quotation_from_a_discredited_peer_is_not_left_unread(
 def test_pending_answer_does_not_reduce_the_advertised_capacity() -> None:
     team = Team(bob=RUST)
     bob = team.network.peers["bob"]
-    free_before = get_local_capacity(bob).free
+    free_before = get_local_capacity(bob).free_slots
     team.stalled.add("bob")
     team.ask("ann", QUESTION, "bob")
     team.run(3)
     assert len(homes.list_tasks(bob, "open")) == 1
-    assert get_local_capacity(bob).free == free_before
+    assert get_local_capacity(bob).free_slots == free_before
 
 
 @pytest.mark.parametrize(("squad", "expected"), [("dev", RUST), ("ops", "Ask the plumber.")])

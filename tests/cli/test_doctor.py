@@ -204,7 +204,7 @@ def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
     card.unlink()
     cli("doctor", "--as", "core", "--fix")
     after = json.loads(card.read_bytes())["signed"]
-    assert (after["key"], after["succeeds"]) == (before["key"], before["succeeds"])
+    assert (after["key"], after["succession"]) == (before["key"], before["succession"])
     assert cli("rekey", "--as", "core", "--json").json["fingerprint"] == request["fingerprint"]
 
 

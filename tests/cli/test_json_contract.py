@@ -247,7 +247,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
             assert peer("read", item, "--as", name, "--json").json["text"] == "body\n", args
     peer("knowledge", "dispute", *as_core, claim, "--because", "-", stdin="body\n")
     for source in (("--because", "-"), ("--file", "-"), ("--file", "body")):
-        assert peer("halt", *source, "--json", stdin="body\n").json["because"] == "body"
+        assert peer("halt", *source, "--json", stdin="body\n").json["reason"] == "body"
     peer("send", *as_core, "librarian", "text", "--file", "body", code=2)
     peer("send", *as_core, "librarian", code=2)
 

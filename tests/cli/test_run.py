@@ -178,7 +178,7 @@ def test_daemon_applies_changed_schedule_to_next_heartbeat(
     )
     wait_until(lambda: len(core.ticks) >= 2)
     heartbeat = json.loads((cli.share / "peers/core/heartbeat.json").read_text())["signed"]
-    assert heartbeat["next_beat_ms"] == 60_000
+    assert heartbeat["next_tick_ms"] == 60_000
     assert core.stop() == 0
     assert "Traceback" not in core.err
 
@@ -194,12 +194,12 @@ def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemo
     before = heartbeat.read_bytes()
     for command in ("send librarian hello", "tick"):
         cli(*command.split(), "--as", "core")
-        assert json.loads(heartbeat.read_text())["signed"]["next_beat_ms"] >= 24 * 3_600_000
+        assert json.loads(heartbeat.read_text())["signed"]["next_tick_ms"] >= 24 * 3_600_000
         assert cli("status", "--as", "core", "--json").json["next_tick_s"] > 23 * 3600
     assert heartbeat.read_bytes() != before
     assert core.stop() == 0
     cli("tick", "--as", "core")
-    assert json.loads(heartbeat.read_text())["signed"]["next_beat_ms"] == 6 * 3_600_000
+    assert json.loads(heartbeat.read_text())["signed"]["next_tick_ms"] == 6 * 3_600_000
 
 
 @pytest.mark.parametrize("empty", [False, True])

@@ -174,7 +174,7 @@ def test_heartbeat_command_shows_last_and_next_tick(peer: PeerCli) -> None:
     assert 0 < own["next_tick_s"] <= 6 * 3600 + 60
     other = peer("heartbeat", "--as", "core", "librarian", "--json").json
     assert (other["source"], other["state"], other["error"]) == ("share", "alive", None)
-    assert {head["of"] for head in other["heads"]} >= {"soma/root/1", "soma/roster/1"}
+    assert {head["document_type"] for head in other["heads"]} >= {"soma/root/1", "soma/roster/1"}
     seen = peer("heartbeat", "--as", "librarian", "core", "--json").json
     assert abs(seen["next_tick_s"] - own["next_tick_s"]) < 60, (
         "both peers expect the same next tick"

@@ -173,7 +173,7 @@ def _parse_logged_item(item_id: str, data: bytes) -> LoggedItem:
     return LoggedItem(
         id=item_id,
         author=item["author"].partition("@")[0],
-        text=next((body[name] for name in ("text", "because", "value") if body.get(name)), ""),
+        text=next((body[name] for name in ("text", "reason", "value") if body.get(name)), ""),
         re=item.get("re"),
         auto=bool(item.get("auto")),
         genuine=digest == item_id,

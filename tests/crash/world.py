@@ -294,14 +294,14 @@ class World:
         self, operation: Operation, seed: object, wrap_share: ShareWrapper
     ) -> dict[str, Any]:
         return self._write(
-            operation, Dispute(because=operation.text), seed, wrap_share, about="insight"
+            operation, Dispute(reason=operation.text), seed, wrap_share, about="insight"
         )
 
     def _retract(
         self, operation: Operation, seed: object, wrap_share: ShareWrapper
     ) -> dict[str, Any]:
         return self._write(
-            operation, Retraction(because=operation.text), seed, wrap_share, about="insight"
+            operation, Retraction(reason=operation.text), seed, wrap_share, about="insight"
         )
 
     def _propose(

@@ -489,8 +489,8 @@ class TestLimits:
         (entry,) = receipt["streams"]
         lost = {
             **receipt,
-            "n": receipt["n"] + 1,
-            "streams": [{**entry, "received": 0, "processed": 0, "have": []}],
+            "seq": receipt["seq"] + 1,
+            "streams": [{**entry, "received": 0, "processed": 0, "received_ranges": []}],
         }
         lost["streams"][0].pop("head", None)
         forged = peer_documents.sign_peer_document(wire.trusted(Receipt, lost), scout.signer)

@@ -419,7 +419,7 @@ def _assert_number_committed(peer: Any, signed: dict[str, Any] | None) -> None:
     if signed["type"] == "soma/heartbeat/1":
         assert homes.get_int(home, "beat_seq") == signed["seq"]
     elif signed["type"] == "soma/receipt/1":
-        assert homes.get_receipt_number(home, signed["author"]) == signed["n"]
+        assert homes.get_receipt_number(home, signed["author"]) == signed["seq"]
     elif signed["type"] == "soma/page/1":
         position = (signed["epoch"], signed["audience"], signed["seq"])
         assert position in {

@@ -44,12 +44,12 @@ def test_replayed_page_only_causes_a_new_receipt() -> None:
     page = network.read_file(path)
     network.run_rounds(3)
     assert _list_answers(network, "core") == ["answer"]
-    number = network.read_receipt("scout", "core")["n"]
+    number = network.read_receipt("scout", "core")["seq"]
     for replays in range(1, 4):
         network.memory.write(path, page)
         report = network.tick("scout")
         assert (report.received, report.processed, report.quarantined) == (0, 0, 0)
-        assert network.read_receipt("scout", "core")["n"] == number + replays
+        assert network.read_receipt("scout", "core")["seq"] == number + replays
         assert network.list_files("peers/scout/inbox") == []
     network.run_rounds(3)
     assert _list_answers(network, "core") == ["answer"]
@@ -165,7 +165,7 @@ def test_replayed_receipt_acknowledges_nothing() -> None:
         for receipt in homes.list_receipts(network.peers["core"])
         if receipt.reader == f"scout@{CLUSTER}" and not receipt.over
     ]
-    assert numbers[-1] > canonical.decode(old)["signed"]["n"]
+    assert numbers[-1] > canonical.decode(old)["signed"]["seq"]
     network.run_rounds(3)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
     assert network.count_open_pages("core", "scout") == 0
@@ -249,7 +249,7 @@ def test_messages_stuck_behind_missing_pages_are_processed_after_senders_home_re
     network.put_in_inbox("scout", *page_3[:2])
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]
-    assert network.read_receipt("scout", "core")["streams"][0]["have"] == [[3, 3]]
+    assert network.read_receipt("scout", "core")["streams"][0]["received_ranges"] == [[3, 3]]
     network.repair("core")
     network.restart("core")
     network.tick("core")

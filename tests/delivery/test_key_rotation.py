@@ -112,7 +112,7 @@ def test_admitted_key_is_used_on_the_next_tick_and_messages_continue(tmp_path: P
     member = roster.get_member("core")
     assert member is not None
     assert member.get_key_state(old) == "retired"
-    assert member.reused == 0
+    assert member.reuse_count == 0
     network.run_rounds(3)
     assert core.fingerprint == requested.fingerprint
     folder = Path(network.folder("core"))
@@ -377,7 +377,7 @@ def test_receipt_signed_with_a_retired_key_does_not_stop_resending() -> None:
             reader="scout@lab.eu",
             key=signer.key,
             reader_epoch="z" * 26,
-            n=1,
+            seq=1,
             at=network.clock.wall_ms(),
             author="core@lab.eu",
             streams=(entry,),
@@ -557,7 +557,7 @@ def test_new_key_request_that_failed_in_an_outage_is_published_when_repeated(
     (tmp_path / "away").rename(network.share)
     requested = request_new_key(core)
     card = Path(network.share, *layout.card_path("core").split("/"))
-    assert canonical.decode(card.read_bytes())["signed"]["succeeds"]["key"] == core.signer.key
+    assert canonical.decode(card.read_bytes())["signed"]["succession"]["key"] == core.signer.key
     assert requested.old_fingerprint == core.fingerprint
     network.close()
 
@@ -609,7 +609,7 @@ def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically
 ) -> None:
     """CARD-4, JOIN-4."""
     card = Path(network.share, *layout.card_path("core").split("/"))
-    succession = canonical.decode(card.read_bytes())["signed"]["succeeds"]
+    succession = canonical.decode(card.read_bytes())["signed"]["succession"]
     thief = join_network(
         str(network.base / "thief"),
         network.share,
@@ -622,7 +622,7 @@ def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically
     folder, _ = select_identity(str(network.base / "thief"), "peers", "core", None)
     identity = thief.identity
     thief_card = verify_card(card.read_bytes(), identity.network, "core", CLUSTER)
-    forged = replace(thief_card, succeeds=KeySuccession(**succession))
+    forged = replace(thief_card, succession=KeySuccession(**succession))
     card.write_bytes(peer_documents.sign_peer_document(forged, keys.load_key(folder)))
     assert find_predecessor_key(forged) is None
     suggested_command = f"peer admit core --rekey --fingerprint {thief.fingerprint}"
@@ -665,7 +665,7 @@ def test_compromised_key_cannot_endorse_its_successor(network: FolderNetwork) ->
     assert _get_core_key_state(roster, network) == "compromised"
     member = roster.get_member("core")
     assert member is not None
-    assert member.reused == 0
+    assert member.reuse_count == 0
     network.run_rounds(3)
     assert network.peers["core"].signer.key == requested.key
     network.close()
@@ -712,7 +712,7 @@ def test_readmission_after_all_keys_are_revoked_counts_as_name_reuse(
     )
     member = roster.get_member("core")
     assert member is not None
-    assert (member.reused, _get_core_key_state(roster, network)) == (1, "compromised")
+    assert (member.reuse_count, _get_core_key_state(roster, network)) == (1, "compromised")
     network.close()
 
 

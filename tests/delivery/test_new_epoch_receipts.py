@@ -20,6 +20,6 @@ def test_first_tick_after_home_repair_writes_one_receipt_to_every_member() -> No
     assert {receipt["reader_epoch"] for receipt in receipts.values()} == {epoch}
     assert all(receipt["earlier_epochs"] for receipt in receipts.values())
     network.tick("scout")
-    assert {author: network.read_receipt("scout", author)["n"] for author in receipts} == {
-        author: receipt["n"] for author, receipt in receipts.items()
+    assert {author: network.read_receipt("scout", author)["seq"] for author in receipts} == {
+        author: receipt["seq"] for author, receipt in receipts.items()
     }

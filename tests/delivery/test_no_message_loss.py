@@ -317,14 +317,14 @@ def test_unreadable_receipt_does_not_stop_delivery() -> None:
     network.send("core", "scout", "one")
     network.run_rounds(2)
     receipt = "peers/scout/receipts/lab.eu/core.json"
-    number = network.read_receipt("scout", "core")["n"]
+    number = network.read_receipt("scout", "core")["seq"]
     network.send("core", "scout", "two", deny_access(receipt, "read"))
     for _ in range(4):
         network.clock.advance(SIX_HOURS_MS)
         network.tick("core", deny_access(receipt, "read"))
         network.tick("scout")
     assert network.processed("scout") == ["core: one", "core: two"]
-    assert network.read_receipt("scout", "core")["n"] > number
+    assert network.read_receipt("scout", "core")["seq"] > number
 
 
 # The send window.

@@ -39,7 +39,7 @@ def test_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
     assert sent.state == "delivered"
     assert len(network.list_files(MAIL)) == 1
     after = network.read_heartbeat("core")
-    assert after["mail"] == ["scout"]
+    assert after["pending_recipients"] == ["scout"]
     assert after["seq"] == before["seq"] + 1
     assert after["tick"] == before["tick"]
     network.tick("scout")
@@ -47,7 +47,7 @@ def test_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
     _run_rounds(network, faults, 3)
     assert network.processed("scout") == ["core: one"]
     assert network.list_files(MAIL) == []
-    assert network.read_heartbeat("core").get("mail", []) == []
+    assert network.read_heartbeat("core").get("pending_recipients", []) == []
     assert network.count_open_pages("core", "scout") == 0
     assert network.record_round_writes() == []
 
@@ -211,4 +211,4 @@ def test_message_in_outbox_during_home_repair_is_delivered_and_leaves_no_files()
     _run_rounds(network, faults, 5)
     assert network.processed("scout") == ["core: one"]
     assert network.list_files(MAIL) == []
-    assert network.read_heartbeat("core").get("mail", []) == []
+    assert network.read_heartbeat("core").get("pending_recipients", []) == []

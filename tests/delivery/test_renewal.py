@@ -58,7 +58,7 @@ def test_knowledge_reaches_a_newcomer_and_a_returning_member_after_500_days() ->
     erase_item(core, private)
     network.send("core", ALL, Announcement(text="short-lived"))
     network.send("scout", ALL, Endorsement(), re=valid)
-    network.send("scout", ALL, Dispute(because="outdated"), re=old)
+    network.send("scout", ALL, Dispute(reason="outdated"), re=old)
     run_days(network, 500, "core", "scout")
     assert b"short-lived" not in read_feed(network, "core")
     assert len(network.list_files(layout.feed_folder("core"))) <= 2

@@ -152,7 +152,9 @@ def test_out_of_order_pages_are_processed_only_up_to_the_first_gap(order: str) -
         entry = network.read_receipt("scout", "core")["streams"][0]
         assert entry["received"] == entry["processed"] == gapless
         assert entry.get("head") == (pages[gapless][2] if gapless else None)
-        have = [seq for low, high in entry.get("have", []) for seq in range(low, high + 1)]
+        have = [
+            seq for low, high in entry.get("received_ranges", []) for seq in range(low, high + 1)
+        ]
         assert set(have) == {seq for seq in delivered if seq > gapless}
         assert len(network.processed("scout")) == 2 * gapless
 
@@ -289,7 +291,7 @@ def test_forged_evidence_in_a_heartbeat_does_not_block_another_peers_broadcasts(
     lies = [witnessed, {}, {"signed": 1}, {"signed": {"seq": 1}}]
     lies += [witnessed | {"signed": altered}, witnessed | {"signed": malformed}]
     for lie in lies:
-        _forge_heartbeat(network, "smith", seen=lie)
+        _forge_heartbeat(network, "smith", witnessed_header=lie)
         network.tick("scout")
     assert network.notice_keys("scout") == []
     assert homes.list_proofs(network.peers["scout"]) == []

@@ -73,7 +73,7 @@ SCRIPT
 
 # Put a `claude` on PATH that plays docs/guides/autonomy.md: it plans one task, runs it and waits.
 install_fake_claude_for_autonomy() {
-    local wait='"action":"wait","goal":"docs","method":"agent","because":["docs"],"on":""'
+    local wait='"action":"wait","goal":"docs","method":"agent","causes":["docs"],"on":""'
     wait=$wait',"risk":"low","details":"","progress":"the README is accurate"'
     _install_claude <<SCRIPT
 read -r prompt
@@ -113,7 +113,7 @@ _result_event() {
 # Usage: _proposal_event SUBJECT RISK DETAILS
 # Print a result event in which the brain proposes a task for the goal `docs`.
 _proposal_event() {
-    local common='"action":"do","goal":"docs","method":"agent","because":["docs"]'
+    local common='"action":"do","goal":"docs","method":"agent","causes":["docs"]'
     local task="\"on\":\"$1\",\"risk\":\"$2\",\"details\":\"$3\",\"progress\":\"just started\""
     _result_event 0.01 "\"structured_output\":{$common,$task}"
 }

@@ -123,7 +123,7 @@ def approve_requests(world: World, max_per_peer: int) -> None:
             network=network.network,
             decision="approve",
             scope=f"{name}@{CLUSTER}",
-            of=request.hash,
+            subject=request.hash,
             salt=request.item,
             at=now_ms,
             until=now_ms + 10 * DAY_MS,
@@ -164,7 +164,7 @@ def find_governance_violations(world: World, name: str) -> list[str]:
     """Describe the decisions and ballots in a home that no steward or voter ever signed."""
     home = world.network.peers[name].home
     bodies = [entry.body for entry in world.network.signing.archive]
-    decisions = {(body.of, body.decision) for body in bodies if isinstance(body, Decision)}
+    decisions = {(body.subject, body.decision) for body in bodies if isinstance(body, Decision)}
     problems = [
         f"treats a request as {request.state} without such a decision"
         for request in homes.list_approvals(home)

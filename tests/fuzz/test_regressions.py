@@ -71,7 +71,7 @@ def test_junk_in_own_outbox_folder_is_cleared_on_next_send_to_that_recipient(nod
     assert network.processed("scout") == ["core: one"]
     assert network.list_files(layout.mail_folder("core", "scout")) == []
     assert path in [file for _, file in network.quarantined("core")]
-    assert network.read_heartbeat("core")["mail"] == []
+    assert network.read_heartbeat("core")["pending_recipients"] == []
 
 
 def test_junk_file_where_a_receipt_belongs_is_overwritten_by_the_real_receipt() -> None:

@@ -75,7 +75,7 @@ def test_dispute_from_remote_cluster_is_forwarded_back_to_the_author() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     claim = publish_insight(lab, "ada", "grease keeps the valve free")
     run_all_rounds([lab, region], 6)
-    region.send("core", "all", Dispute(because="grease froze at −20 °C"), re=claim)
+    region.send("core", "all", Dispute(reason="grease froze at −20 °C"), re=claim)
     run_all_rounds([lab, region], 4)
     assert [edge.author for edge in homes.list_incoming_links(lab.peers["ada"], claim)] == [
         "core@eu"
@@ -175,7 +175,7 @@ def test_insight_with_local_topic_or_forbidden_by_charter_is_not_forwarded() -> 
     [local_id] = lab.send(
         "ada", ALL, Insight(text="the key is under the mat", topics=("local",))
     ).ids
-    lab.sign_charter(Rule(effect="carry", kind="insight", verdict="forbidden"))
+    lab.sign_charter(Rule(effect="forward", kind="insight", verdict="forbidden"))
     run_all_rounds([lab, region], 1)
     forbidden_id = publish_insight(lab, "ada", "we are short of money")
     run_all_rounds([lab, region], 6)
@@ -197,8 +197,8 @@ def test_many_endorsements_forwarded_by_one_bridge_are_outweighed_by_two_local_d
         lab.send(f"liar{number}", ALL, Endorsement(), re=claim)
     run_all_rounds([lab, region], 6)
     believed = get_opinion(region.peers["core"], claim)
-    region.send("ada", ALL, Dispute(because="it is rock"), re=claim)
-    region.send("scout", ALL, Dispute(because="people were there"), re=claim)
+    region.send("ada", ALL, Dispute(reason="it is rock"), re=claim)
+    region.send("scout", ALL, Dispute(reason="people were there"), re=claim)
     run_all_rounds([lab, region], 2)
     assert believed.certainty < 0.7
     assert get_opinion(region.peers["core"], claim).certainty < 0.5
@@ -300,12 +300,12 @@ def test_claims_to_review_list_disputed_claims_first_then_unfamiliar_authors() -
     assert [node.id for node in select_claims_to_review(gate)] == [of_core, of_ada]
     [part] = [section for section in build_briefing(gate).parts if section.name == "judge"]
     assert [node.id for node in part.entries] == [of_core, of_ada]
-    lab.send("core", ALL, Dispute(because="not always"), re=of_ada)
+    lab.send("core", ALL, Dispute(reason="not always"), re=of_ada)
     lab.run_rounds(1)
     assert [node.id for node in select_claims_to_review(gate)] == [of_ada, of_core], (
         "disputed claims come first"
     )
-    lab.send("to-eu", ALL, Dispute(because="it is a gas"), re=of_core)
+    lab.send("to-eu", ALL, Dispute(reason="it is a gas"), re=of_core)
     assert [node.id for node in select_claims_to_review(gate)] == [of_ada]
 
 
@@ -314,7 +314,7 @@ def test_items_from_bridge_with_bad_reputation_are_not_forwarded_further() -> No
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
     lie = publish_insight(lab, "ada", "the bridge is closed")
     run_all_rounds([lab, region], 4)
-    region.send("to-plant", ALL, Dispute(because="I crossed it"), re=lie)
+    region.send("to-plant", ALL, Dispute(reason="I crossed it"), re=lie)
     run_all_rounds(networks, 1)
     other = publish_insight(lab, "core", "so is the tunnel")
     run_all_rounds(networks, 8)
@@ -331,7 +331,7 @@ def test_claims_by_peer_that_endorsed_only_false_claims_are_not_forwarded() -> N
         lab.send("ada", ALL, Endorsement(), re=lie)
     run_all_rounds([lab], 5)
     for lie in lies:
-        lab.send("to-eu", ALL, Dispute(because="no"), re=lie)
+        lab.send("to-eu", ALL, Dispute(reason="no"), re=lie)
     run_all_rounds([lab], 1)
     claim = publish_insight(lab, "ada", "one more")
     run_all_rounds([lab, region], 6)
@@ -347,11 +347,11 @@ def test_disputing_a_claim_lowers_trust_in_its_author_endorsers_and_bridge() -> 
     run_all_rounds([lab, region], 6)
     region.send("ada", ALL, Endorsement(), re=claim)
     run_all_rounds([region], 5)
-    region.send("core", ALL, Dispute(because="I crossed it"), re=claim)
+    region.send("core", ALL, Dispute(reason="I crossed it"), re=claim)
     region.add_peer("late")
     region.sign_roster(region.members() | {"late": {region.peers["late"].signer.key: "active"}})
     region.run_rounds(6)
-    region.send("late", ALL, Dispute(because="so did I"), re=claim)
+    region.send("late", ALL, Dispute(reason="so did I"), re=claim)
     region.run_rounds(1)
     beliefs = Beliefs(core.home, core.address, core.clock.wall_ms())
     trust = {

@@ -356,9 +356,9 @@ def test_wait_returns_when_remote_recipient_has_processed_the_message() -> None:
 
 def test_charter_can_forbid_cross_cluster_messages_while_allowing_local_ones() -> None:
     lab, region = make_linked_clusters("lab", "eu")
-    lab.sign_charter(Rule(effect="carry", kind="note", verdict="forbidden"))
+    lab.sign_charter(Rule(effect="forward", kind="note", verdict="forbidden"))
     lab.run_rounds(1)
-    with pytest.raises(HumanNeededError, match="carry"):
+    with pytest.raises(HumanNeededError, match="forward"):
         lab.send("ada", "core@eu", "hello")
     lab.send("ada", "core", "hello")
     run_all_rounds([lab, region], 2)

@@ -139,7 +139,7 @@ def test_erased_alert_disappears_from_other_clusters() -> None:
 
 def test_charter_keeps_critical_alerts_in_the_cluster() -> None:
     lab, region = networks = make_linked_clusters("lab", "eu")
-    lab.sign_charter(Rule(effect="carry", kind="alert", verdict="forbidden"))
+    lab.sign_charter(Rule(effect="forward", kind="alert", verdict="forbidden"))
     lab.send("ada", ALL, FIRE)
     run_all_rounds(networks, 2)
     assert not list_alert_notices(region)
@@ -163,7 +163,7 @@ def share_invalid_insights(lab: Network) -> None:
     ids = [
         share(lab, "secret retracted", topics=topics),
         share(lab, "secret erased", topics=topics),
-        share(lab, "secret derived", topics=topics, derived=(local_id,)),
+        share(lab, "secret derived", topics=topics, derived_from=(local_id,)),
         share(lab, "secret squad", topics=topics, squad="red"),
         share(lab, "secret expired", topics=topics, valid_until=lab.clock.wall_ms() + 2 * DAY_MS),
         local_id,
@@ -171,7 +171,7 @@ def share_invalid_insights(lab: Network) -> None:
     for item_id in ids:
         lab.send("core", ALL, Endorsement(text="secret opinion"), re=item_id)
     lab.run_rounds(3)
-    lab.send("ada", ALL, Retraction(because="secret reason"), re=ids[0])
+    lab.send("ada", ALL, Retraction(reason="secret reason"), re=ids[0])
     erase_item(lab.peers["ada"], ids[1])
     lab.run_rounds(hours=48)
 
@@ -247,7 +247,7 @@ def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
     [region] = make_linked_clusters("eu", seed=2)
     region.clock = lab.clock
     add_bridge(lab, region)
-    for author, verdict in (("core", Endorsement()), ("liar", Dispute(because="it is false"))):
+    for author, verdict in (("core", Endorsement()), ("liar", Dispute(reason="it is false"))):
         lab.send("to-eu", ALL, verdict, re=share(lab, "a test", author, topics=("local",)))
     run_all_rounds([lab, region], 2)
     budget = 0

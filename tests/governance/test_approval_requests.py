@@ -36,7 +36,7 @@ from tests.support.network import DAY_MS, Killed, Network, make_insight, make_ne
 
 APPROVE = Rule(effect="publish", kind="insight", verdict="approve")
 FORBID = Rule(effect="publish", kind="insight", verdict="forbidden")
-FREE = Rule(effect="publish", kind="insight", verdict="free")
+ALLOWED = Rule(effect="publish", kind="insight", verdict="allowed")
 
 
 def make_governed_network(
@@ -62,7 +62,7 @@ def get_request(network: Network) -> ApprovalRecord:
 
 
 def sign_verdict(
-    network: Network, item_id: str, *, yes: bool = True, because: str = ""
+    network: Network, item_id: str, *, yes: bool = True, reason: str = ""
 ) -> DecisionResult:
     """Approve or deny a request as the steward kay."""
     mailbox = get_mailbox(network)
@@ -71,7 +71,7 @@ def sign_verdict(
         mailbox,
         find_decision_subject(mailbox, item_id),
         approve=yes,
-        reason=because,
+        reason=reason,
     )
 
 
@@ -86,7 +86,7 @@ def publish_decision(network: Network, /, *signers: Signer, **overrides: Any) ->
         network=network.network,
         decision="approve",
         scope="core@lab.eu",
-        of=get_request(network).hash,
+        subject=get_request(network).hash,
         salt="a" * 26,
         at=network.clock.wall_ms(),
     )
@@ -166,7 +166,7 @@ def test_denial_overrides_earlier_approval_and_drops_item_with_notice() -> None:
     item_id = network.send("core", "all", make_insight("iron, too")).ids[0]
     network.run_rounds()
     sign_verdict(network, item_id)
-    sign_verdict(network, item_id, yes=False, because="not now")
+    sign_verdict(network, item_id, yes=False, reason="not now")
     with pytest.raises(SomaError, match="denial is final"):
         sign_verdict(network, item_id)
     network.run_rounds(3)
@@ -219,7 +219,7 @@ def test_unanswered_request_is_escalated_daily_until_decided() -> None:
 @pytest.mark.parametrize(
     "forged",
     [
-        {"of": "0" * 64},
+        {"subject": "0" * 64},
         {"scope": "scout@lab.eu"},
         {"scope": "*"},
         {"scope": "lab.eu"},
@@ -249,7 +249,7 @@ def test_approval_signed_by_non_steward_key_is_quarantined() -> None:
         publish_decision(
             network,
             signer,
-            of=get_request(network).hash,
+            subject=get_request(network).hash,
             salt=canonical.encode_base32(signer.public[:16]),
         )
     network.run_rounds(3)
@@ -350,30 +350,30 @@ def test_publishing_same_item_twice_creates_one_approval_request_despite_crashes
 
 def test_stricter_charter_holds_queued_item_and_looser_one_does_not_release_it() -> None:
     """ASK-9."""
-    network = make_governed_network(FREE)
+    network = make_governed_network(ALLOWED)
     outage = Fault(name="unavailable", times=-1)
     network.send("core", "all", make_insight("queued"), outage)
     network.sign_charter(APPROVE)
     network.run_rounds(2)
     assert list_from_core(network) == []
     assert get_request(network).state == "open"
-    network.sign_charter(FREE)
+    network.sign_charter(ALLOWED)
     network.run_rounds(2)
     assert list_from_core(network) == []
     network.sign_charter(FORBID)
     network.run_rounds(2)
     assert get_request(network).state == "forbidden"
-    network.sign_charter(FREE)
+    network.sign_charter(ALLOWED)
     network.run_rounds(2)
     assert list_from_core(network) == []
 
 
-@pytest.mark.parametrize("rule", [FREE, APPROVE])
+@pytest.mark.parametrize("rule", [ALLOWED, APPROVE])
 def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_request(
     rule: Rule,
 ) -> None:
     """ASK-5."""
-    network = make_governed_network(FREE)
+    network = make_governed_network(ALLOWED)
     outage = Fault(name="unavailable", times=-1)
     item_id = network.send("core", "all", make_insight("queued"), outage).ids[0]
     backup = network.backup("core")
@@ -392,7 +392,7 @@ def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_re
 
 def test_insight_held_for_approval_is_not_used_to_answer_questions() -> None:
     """ASK-9."""
-    network = make_governed_network(FREE)
+    network = make_governed_network(ALLOWED)
     outage = Fault(name="unavailable", times=-1)
     item_id = network.send("core", "all", make_insight("copper conducts", "copper"), outage).ids[0]
     network.sign_charter(APPROVE)
@@ -442,7 +442,9 @@ def test_forbidden_publish_is_refused_and_counted_in_steward_digest() -> None:
 
 def test_send_budget_limits_both_user_and_handler_messages() -> None:
     """ASK-11."""
-    network = make_governed_network(budgets=(Budget(what="send", amount=2, ms=3_600_000),))
+    network = make_governed_network(
+        budgets=(Budget(resource="send", amount=2, window_ms=3_600_000),)
+    )
     network.send("core", "scout", "one")
     network.send("core", "scout", "two")
     with pytest.raises(SomaError, match="2 × send in 1 h; try again"):

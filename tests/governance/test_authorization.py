@@ -426,7 +426,7 @@ def test_heartbeat_announcing_a_forged_or_outdated_steward_document_is_ignored(f
     core = network.peers["core"]
     values = {
         "network": network.network,
-        "of": "soma/order/1",
+        "document_type": "soma/order/1",
         "scope": "*",
         "number": 0,
         "hash": "a" * 64,
@@ -763,6 +763,6 @@ def test_name_in_use_passes_to_new_key_only_with_reuse_option(tmp_path) -> None:
     assert member is not None
     assert member.get_key_state(old) in ("retired", "compromised")
     assert member.get_key_state(thief.identity.key) == "active"
-    assert member.reused == 1
+    assert member.reuse_count == 1
     assert network.tick("scout").state == "paused"
     network.close()

@@ -267,12 +267,14 @@ def test_messages_to_and_from_a_steward_are_exempt_from_charter_policy() -> None
 def test_charter_can_forbid_storing_received_knowledge(verdict: str) -> None:
     """The effect sends no item, so it cannot be approved either (ASK-13)."""
     network = make_network_with_mailboxes()
-    network.sign_charter(Rule(effect="remember", verdict=verdict))
+    network.sign_charter(Rule(effect="store-knowledge", verdict=verdict))
     network.run_rounds(2)
     network.send("core", "all", make_insight("copper conducts"))
     reports = network.run_rounds(2)
     assert any(
-        "remember" in line and "refused" in line for report in reports for line in report.problems
+        "store-knowledge" in line and "refused" in line
+        for report in reports
+        for line in report.problems
     )
     assert homes.list_nodes_on_topic(network.peers["scout"], "metal") == []
 

@@ -35,7 +35,7 @@ def add_goals(network: Network, *ids: str, scope: str = "*") -> None:
 
 def send_announcement(network: Network, text: str, *serves: str, author: str = "core") -> str:
     """Broadcast an announcement that serves these goals, and return its id."""
-    sent = network.send(author, "all", Announcement(text=text, topics=("work",), serves=serves))
+    sent = network.send(author, "all", Announcement(text=text, topics=("work",), goals=serves))
     return sent.ids[0]
 
 
@@ -200,7 +200,7 @@ def test_goal_changes_bump_charter_version_and_ids_cannot_be_reused(network: Net
     with pytest.raises(UsageError, match=r"'A\.'"):
         add_goal(signing, "*", "a", "B.")
     retired, changed = retire_goal(signing, "*", "a", "done")
-    assert retired.goals == (Goal(id="a", text="A.", state="retired", because="done"),)
+    assert retired.goals == (Goal(id="a", text="A.", state="retired", reason="done"),)
     assert retire_goal(signing, "*", "a", "") == (retired, False)
     with pytest.raises(UsageError, match=r"'A\.'"):
         add_goal(signing, "*", "a", "B.")

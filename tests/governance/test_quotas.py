@@ -59,7 +59,7 @@ def sign_padded(stewards: Stewards, body: StewardBody, signer: str, size: int) -
     digest = canonical.sha256_hex(pre_auth_encode(body.type, canonical.encode(value)))
     head = DocumentHead(
         network=stewards.network.network,
-        of=body.type,
+        document_type=body.type,
         scope=get_document_scope(body),
         number=0,
         hash=digest,
@@ -154,8 +154,8 @@ def test_revoking_a_steward_keeps_only_their_longest_halt_for_each_scope(
     for scope in ("scout@lab.eu", "scout@lab.eu", CORE):
         stewards.sign(stewards.order("halt", scope), "max")
     for duration_ms in (1_000, 9_000_000, 2_000):
-        stewards.sign(stewards.order("pause", "lab.eu", ms=duration_ms), "max")
-    stewards.sign(stewards.order("pause", CORE, ms=8_000_000), "max")
+        stewards.sign(stewards.order("pause", "lab.eu", duration_ms=duration_ms), "max")
+    stewards.sign(stewards.order("pause", CORE, duration_ms=8_000_000), "max")
     kay = stewards.signing("kay")
     kay.archive_effective(kay.load_catalog())
     revoke_key(kay, stewards.keys["max"].key, "*", "")
@@ -165,7 +165,9 @@ def test_revoking_a_steward_keeps_only_their_longest_halt_for_each_scope(
         for document in stewards.signing("kay").list_documents(ORDER)
         if document.digest in listed
     ]
-    orders = [(body.order, body.scope, body.ms) for body in kept if isinstance(body, Order)]
+    orders = [
+        (body.order, body.scope, body.duration_ms) for body in kept if isinstance(body, Order)
+    ]
     assert sorted(orders, key=str) == [
         ("halt", CORE, None),
         ("halt", "scout@lab.eu", None),
@@ -328,7 +330,7 @@ def test_pause_orders_beyond_stewards_document_quota_are_applied_one_at_a_time(
     """HALT-10, AUTH-26."""
     monkeypatch.setattr(quotas, "MAX_DOCUMENTS_PER_STEWARD", 4)
     for _ in range(12):
-        delegated.sign(delegated.order("pause", CORE, ms=1_500_000), "eve")
+        delegated.sign(delegated.order("pause", CORE, duration_ms=1_500_000), "eve")
     states = [delegated.tick()["core"] for _ in range(40)]
     assert states[0] == "paused"
     assert states[-1] == "idle"
@@ -396,7 +398,7 @@ def test_steward_over_quota_can_still_approve_open_request(
             **delegated.common_fields(),
             "decision": "approve",
             "scope": CORE,
-            "of": request_hash,
+            "subject": request_hash,
             "salt": salt,
         }
         delegated.sign(Decision(**fields), "max")
@@ -441,7 +443,7 @@ def sign_fake_head(
     """Sign the head of a document that does not exist."""
     body = DocumentHead(
         network=stewards.network.network,
-        of=type_,
+        document_type=type_,
         scope=scope,
         number=0 if type_ == ORDER else number,
         hash=canonical.sha256_hex(f"{signer} {scope} {number}".encode()),

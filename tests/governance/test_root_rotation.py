@@ -473,10 +473,10 @@ def test_resume_becomes_invalid_when_delegated_signer_is_revoked(stewards: Stewa
 
 def test_pause_ends_after_its_duration_or_on_resume(stewards: Stewards) -> None:
     """HALT-10."""
-    stewards.sign(stewards.order("pause", ms=HOUR_MS), "kay")
+    stewards.sign(stewards.order("pause", duration_ms=HOUR_MS), "kay")
     states = [set(stewards.tick(10).values()) for _ in range(8)]
     assert states == [{"paused"}] * 6 + [{"idle"}] * 2
-    pause = stewards.sign(stewards.order("pause", ms=HOUR_MS), "kay")
+    pause = stewards.sign(stewards.order("pause", duration_ms=HOUR_MS), "kay")
     assert set(stewards.tick().values()) == {"paused"}
     stewards.sign(stewards.order("resume", lifts=(pause,)), "kay")
     assert set(stewards.tick().values()) == {"idle"}
@@ -485,7 +485,7 @@ def test_pause_ends_after_its_duration_or_on_resume(stewards: Stewards) -> None:
 def test_pause_starts_when_each_peer_first_sees_it(stewards: Stewards) -> None:
     """HALT-10."""
     network = stewards.network
-    stewards.sign(stewards.order("pause", ms=HOUR_MS, at=1), "kay")
+    stewards.sign(stewards.order("pause", duration_ms=HOUR_MS, at=1), "kay")
     assert network.tick("core").state == "paused"
     network.clock.advance(HOUR_MS)
     assert network.tick("core").state == "idle"
@@ -502,7 +502,7 @@ def test_pause_duration_is_unaffected_by_restarts_and_clock_jumps(
 ) -> None:
     """HALT-10."""
     network = stewards.network
-    stewards.sign(stewards.order("pause", ms=10 * HOUR_MS), "kay")
+    stewards.sign(stewards.order("pause", duration_ms=10 * HOUR_MS), "kay")
     stewards.tick()
     network.clock.shift_wall_clock(jump)
     network.restart("core")
@@ -518,7 +518,7 @@ def test_pause_duration_is_unaffected_by_restarts_and_clock_jumps(
 def test_downtime_counts_towards_pause_for_at_most_seven_days(stewards: Stewards) -> None:
     """HALT-10, AGE-1."""
     network = stewards.network
-    stewards.sign(stewards.order("pause", ms=8 * DAY_MS), "kay")
+    stewards.sign(stewards.order("pause", duration_ms=8 * DAY_MS), "kay")
     stewards.tick()
     network.clock.reboot(100 * DAY_MS)
     assert network.tick("core").state == "paused"
@@ -708,7 +708,12 @@ def test_pause_caused_by_announcing_a_nonexistent_order_ends_when_signer_is_remo
     network = stewards.network
     stewards.rotate(("kay", "lee"), 1, "kay", "lee")
     stewards.tick()
-    fields = {"network": network.network, "of": "soma/order/1", "scope": "*", "number": 0}
+    fields = {
+        "network": network.network,
+        "document_type": "soma/order/1",
+        "scope": "*",
+        "number": 0,
+    }
     value = sign_envelope("soma/head/1", fields | {"hash": "a" * 64}, [stewards.keys["lee"]])
     core = network.peers["core"]
     heartbeat = replace(build_heartbeat(core, "idle", 99, False), heads=(decode(value),))

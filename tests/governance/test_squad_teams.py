@@ -125,7 +125,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     network.run_rounds(2)
 
     sent = ask_question(core, "When does the staging certificate expire?", squad="dev")
-    assert sent.first == ("scout",)
+    assert sent.preferred_peers == ("scout",)
     send_items(librarian, ["all"], [insight])
     network.run_rounds(3, hours=0.25)
     answers = [message for message in network.messages("core") if message.kind == "answer"]
@@ -133,7 +133,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     assert run_ready_tasks(librarian) == []
     assert len(run_ready_tasks(scout)) == 1
     with pytest.raises(UsageError):
-        ask_question(core, "Who has the key?", squad="dev", first=["librarian"])
+        ask_question(core, "Who has the key?", squad="dev", preferred_peers=["librarian"])
 
 
 def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:

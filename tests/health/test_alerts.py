@@ -179,7 +179,7 @@ def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request
 def test_alert_over_the_publishing_rate_limit_is_published_once_the_limit_allows() -> None:
     """CHECK-5."""
     harness = CheckHarness(make_network())
-    harness.network.sign_charter(budgets=(Budget(what="publish", amount=1, ms=DAY_MS),))
+    harness.network.sign_charter(budgets=(Budget(resource="publish", amount=1, window_ms=DAY_MS),))
     harness.network.run_rounds()
     harness.run_rounds(1, HealthIssue("a", "warn", "a"), HealthIssue("b", "warn", "b"))
     assert [alert["body"]["text"] for alert in harness.alerts] == ["a"]

@@ -372,7 +372,7 @@ def test_liveness_of_other_peers_is_unknown_while_the_latest_roster_is_missing()
 def test_peer_announcing_a_longer_heartbeat_interval_is_suspected_dead_later() -> None:
     """HEALTH-4."""
     network = make_network()
-    network.peers["scout"].next_beat_ms = 3 * DAY_MS
+    network.peers["scout"].next_tick_ms = 3 * DAY_MS
     network.tick("scout")
     network.tick("core")
     changes = _track_scout_states(network, 10 * 24, every=6)

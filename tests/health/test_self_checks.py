@@ -214,7 +214,7 @@ def test_wrong_date_does_not_inflate_missed_tick_count(network: Network, core: L
 def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: LocalPeer) -> None:
     hours = ScheduleSettings(cron="0 * * * *", zone="UTC", active_hours="08:00-12:00")
     core.settings = Settings(schedule=hours)
-    core.next_beat_ms = SIX_HOURS_MS // 6
+    core.next_tick_ms = SIX_HOURS_MS // 6
     network.clock.advance(DAY_MS)
     assert self_checks.check_missed_ticks(core) == [], (
         "there are four slots, including the current one"
@@ -228,7 +228,7 @@ def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1
     network: Network, core: LocalPeer
 ) -> None:
     core.settings = Settings(schedule=ScheduleSettings(cron="* * * * *"))
-    core.next_beat_ms = 60_000
+    core.next_tick_ms = 60_000
     with core.home.transaction():
         homes.record_outage(core, network.clock.wall_ms(), "away", reported=True)
     network.clock.advance(3 * DAY_MS)

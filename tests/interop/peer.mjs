@@ -178,7 +178,7 @@ function checkAuthority(document, type, roots) {
   const hash = hashOf(document);
   check(signed.network === home.network || hash === home.network, "AUTH-2");
   check(`${verifySigners(head, "head")}` === `${keys}`, "AUTH-6");
-  const named = { network: home.network, of: signed.type, scope, number: signed.version ?? 0, hash };
+  const named = { network: home.network, document_type: signed.type, scope, number: signed.version ?? 0, hash };
   check(Object.entries(named).every(([name, value]) => head.signed[name] === value), "AUTH-6");
 }
 
@@ -248,15 +248,15 @@ function acceptHeartbeat(name, document) {
 
 function acceptReceipt(name, document) {
   const receipt = verifyPeerDocument(document, "receipt", "RCPT", name, { reader: address(name), author: address(home.name) });
-  const { reader, reader_epoch: epoch, n } = receipt;
+  const { reader, reader_epoch: epoch, seq } = receipt;
   const last = home.receipts[reader];
-  if (last?.over?.includes(epoch) || (last?.epoch === epoch && last.n >= n)) return;
+  if (last?.ended?.includes(epoch) || (last?.epoch === epoch && last.seq >= seq)) return;
   const line = receipt.streams?.find((s) => s.key === home.key && s.epoch === home.epoch && s.audience === reader);
-  const { received = 0, have = [], head } = line ?? {};
+  const { received = 0, received_ranges: ranges = [], head } = line ?? {};
   const pages = home.sent[reader] ?? [];
-  check(received <= pages.length && have.every(([, high]) => high <= pages.length), "RCPT-10");
+  check(received <= pages.length && ranges.every(([, high]) => high <= pages.length), "RCPT-10");
   check(received === 0 || head === hashOf(pages[received - 1]), "RCPT-10");
-  home.receipts[reader] = { epoch, n, over: receipt.earlier_epochs, received, have };
+  home.receipts[reader] = { epoch, seq, ended: receipt.earlier_epochs, received, ranges };
 }
 
 function checkPage(page, where) {
@@ -326,14 +326,14 @@ function writeReceipt(name) {
     .map(({ key, epoch, audience, received, processed, pages }) => {
       return { key, epoch, audience, received, processed, head: pages[received] && hashOf(pages[received]) };
     });
-  const receipt = sign("receipt", { reader, reader_epoch: home.epoch, n: ++home.n, author, streams });
+  const receipt = sign("receipt", { reader, reader_epoch: home.epoch, seq: ++home.receiptSeq, author, streams });
   save(); // RCPT-12
   writeDocument(ownPath(`receipts/${home.cluster}/${name}.json`), receipt);
 }
 
 function unacknowledgedPages(audience) {
-  const { received = 0, have = [] } = home.receipts[audience] ?? {};
-  const open = ({ signed: { seq } }) => seq > received && !have.some(([low, high]) => low <= seq && seq <= high);
+  const { received = 0, ranges = [] } = home.receipts[audience] ?? {};
+  const open = ({ signed: { seq } }) => seq > received && !ranges.some(([low, high]) => low <= seq && seq <= high);
   return (home.sent[audience] ?? []).filter(open);
 }
 
@@ -354,7 +354,7 @@ function writeHeartbeat(halted) {
     epoch: home.epoch,
     seq: ++home.ticks,
     tick: home.ticks,
-    next_beat_ms: 6 * 3600 * 1000,
+    next_tick_ms: 6 * 3600 * 1000,
     lifecycle: halted ? "paused" : "idle",
     halted,
     feed: newest && { epoch: home.epoch, seq: newest.signed.seq, hash: hashOf(newest) },
@@ -383,7 +383,7 @@ function join(folder, name, fingerprint) {
   check(/^[a-z0-9-]{1,32}$/.test(name), "NAME-1");
   const secret = crypto.generateKeyPairSync("ed25519", { privateKeyEncoding: { format: "jwk" } }).privateKey;
   home = { folder: path.resolve(folder), name, cluster, network, secret, key: secret.x, roots: [root] };
-  Object.assign(home, { epoch: random(), ticks: 0, n: 0 });
+  Object.assign(home, { epoch: random(), ticks: 0, receiptSeq: 0 });
   for (const table of ["documents", "heard", "receipts", "streams", "items", "sent"]) home[table] = {};
   checkAuthority(root, "root", [root]);
   fs.mkdirSync(process.argv[2], { mode: 0o700 });
@@ -426,7 +426,7 @@ function tick() {
     readDocument(`peers/${name}/heartbeat.json`, 64 * KIB, (document) => acceptHeartbeat(name, document));
     readDocument(`peers/${name}/receipts/${home.cluster}/${home.name}.json`, 64 * KIB, (document) => acceptReceipt(name, document));
     readPages(`peers/${name}/outbox/feed`, "all", name);
-    const flagged = home.heard[address(name)]?.mail?.includes(home.name);
+    const flagged = home.heard[address(name)]?.pending_recipients?.includes(home.name);
     if (flagged) readPages(`peers/${name}/outbox/mail/${home.name}`, home.name, name);
   }
   const halted = activeHalts().some((halt) => covers(scopeOf(halt), address(home.name)));

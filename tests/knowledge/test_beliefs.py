@@ -74,7 +74,7 @@ def test_repeated_disputes_count_once_and_own_opinion_weighs_most() -> None:
     network.run_rounds(1)
     network.send("scout", "all", Endorsement(), re=claim)
     for _ in range(3):
-        network.send("smith", "all", Dispute(because="not this alloy"), re=claim)
+        network.send("smith", "all", Dispute(reason="not this alloy"), re=claim)
     network.run_rounds(2)
     belief = get_belief(network, "warden", claim)
     assert (belief.supporters, belief.doubters) == (("scout@lab.eu",), ("smith@lab.eu",))
@@ -120,7 +120,7 @@ def test_only_the_author_can_retract_or_supersede_a_claim() -> None:
     better = publish_insight(
         network, "core", Insight(text="pure copper conducts", supersedes=(claim,))
     )
-    network.send("core", "all", Retraction(because="wrong"), re=other)
+    network.send("core", "all", Retraction(reason="wrong"), re=other)
     network.run_rounds(2)
     assert get_belief(network, "smith", claim).state == "superseded"
     assert get_belief(network, "smith", other).state == "retracted"
@@ -135,13 +135,13 @@ def test_retraction_cannot_itself_be_retracted() -> None:
     network = make_network("core", "scout", "smith")
     claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
-    (opinion,) = network.send("scout", "all", Dispute(because="no"), re=claim).ids
+    (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=claim).ids
     network.run_rounds(1)
     retraction_ids = network.send("core", "all", Retraction(), re=claim).ids
     retraction_ids += network.send("scout", "all", Retraction(), re=opinion).ids
     network.run_rounds(1)
     for name, retraction in zip(("core", "scout"), retraction_ids, strict=True):
-        network.send(name, "all", Retraction(because="or not"), re=retraction)
+        network.send(name, "all", Retraction(reason="or not"), re=retraction)
     network.run_rounds(2)
     belief = get_belief(network, "smith", claim)
     assert (belief.state, belief.doubters) == ("retracted", ())
@@ -170,9 +170,9 @@ def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
     claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     for index in range(4):
-        network.send("scout", "all", Dispute(because=f"no, {index}"), re=claim)
+        network.send("scout", "all", Dispute(reason=f"no, {index}"), re=claim)
         network.run_rounds(1)
-    network.send("smith", "all", Dispute(because="nor I"), re=claim)
+    network.send("smith", "all", Dispute(reason="nor I"), re=claim)
     network.run_rounds(3)
     core = network.peers["core"]
     edges = homes.list_incoming_links(core, claim)
@@ -186,7 +186,7 @@ def test_retracted_dispute_no_longer_counts() -> None:
     network = make_network("core", "scout", "smith")
     claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
-    (opinion,) = network.send("scout", "all", Dispute(because="no"), re=claim).ids
+    (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=claim).ids
     network.run_rounds(1)
     before = get_belief(network, "smith", claim)
     network.send("scout", "all", Retraction(), re=opinion)
@@ -266,7 +266,7 @@ def test_long_claim_is_truncated_in_answer_but_cited_by_id() -> None:
     (answer,) = list_answer_texts(network, "core")
     assert len(answer) < 4_000
     (message,) = [message for message in network.messages("core") if message.kind == "answer"]
-    assert canonical.decode(message.data)["body"]["claims"] == [claim_id]
+    assert canonical.decode(message.data)["body"]["insights"] == [claim_id]
 
 
 def test_oversized_automatic_answer_is_refused_but_question_is_still_processed() -> None:
@@ -320,7 +320,7 @@ def test_announcing_work_that_another_peer_is_already_doing_gets_one_reply_from_
         "I am working on that, too: I paint the fence behind the house"
     ]
     assert list_answer_texts(network, "core") == list_answer_texts(network, "warden") == []
-    network.send("core", "all", Retraction(because="done"), re=own_id)
+    network.send("core", "all", Retraction(reason="done"), re=own_id)
     network.run_rounds(2)
     network.send("warden", "all", Announcement(text="alloys again", topics=("metal",)))
     network.run_rounds(3)

@@ -75,9 +75,9 @@ def test_digest_lists_old_insights_that_were_recently_disputed_or_withdrawn(
     network.run_rounds(2)
     network.run_rounds(40)
     assert get_digest(network).topics == ()
-    send_item(network, "smith", Dispute(because="at 232"), re=disputed, thread=disputed)
+    send_item(network, "smith", Dispute(reason="at 232"), re=disputed, thread=disputed)
     publish_insight(network, "iron melts at 1538 °C", supersedes=(replaced,))
-    send_item(network, "scout", Retraction(because="no"), re=wrong, thread=wrong)
+    send_item(network, "scout", Retraction(reason="no"), re=wrong, thread=wrong)
     network.run_rounds()
     topic_digest = get_metal_digest(network)
     assert list_texts(topic_digest.new) == ["iron melts at 1538 °C"]

@@ -255,7 +255,7 @@ def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
     """RECALL-2."""
     home = make_home()
     claim = add_item(home, 1, Insight(text="copper conducts"))
-    add_item(home, 2, Dispute(because="zinc conducts better"), SMITH, re=claim.id)
+    add_item(home, 2, Dispute(reason="zinc conducts better"), SMITH, re=claim.id)
     add_item(home, 3, Endorsement(), REMOTE_AUTHOR, re=claim.id)
     assert search_index(home, "zinc conducts") == [1]
     assert (
@@ -312,7 +312,7 @@ def test_trust_in_an_author_equals_the_expected_value_of_its_reputation(
         for number in range(1, 7)
     ]
     for number, (witness, claim_index, good, offender) in enumerate(opinions):
-        body = Endorsement() if good else Dispute(because="no")
+        body = Endorsement() if good else Dispute(reason="no")
         add_item(home, 100 + number, body, witness, re=claims[claim_index].id)
         with home.transaction():
             if number % 4 == 3:

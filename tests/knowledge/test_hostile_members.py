@@ -71,9 +71,7 @@ def test_outsiders_objection_does_not_suppress_an_answer(
 ) -> None:
     """RELEVANCE-2."""
     claim = publish(network, "ben", Insight(text=OLD_PORT))
-    objection = (
-        Insight(text="No.", supersedes=(claim,)) if is_replacement else Dispute(because="no")
-    )
+    objection = Insight(text="No.", supersedes=(claim,)) if is_replacement else Dispute(reason="no")
     publish(network, "eve", objection, claim)
     assert OLD_PORT in (ask_question(network.peers["ann"], QUESTION).answer or "")
 
@@ -106,7 +104,7 @@ def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
     """RELEVANCE-2."""
     claim = publish(network, "ben", Insight(text=OLD_PORT))
     correction = publish(network, "cy", Insight(text="It is 6543 now.", supersedes=(claim,)))
-    publish(network, "eve", Dispute(because="no"), correction)
+    publish(network, "eve", Dispute(reason="no"), correction)
     [insight] = find_relevant_insights(network.peers["ann"], QUESTION, Scope())
     assert insight.correction is not None
     assert insight.correction.id == correction
@@ -155,7 +153,7 @@ def test_outsiders_dispute_does_not_void_a_researched_answer(network: Network) -
     ask_question(ann, QUESTION)
     run_agent(network, "ben", NEW_PORT)
     [answer] = QuestionLog(ann).questions[0].answers
-    publish(network, "eve", Dispute(because="no"), answer.id)
+    publish(network, "eve", Dispute(reason="no"), answer.id)
     assert NEW_PORT in (ask_question(ann, QUESTION).answer or "")
 
 
@@ -173,7 +171,11 @@ def test_outsider_cannot_hold_a_question_by_pretending_to_research_it(network: N
 def test_flood_of_one_question_is_compared_only_a_few_times(network: Network) -> None:
     ann = network.peers["ann"]
     enable_agent(network, "ann")
-    send_items(network.peers["eve"], ["all"], [Question(text=QUESTION, first=(ann.address,))] * 40)
+    send_items(
+        network.peers["eve"],
+        ["all"],
+        [Question(text=QUESTION, preferred_peers=(ann.address,))] * 40,
+    )
     with patch.object(history, "is_equivalent", wraps=is_equivalent) as compare:
         network.tick("ann")
     assert 0 < compare.call_count <= 3 * MAX_REPETITIONS * 40

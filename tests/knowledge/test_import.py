@@ -268,7 +268,9 @@ def test_untrusted_insights_are_exported_only_on_request(tmp_path: Path) -> None
 
 
 def test_followed_import_continues_when_the_budget_allows(notes: Path) -> None:
-    network = make_governed_network(budgets=(Budget(what="publish", amount=2, ms=DAY_MS),))
+    network = make_governed_network(
+        budgets=(Budget(resource="publish", amount=2, window_ms=DAY_MS),)
+    )
     core = network.peers["core"]
     result = import_path(core, str(notes), None, follow=True, is_dry_run=False)
     assert (result.added, result.interrupted is None) == (2, False)

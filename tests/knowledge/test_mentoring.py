@@ -111,9 +111,9 @@ def test_newcomer_asks_best_expert_for_mentoring_and_receives_digest() -> None:
     for phrase in ("copper conducts (librarian, certainty", "salt dissolves (scout", "- metal: "):
         assert phrase in digest["text"]
     assert {
-        node.kind for node in homes.get_nodes(network.peers["late"], digest["claims"]).values()
+        node.kind for node in homes.get_nodes(network.peers["late"], digest["insights"]).values()
     } == {"insight"}
-    assert len(digest["claims"]) == 3
+    assert len(digest["insights"]) == 3
     assert set(digest["topics"]) == {"metal", "tin", "salt"}
     late = network.peers["late"]
     rows = {
@@ -430,7 +430,7 @@ def test_mentor_with_only_private_insights_does_not_share_them() -> None:
     request_mentor(network.peers["core"], "scout")
     network.run_rounds(2)
     digest = get_status(network.peers["core"])["digest"]
-    assert (digest["claims"], "under the mat" in digest["text"]) == ([], False)
+    assert (digest["insights"], "under the mat" in digest["text"]) == ([], False)
 
 
 def make_newcomer_with_plain_insights() -> Network:
@@ -473,8 +473,8 @@ def test_starter_digest_omits_an_insight_that_the_newcomer_does_not_trust() -> N
     """MENTOR-8."""
     network = make_newcomer_with_plain_insights()
     late = network.peers["late"]
-    for claim in get_status(late)["digest"]["claims"]:
-        network.send("late", "all", Dispute(because="false"), re=claim)
+    for claim in get_status(late)["digest"]["insights"]:
+        network.send("late", "all", Dispute(reason="false"), re=claim)
     assert list_starter_quotes(late) == []
 
 

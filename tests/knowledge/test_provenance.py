@@ -18,14 +18,14 @@ def test_insight_provenance_report_truncates_long_lists_and_counts_omitted_rows(
     """KNOW-8."""
     home = create_home(":memory:", SeededEntropy("explaining").random_bytes)
     bodies: list[Body] = [
-        *((Endorsement() if index % 2 else Dispute(because="no")) for index in range(MANY)),
+        *((Endorsement() if index % 2 else Dispute(reason="no")) for index in range(MANY)),
     ]
     head = ItemHead(author=LOCAL_ADDRESS, kind="insight", salt="a" * 26, at=1)
     claim = build_item(head, Insight(text="copper conducts"))
     long_text = "so " * MAX_SUMMARY_CHARS
     others: list[Body] = [
         Insight(text=long_text, supersedes=(claim.id,)),
-        Insight(text=long_text, derived=(claim.id,)),
+        Insight(text=long_text, derived_from=(claim.id,)),
     ]
     with home.transaction():
         homes.add_knowledge(home, claim, "all", (), 0)

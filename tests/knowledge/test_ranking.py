@@ -124,7 +124,7 @@ def test_correction_ranks_first_until_it_is_disputed_and_is_always_shown(network
     assert (correction.id, original.id) == (new_id, old_id)
     assert [insight.id for insight in correction.corrects] == [old_id]
     assert [hit.id for hit in recall(network, "staging", author="ann")] == [old_id]
-    network.send("cyd", [ALL], Dispute(because="it did not move"), re=new_id)
+    network.send("cyd", [ALL], Dispute(reason="it did not move"), re=new_id)
     original, correction = recall(network, "6543 since the move, staging")
     assert (original.id, correction.id) == (old_id, new_id)
     assert [insight.id for insight in original.corrections] == [new_id]

@@ -128,7 +128,9 @@ class TestSearchableItems:
         self, verdict: Any, state: str
     ) -> None:
         """RECALL-1."""
-        network = _make_network_with_rules(Rule(effect="publish", kind="insight", verdict="free"))
+        network = _make_network_with_rules(
+            Rule(effect="publish", kind="insight", verdict="allowed")
+        )
         item_id = network.send("core", "all", make_insight(SECRET), UNAVAILABLE).ids[0]
         core = network.peers["core"]
         assert recall_texts(core, "vault") == [SECRET]
@@ -163,7 +165,7 @@ class TestHits:
             home, 1, Insight(text="copper conducts", topics=("metal",), confidence=800)
         )
         add_item(home, 2, Endorsement(), "smith@lab.eu", item_id)
-        add_item(home, 3, Dispute(because="no"), "warden@lab.us", item_id)
+        add_item(home, 3, Dispute(reason="no"), "warden@lab.us", item_id)
         (row,) = search_home(home, "copper")["hits"]
         assert row["id"] == item_id
         assert (row["from"], row["kind"], row["topics"]) == ("scout", "insight", ["metal"])

@@ -140,7 +140,7 @@ def test_withdrawn_expired_and_disputed_insights_neither_answer_nor_block_the_an
     share(network, "ann", NEW_PORT, supersedes=(old_id,))
     share(network, "bob", OLD_PORT.replace("5432", "1"), valid_until=1)
     publish(network, "bob", Retraction(), re=share(network, "bob", OLD_PORT.replace("5432", "2")))
-    publish(network, "core", Dispute(because="no"), re=share(network, "eve", OLD_PORT))
+    publish(network, "core", Dispute(reason="no"), re=share(network, "eve", OLD_PORT))
     assert find_texts(network, PORT_QUESTION, as_answer=True) == [NEW_PORT]
 
 

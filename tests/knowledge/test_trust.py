@@ -168,7 +168,7 @@ def test_member_that_disputes_everything_hides_nothing_and_outweighs_no_real_rep
     [lie] = publish(network, "eve")
     network.run_rounds()
     for claim in facts:
-        network.send("eve", "all", Dispute(because="no"), re=claim)
+        network.send("eve", "all", Dispute(reason="no"), re=claim)
     record_feedback(network.peers["ann"], [], [lie])
     network.run_rounds()
     dee = network.peers["dee"]

@@ -23,7 +23,7 @@ def test_queued_insight_blocked_by_new_charter_is_removed_from_knowledge(
 
     network = make_network()
     network.add_mailboxes("kay")
-    network.sign_charter(Rule(effect="publish", kind="insight", verdict="free"))
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict="allowed"))
     network.run_rounds(2)
     item_id = network.send("core", "all", make_insight("copper conducts"), UNAVAILABLE).ids[0]
     core = network.peers["core"]

@@ -51,18 +51,18 @@ def publish_local(network: Network) -> str:
     return publish_secret(network, "local")
 
 
-def publish_with_carry_forbidden(network: Network) -> str:
-    network.sign_charter(Rule(effect="carry", kind="insight", verdict="forbidden"))
+def publish_with_forward_forbidden(network: Network) -> str:
+    network.sign_charter(Rule(effect="forward", kind="insight", verdict="forbidden"))
     return publish_secret(network)
 
 
-def publish_with_carry_approval(network: Network) -> str:
-    network.sign_charter(Rule(effect="carry", kind="insight", verdict="approve"))
+def publish_with_forward_approval(network: Network) -> str:
+    network.sign_charter(Rule(effect="forward", kind="insight", verdict="approve"))
     return publish_secret(network)
 
 
 def publish_with_author_restricted(network: Network) -> str:
-    rule = Rule(effect="carry", kind="insight", verdict="forbidden")
+    rule = Rule(effect="forward", kind="insight", verdict="forbidden")
     sign_charter(network, "core@lab", policy=(rule,))
     return publish_secret(network)
 
@@ -70,8 +70,8 @@ def publish_with_author_restricted(network: Network) -> str:
 Publisher = Callable[[Network], str]
 CLUSTER_ONLY = [
     publish_local,
-    publish_with_carry_forbidden,
-    publish_with_carry_approval,
+    publish_with_forward_forbidden,
+    publish_with_forward_approval,
     publish_with_author_restricted,
 ]
 
@@ -135,7 +135,7 @@ def test_answer_to_a_linked_cluster_cites_public_but_not_cluster_only_insights()
     run_all_rounds([lab, region], 6)
 
     [answer] = homes.list_received(region.peers["ada"], "answer")
-    assert answer.body["claims"] == [public_id]
+    assert answer.body["insights"] == [public_id]
 
 
 def test_onboarding_digest_for_a_linked_cluster_omits_cluster_only_insights_and_goals() -> None:
@@ -147,7 +147,7 @@ def test_onboarding_digest_for_a_linked_cluster_omits_cluster_only_insights_and_
     run_all_rounds([lab, region], 6)
 
     [offer] = homes.list_received(region.peers["ada"], "mentoring")
-    assert offer.body["claims"] == [public_id]
+    assert offer.body["insights"] == [public_id]
     assert not has_secret(region.peers["ada"])
 
 
@@ -189,7 +189,7 @@ def test_answer_citing_a_cluster_only_insight_is_not_forwarded_to_a_linked_clust
     insight_id = publish(lab)
     [question_id] = region.send("ada", ALL, Question(text="anything new?")).ids
     run_all_rounds([lab, region], 5)
-    lab.send("ada", ALL, Answer(text=SECRET_TEXT, claims=(insight_id,)), re=question_id)
+    lab.send("ada", ALL, Answer(text=SECRET_TEXT, insights=(insight_id,)), re=question_id)
     [plain_id] = lab.send("ada", ALL, Answer(text="not much"), re=question_id).ids
     run_all_rounds([lab, region], 5)
 
@@ -203,9 +203,11 @@ def test_items_that_build_on_a_cluster_only_insight_stay_in_the_cluster(is_local
     original = Insight(text="the door has a code", topics=("local",) if is_local else ())
     [original_id] = lab.send("core", ALL, original).ids
     [correction_id] = lab.send("core", ALL, Insight(text="new code", supersedes=(original_id,))).ids
-    [derived_id] = lab.send("core", ALL, Insight(text=SECRET_TEXT, derived=(correction_id,))).ids
+    [derived_id] = lab.send(
+        "core", ALL, Insight(text=SECRET_TEXT, derived_from=(correction_id,))
+    ).ids
     lab.run_rounds()
-    [dispute_id] = lab.send("ada", ALL, Dispute(because="it changed"), re=correction_id).ids
+    [dispute_id] = lab.send("ada", ALL, Dispute(reason="it changed"), re=correction_id).ids
     run_all_rounds([lab, region], 8)
 
     assert has_secret(region.peers["ada"]) != is_local
@@ -235,7 +237,7 @@ def test_answer_is_no_longer_shareable_once_the_insight_it_cites_is_erased_or_re
     lab = Network(("ada", "core"), cluster="lab")
     lab.run_rounds()
     insight_id = publish_secret(lab)
-    [answer_id] = lab.send("ada", ALL, Answer(text=SECRET_TEXT, claims=(insight_id,))).ids
+    [answer_id] = lab.send("ada", ALL, Answer(text=SECRET_TEXT, insights=(insight_id,))).ids
     lab.run_rounds(2)
     assert is_visible(lab.peers["ada"], answer_id, "core@lab")
 

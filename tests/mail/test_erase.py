@@ -325,7 +325,7 @@ def test_erasing_claim_and_dispute_removes_text_but_keeps_endorser_and_disputer_
     secret = publish_secret(network)
     network.run_rounds(1)
     network.send("scout", "all", Endorsement(text="I saw it"), re=secret)
-    (opinion,) = network.send("smith", "all", Dispute(because=SECRET), re=secret).ids
+    (opinion,) = network.send("smith", "all", Dispute(reason=SECRET), re=secret).ids
     network.run_rounds(2)
     erase_item(network.peers["core"], secret)
     erase_item(network.peers["smith"], opinion)

@@ -130,7 +130,7 @@ def test_receipt_is_rewritten_once_for_many_events_and_stays_bounded(team: Team)
         team.scout.tick()
         team.core.tick()
     receipt = team.read_receipt()
-    assert receipt.n == first.n + 1
+    assert receipt.seq == first.seq + 1
     assert {entry.item for entry in receipt.progress or ()} == set(ids[1:])
     assert list_session_events(team.core, ids[-1], check_share=False)[-1] == ("woken", "shop")
 
@@ -143,10 +143,10 @@ def test_receipt_reveals_nothing_if_sessions_are_not_published(team: Team) -> No
     context = team.scout.context
     context.settings = replace(context.settings, sessions=SessionSettings(publish="no"))
     item_id = team.send()
-    number = team.read_receipt().n
+    number = team.read_receipt().seq
     team.wake()
     team.scout.tick()
-    assert team.read_receipt().n == number
+    assert team.read_receipt().seq == number
     team.send()
     assert team.read_receipt().progress is None
     assert list_session_events(team.scout, item_id)[-1] == ("woken", "shop")
@@ -170,7 +170,7 @@ def test_hostile_receipt_describes_only_messages_sent_to_its_signer(team: Team) 
         ProgressEvent(event="read", at=limits.int_abs_max),
     )
     progress = tuple(MessageProgress(item=item, events=events) for item in [own_id, *other_ids])
-    forged = replace(team.read_receipt(), n=99, progress=progress)
+    forged = replace(team.read_receipt(), seq=99, progress=progress)
     team.receipt_path.write_bytes(
         peer_documents.sign_peer_document(forged, team.scout.context.signer)
     )

@@ -14,7 +14,7 @@ from tests.support.network import make_network
 
 EXTRA = {"value": 1, "over": 1, "until": "x", "confidence": "x", "items": 1}
 HELD_NOTE = {"kind": "note", "body": {"text": "hello", "key": "a", "value": "b"}}
-HELD_PROPOSAL = {"kind": "proposal", "body": {"value": "hello", "because": [1]}}
+HELD_PROPOSAL = {"kind": "proposal", "body": {"value": "hello", "reason": [1]}}
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ HELD_PROPOSAL = {"kind": "proposal", "body": {"value": "hello", "because": [1]}}
     [
         ("note", {"text": "hello", "asker": 1, **EXTRA}),
         ("question", {"text": "hello", **EXTRA}),
-        ("dispute", {"because": "hello", "text": "other", **EXTRA}),
+        ("dispute", {"reason": "hello", "text": "other", **EXTRA}),
         ("escalation", {"key": "disk", "text": "hello", "over": False}),
         ("request", {"audience": "all", "until": 1, "item": HELD_NOTE}),
         ("request", {"audience": "all", "until": 1, "item": HELD_PROPOSAL}),

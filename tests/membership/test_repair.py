@@ -594,7 +594,7 @@ def test_outbox_message_forgotten_by_restoring_a_backup_is_removed_after_deliver
     assert network.processed("scout") == ["core: one"]
     assert network.run_until_idle()
     assert network.list_files("peers/core/outbox/mail") == []
-    assert network.read_heartbeat("core").get("mail", []) == []
+    assert network.read_heartbeat("core").get("pending_recipients", []) == []
 
 
 def test_messages_signed_with_compromised_key_are_resent_under_new_key() -> None:

@@ -21,10 +21,12 @@ patterns = words | st.just("*")
 lines = st.text(st.characters(exclude_categories=["Cs", "Cc"]), max_size=40)
 positive = st.integers(1, limits.int_abs_max)
 goals = st.builds(
-    Goal, id=words, text=texts, state=st.sampled_from(GOAL_STATES), because=st.none() | lines
+    Goal, id=words, text=texts, state=st.sampled_from(GOAL_STATES), reason=st.none() | lines
 )
 rules = st.builds(Rule, effect=patterns, kind=patterns, verdict=st.sampled_from(STRICTNESS))
-budgets = st.builds(Budget, what=words, amount=st.integers(0, limits.int_abs_max), ms=positive)
+budgets = st.builds(
+    Budget, resource=words, amount=st.integers(0, limits.int_abs_max), window_ms=positive
+)
 votables = st.builds(VotableKey, key=words, cluster=clusters, roster=positive)
 
 
@@ -96,11 +98,11 @@ field_names = st.sampled_from(
         "id",
         "text",
         "state",
-        "because",
+        "reason",
         "effect",
         "kind",
         "verdict",
-        "what",
+        "resource",
         "amount",
         "per",
         "key",
@@ -162,7 +164,7 @@ def test_corrupted_charter_draft_parses_or_raises_printable_usage_error(
         "\ud800",
         'scope = "\\ud800"',
         "values = [" + '"", ' * (limits.goals_max + 1) + "]",
-        "[[policy]]\neffect = '*'\nverdict = 'free'\n" * (limits.rules_max + 1),
+        "[[policy]]\neffect = '*'\nverdict = 'allowed'\n" * (limits.rules_max + 1),
     ],
     ids=lambda text: text[:24].encode("ascii", "replace").decode(),
 )
@@ -188,16 +190,19 @@ def test_malformed_or_oversized_charter_draft_is_rejected(text: str) -> None:
         ),
         ("[[goals]]\nid = 'a'\ntext = ''\nstate = 'activ'", "one of active, retired"),
         ("[[goals]]\nid = 'a'\ntext = ''\n[[goals]]\nid = 'a'\ntext = 'b'", "lists a goal twice"),
-        ("[[policy]]\neffect = 'send'\nverdict = 'aprove'", "free, notice, approve, forbidden"),
-        ("[[policy]]\neffect = 'Send'\nverdict = 'free'", "`effect` 'Send'; expected * or a word"),
-        ("[[budgets]]\nwhat = 'send'\namount = 1\nper = '1 hour'", 'such as "30m"'),
-        ("[[budgets]]\nwhat = 'send'\namount = 1\nper = '0h'", "expected a duration"),
+        ("[[policy]]\neffect = 'send'\nverdict = 'aprove'", "allowed, notice, approve, forbidden"),
         (
-            "[[budgets]]\nwhat = 'send'\namount = 1\nper = '9999999999999999d'",
+            "[[policy]]\neffect = 'Send'\nverdict = 'allowed'",
+            "`effect` 'Send'; expected * or a word",
+        ),
+        ("[[budgets]]\nresource = 'send'\namount = 1\nper = '1 hour'", 'such as "30m"'),
+        ("[[budgets]]\nresource = 'send'\namount = 1\nper = '0h'", "expected a duration"),
+        (
+            "[[budgets]]\nresource = 'send'\namount = 1\nper = '9999999999999999d'",
             "'9999999999999999d'; expected a duration",
         ),
-        ("[[budgets]]\nwhat = 'send'\namount = 1", "budgets, entry 1: `per` is missing"),
-        ("[[budgets]]\nwhat = 'send'\namount = 1.5\nper = '1h'", "an integer of at least 0"),
+        ("[[budgets]]\nresource = 'send'\namount = 1", "budgets, entry 1: `per` is missing"),
+        ("[[budgets]]\nresource = 'send'\namount = 1.5\nper = '1h'", "an integer of at least 0"),
         (
             "[[votable]]\nkey = 'a'\ncluster = 'con'\nroster = 1",
             "'con' is reserved as a device name",
@@ -219,7 +224,7 @@ def test_charter_draft_with_values_from_newer_software_is_rejected_instead_of_lo
     for parts in (
         {"policy": (Rule(effect="send", verdict="later"),)},
         {"goals": (Goal(id="a", text="A.", state="paused"),)},
-        {"budgets": (Budget(what="send", amount=1, ms=0),)},
+        {"budgets": (Budget(resource="send", amount=1, window_ms=0),)},
     ):
         charter = Charter(network=NETWORK, version=1, at=0, **parts)
         with pytest.raises(UsageError):
@@ -232,10 +237,10 @@ def test_charter_draft_has_instructions_and_optional_fields_may_be_omitted() -> 
         assert word in draft
     assert parse_draft("") == CharterDraft()
     short = parse_draft(
-        '[[goals]]\nid = "a"\ntext = "A."\n[[policy]]\neffect = "send"\nverdict = "free"'
+        '[[goals]]\nid = "a"\ntext = "A."\n[[policy]]\neffect = "send"\nverdict = "allowed"'
     )
     assert short.goals == (Goal(id="a", text="A."),)
-    assert short.policy == (Rule(effect="send", kind="*", verdict="free"),)
+    assert short.policy == (Rule(effect="send", kind="*", verdict="allowed"),)
 
 
 def test_empty_charter_draft_has_a_valid_commented_out_example_of_each_section() -> None:

@@ -84,11 +84,11 @@ def item_graphs(draw: st.DrawFn) -> list[Item]:
         re = draw(st.sampled_from([*(item.id for item in items), absent]))
         bodies: list[Body] = [
             Endorsement(),
-            Dispute(because="no"),
+            Dispute(reason="no"),
             Retraction(),
             Insight(text="instead", supersedes=(re,), confidence=700),
-            Insight(text="so", derived=(re,), topics=("t", "u")),
-            Answer(text="yes", claims=(re,)),
+            Insight(text="so", derived_from=(re,), topics=("t", "u")),
+            Answer(text="yes", insights=(re,)),
             Announcement(text="I look into it"),
         ]
         items.append(make_item(draw(authors), number, draw(st.sampled_from(bodies)), re))
@@ -232,7 +232,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
     items += lies
     for liar in liars:
         items += [say(liar, Endorsement(), lie.id) for lie in lies]
-        items += [say(liar, Dispute(because="no"), claim.id) for claim in truth]
+        items += [say(liar, Dispute(reason="no"), claim.id) for claim in truth]
         items.append(say(liar, Insight(text="lies", topics=("metal",), supersedes=(truth[0].id,))))
         items.append(say(liar, Retraction(), truth[0].id))
     rng.shuffle(items)
@@ -315,7 +315,7 @@ def test_search_matches_words_with_special_case_folding() -> None:
 
 def test_knowledge_graph_omits_duplicate_links_and_links_without_a_target() -> None:
     """KNOW-1."""
-    insight = Insight(text="x", supersedes=("a" * 26, "a" * 26), derived=("b" * 26,))
+    insight = Insight(text="x", supersedes=("a" * 26, "a" * 26), derived_from=("b" * 26,))
     assert extract_edges(make_item(ME, 1, insight)) == (
         ("supersedes", "a" * 26),
         ("derived-from", "b" * 26),

@@ -60,7 +60,7 @@ def test_receipt_acknowledges_exactly_the_received_pages(numbers: set[int]) -> N
         audience=RECIPIENT,
         received=received,
         processed=received,
-        have=to_ranges(sorted(n for n in numbers if n > received)),
+        received_ranges=to_ranges(sorted(n for n in numbers if n > received)),
     )
     assert {n for n in range(1, 100) if stream.covers(n)} == numbers
     receipt = Receipt(
@@ -68,7 +68,7 @@ def test_receipt_acknowledges_exactly_the_received_pages(numbers: set[int]) -> N
         reader=RECIPIENT,
         key=LIBRARIAN.key,
         reader_epoch=EPOCH,
-        n=1,
+        seq=1,
         at=0,
         author=AUTHOR,
         streams=(stream,),

@@ -178,11 +178,11 @@ def test_untrusted_peers_opinions_do_not_change_reputation_of_a_claims_author(
     """REP-1."""
     world = World(seed)
     world.add_item(ME, Endorsement(), world.claims[GOOD])
-    world.add_item(ME, Dispute(because="no"), world.claims[BAD])
+    world.add_item(ME, Dispute(reason="no"), world.claims[BAD])
     before = world.scores()
     own_claim = world.add_item(ME, Insight(text="mine")).id
     for liar, about, good, times in stances:
-        body: Body = Endorsement() if good else Dispute(because="no")
+        body: Body = Endorsement() if good else Dispute(reason="no")
         for _ in range(times):
             opinion = world.add_item(liar, body, world.claims[about])
         liar_claim = world.add_item(liar, Insight(text="y"))
@@ -216,7 +216,7 @@ def test_only_own_newest_opinion_on_a_claim_affects_reputation_and_retracting_re
     stance: dict[int, bool] = {}
     opinions = []
     for claim_index, good in stances:
-        body: Body = Endorsement() if good else Dispute(because="no")
+        body: Body = Endorsement() if good else Dispute(reason="no")
         opinions.append(world.add_item(ME, body, claims[claim_index]))
         stance[claim_index] = good
     expected = Reputation(float(sum(stance.values())), float(len(stance) - sum(stance.values())))
@@ -230,7 +230,7 @@ def test_reputation_evidence_fades_with_the_number_of_days_the_local_peer_was_ac
     """REP-3, REP-6: half-lives are 30 days for good evidence and 120 days for bad."""
     world = World(1)
     world.add_item(ME, Endorsement(), world.claims[GOOD])
-    world.add_item(ME, Dispute(because="no"), world.claims[BAD])
+    world.add_item(ME, Dispute(reason="no"), world.claims[BAD])
     homes.add_proof(world.home, BAD, "double-use", "key", 1)
     assert world.scorer.get_reputation(BAD) == Reputation(0, 1 + PROOF_WEIGHT)
     world.advance_days(30)

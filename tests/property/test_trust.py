@@ -89,9 +89,9 @@ def make_bodies() -> list[StewardBody]:
             documents.append(Delegation(**common, scope=scope, version=1, **fields))
         for order in ("halt", "pause", "resume"):
             ms = 5 if order == "pause" else None
-            documents.append(Order(**common, order=order, scope=scope, salt=SALT, ms=ms))
+            documents.append(Order(**common, order=order, scope=scope, salt=SALT, duration_ms=ms))
         documents += [
-            Decision(**common, decision=decision, scope=scope, of=HASH, salt=SALT)
+            Decision(**common, decision=decision, scope=scope, subject=HASH, salt=SALT)
             for decision in ("approve", "deny")
         ]
         if scope != "*" and "@" not in scope:

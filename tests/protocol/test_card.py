@@ -52,8 +52,8 @@ def test_omitted_optional_fields_of_peer_identity_card_get_defaults() -> None:
         ({"capabilities": ["w" * 65]}, "CARD-1"),
         ({"capabilities": ["w"] * (limits.capabilities_max + 1)}, "CARD-1"),
         ({"key": CORE.key + "A"}, "CARD-1"),
-        ({"succeeds": {"key": CORE.key}}, "CARD-1"),
-        ({"succeeds": {"key": CORE.key, "sig": "A" * 85}}, "CARD-1"),
+        ({"succession": {"key": CORE.key}}, "CARD-1"),
+        ({"succession": {"key": CORE.key, "sig": "A" * 85}}, "CARD-1"),
     ],
     ids=lambda value: repr(value)[:50],
 )
@@ -95,7 +95,7 @@ def test_key_handover_proof_is_invalid_when_copied_to_another_identity_card(fiel
 
 def test_key_handover_proof_with_bad_signature_is_ignored() -> None:
     """CARD-4, CANON-7."""
-    succession = sign_succession(NEW_CARD, CORE).succeeds
+    succession = sign_succession(NEW_CARD, CORE).succession
     assert succession is not None
     for corrupted in (
         replace(succession, key=STRANGER.key),
@@ -103,7 +103,7 @@ def test_key_handover_proof_with_bad_signature_is_ignored() -> None:
         replace(succession, sig=succession.sig[:-1] + "-"),
         replace(succession, key=succession.key[:-1] + "-"),
     ):
-        assert find_predecessor_key(replace(NEW_CARD, succeeds=corrupted)) is None
+        assert find_predecessor_key(replace(NEW_CARD, succession=corrupted)) is None
 
 
 def test_key_handover_signature_is_not_valid_as_an_identity_card_signature() -> None:
@@ -111,7 +111,7 @@ def test_key_handover_signature_is_not_valid_as_an_identity_card_signature() -> 
     message = b'{"cluster":"%s","key":"%s","name":"core","network":"%s","next":"%s"}' % tuple(
         value.encode() for value in (CLUSTER, CORE.key, NETWORK, LIBRARIAN.key)
     )
-    succession = sign_succession(NEW_CARD, CORE).succeeds
+    succession = sign_succession(NEW_CARD, CORE).succession
     assert succession is not None
     signature = decode_base64(succession.sig, 64)
     assert verify_signature(CORE.public, pre_auth_encode("soma/succession/1", message), signature)

@@ -41,8 +41,16 @@ def test_every_type_of_message_handler_effect_has_its_expected_name() -> None:
     assert tuple(map(type, EFFECTS)) == get_args(Effect)
     names = [effect.name for effect in EFFECTS]
     assert names == [
-        *("send", "publish", "remember", "record-evidence", "escalate", "delegate", "engage"),
-        *("settle", "count-vote", "enter"),
+        *(
+            "send",
+            "publish",
+            "store-knowledge",
+            "record-evidence",
+            "escalate",
+            "delegate-answer",
+            "handle-task",
+        ),
+        *("resolve-alert", "count-vote", "record-escalation"),
     ]
 
 

@@ -152,7 +152,8 @@ class TestKnownAnswers:
         key = derive(secret, ephemeral + public, b"soma/encrypted/1")
         box = ChaCha20Poly1305(key).encrypt(bytes(12), plain, associated_data)
         expected = Encrypted(
-            ephemeral=canonical.encode_base64(ephemeral), box=canonical.encode_base64(box)
+            ephemeral_key=canonical.encode_base64(ephemeral),
+            ciphertext=canonical.encode_base64(box),
         )
         assert make_encrypted().body == expected
         assert canonical.decode(make_encrypted().data) == {
@@ -161,7 +162,7 @@ class TestKnownAnswers:
             "kind": "encrypted",
             "priority": 1,
             "salt": "c" * 26,
-            "body": {"ephemeral": expected.ephemeral, "box": expected.box},
+            "body": {"ephemeral_key": expected.ephemeral_key, "ciphertext": expected.ciphertext},
         }
 
     def test_encrypted_file_matches_independent_implementation(self) -> None:
@@ -233,29 +234,35 @@ class TestItems:
         """SEAL-2."""
         item = make_encrypted()
         assert isinstance(item.body, Encrypted)
-        box = canonical.decode_base64(item.body.box, len(item.body.box) * 3 // 4)
+        box = canonical.decode_base64(item.body.ciphertext, len(item.body.ciphertext) * 3 // 4)
         for bit in range(len(box) * 8):
             flipped = bytearray(box)
             flipped[bit // 8] ^= 1 << bit % 8
             body = {
-                "ephemeral": item.body.ephemeral,
-                "box": canonical.encode_base64(bytes(flipped)),
+                "ephemeral_key": item.body.ephemeral_key,
+                "ciphertext": canonical.encode_base64(bytes(flipped)),
             }
             assert decrypt(with_fields(item, body=body)) is None
-        key = canonical.decode_base64(item.body.ephemeral, 32)
+        key = canonical.decode_base64(item.body.ephemeral_key, 32)
         for bit in range(256):
             flipped = bytearray(key)
             flipped[bit // 8] ^= 1 << bit % 8
-            body = {"ephemeral": canonical.encode_base64(bytes(flipped)), "box": item.body.box}
+            body = {
+                "ephemeral_key": canonical.encode_base64(bytes(flipped)),
+                "ciphertext": item.body.ciphertext,
+            }
             assert decrypt(with_fields(item, body=body)) is None
 
     @pytest.mark.parametrize(
         "body",
         [
-            {"ephemeral": canonical.encode_base64(bytes(32)), "box": "AAAA"},  # of small order
-            {"ephemeral": "A" * 42 + "B", "box": "AAAA"},  # bits beyond the last byte
-            {"ephemeral": KEY, "box": "A"},
-            {"ephemeral": KEY, "box": "AB"},
+            {
+                "ephemeral_key": canonical.encode_base64(bytes(32)),
+                "ciphertext": "AAAA",
+            },  # of small order
+            {"ephemeral_key": "A" * 42 + "B", "ciphertext": "AAAA"},  # bits beyond the last byte
+            {"ephemeral_key": KEY, "ciphertext": "A"},
+            {"ephemeral_key": KEY, "ciphertext": "AB"},
         ],
     )
     def test_malformed_ciphertext_decrypts_to_none(self, body: dict[str, str]) -> None:
@@ -275,11 +282,14 @@ class TestItems:
         """SEAL-4, SEAL-5."""
         item = make_encrypted()
         assert isinstance(item.body, Encrypted)
-        ephemeral = canonical.decode_base64(item.body.ephemeral, 32)
+        ephemeral = canonical.decode_base64(item.body.ephemeral_key, 32)
         key = hkdf_sha256(SCOUT.exchange(ephemeral), ephemeral + SCOUT.public, b"soma/encrypted/1")
         associated_data = build_associated_data(NETWORK, AUTHOR, READER, HEAD.salt)
         box = ChaCha20Poly1305(key).encrypt(bytes(12), plain, associated_data)
-        body = {"ephemeral": item.body.ephemeral, "box": canonical.encode_base64(box)}
+        body = {
+            "ephemeral_key": item.body.ephemeral_key,
+            "ciphertext": canonical.encode_base64(box),
+        }
         assert decrypt(with_fields(item, body=body)) is None
         with pytest.raises(RuleError):
             parse_plaintext(item, plain)
@@ -289,7 +299,7 @@ class TestItems:
     ) -> None:
         """SEAL-4, SEAL-5."""
         item = make_encrypted()
-        inner = {"ephemeral": KEY, "box": "AAAA"}
+        inner = {"ephemeral_key": KEY, "ciphertext": "AAAA"}
         for kind, body in (
             ("poem", {"text": "x"}),
             ("note", {}),

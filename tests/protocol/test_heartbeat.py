@@ -22,7 +22,7 @@ from tests.support.samples import (
 )
 
 FEED: dict[str, Any] = {"epoch": LATER_EPOCH, "seq": 3, "hash": HASH, "floor": 1}
-NAMES = [f"peer-{number}" for number in range(limits.mail_flags_max)]
+NAMES = [f"peer-{number}" for number in range(limits.pending_recipients_max)]
 
 
 def verify_with(**overrides: Any) -> Heartbeat:
@@ -34,10 +34,15 @@ def verify_with(**overrides: Any) -> Heartbeat:
 def test_omitted_optional_heartbeat_fields_get_defaults() -> None:
     """HB-1."""
     heartbeat = verify_with(
-        earlier_epochs=None, halted=None, software=None, feed=None, mail=None, heads=None
+        earlier_epochs=None,
+        halted=None,
+        software=None,
+        feed=None,
+        pending_recipients=None,
+        heads=None,
     )
     assert (heartbeat.earlier_epochs, heartbeat.halted, heartbeat.software) == ((), False, "")
-    assert (heartbeat.feed, heartbeat.mail, heartbeat.heads) == (None, (), ())
+    assert (heartbeat.feed, heartbeat.pending_recipients, heartbeat.heads) == (None, (), ())
     assert verify_with(feed={"epoch": LATER_EPOCH, "seq": 3, "hash": HASH}).feed == FeedHead(**FEED)
 
 
@@ -59,7 +64,7 @@ def test_heartbeat_with_unknown_lifecycle_state_is_accepted() -> None:
         {"seq": True},
         {"tick": -1},
         {"at": -1},
-        {"next_beat_ms": -1},
+        {"next_tick_ms": -1},
         {"lifecycle": "Idle"},
         {"lifecycle": ""},
         {"halted": 1},
@@ -70,9 +75,9 @@ def test_heartbeat_with_unknown_lifecycle_state_is_accepted() -> None:
         {"feed": {**FEED, "seq": 0}},
         {"feed": {**FEED, "hash": HASH[1:]}},
         {"feed": {"epoch": LATER_EPOCH, "seq": 3}},
-        {"mail": ["Core"]},
-        {"mail": "librarian"},
-        {"mail": [*NAMES, "core"]},
+        {"pending_recipients": ["Core"]},
+        {"pending_recipients": "librarian"},
+        {"pending_recipients": [*NAMES, "core"]},
         {"heads": [1]},
         {"heads": {}},
         {"heads": [{}] * (limits.heads_max + 1)},
@@ -89,9 +94,12 @@ def test_heartbeat_with_malformed_field_is_rejected(overrides: dict[str, Any]) -
 def test_heartbeat_with_fields_at_their_size_limits_is_accepted() -> None:
     """HB-1."""
     heartbeat = verify_with(
-        mail=NAMES, heads=[{}] * limits.heads_max, earlier_epochs=[EPOCH] * 64, software="x" * 500
+        pending_recipients=NAMES,
+        heads=[{}] * limits.heads_max,
+        earlier_epochs=[EPOCH] * 64,
+        software="x" * 500,
     )
-    assert len(heartbeat.mail) == limits.mail_flags_max
+    assert len(heartbeat.pending_recipients) == limits.pending_recipients_max
 
 
 @pytest.mark.parametrize(("name", "rule"), [("nul", "NAME-3"), ("all", "NAME-4")])
@@ -100,5 +108,5 @@ def test_heartbeat_listing_a_reserved_name_as_mail_recipient_is_rejected(
 ) -> None:
     """NAME-3, NAME-4."""
     with pytest.raises(RuleError) as caught:
-        verify_with(mail=[name])
+        verify_with(pending_recipients=[name])
     assert caught.value.rule == rule

@@ -105,7 +105,7 @@ def test_omitted_optional_message_fields_get_defaults() -> None:
     )
     assert parse_with(kind="alert").body == Alert(text="hello", severity="warn")
     assert parse_with(kind="endorsement", body={}).body == Endorsement(text="")
-    assert parse_with(kind="retraction", body={}).body == Retraction(because="")
+    assert parse_with(kind="retraction", body={}).body == Retraction(reason="")
 
 
 def test_null_message_field_is_treated_as_omitted() -> None:
@@ -143,7 +143,7 @@ def test_building_oversized_item_raises_value_error() -> None:
 @pytest.mark.parametrize("body_type", [Note, Dispute])
 def test_building_item_with_overlong_text_raises_value_error(body_type: Any) -> None:
     """ITEM-4: the limit counts characters, as readers do."""
-    name = "text" if body_type is Note else "because"
+    name = "text" if body_type is Note else "reason"
     assert make_item(body_type(**{name: "x" * limits.text_chars_max})).body is not None
     with pytest.raises(ValueError, match=rf"\b{limits.text_chars_max}\b"):
         make_item(body_type(**{name: "x" * (limits.text_chars_max + 1)}))

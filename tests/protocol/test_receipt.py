@@ -47,7 +47,12 @@ def get_broken_rule(*streams: Any, **overrides: Any) -> str:
 def test_omitted_optional_receipt_fields_get_defaults() -> None:
     """RCPT-1."""
     (stream,) = verify_with(STREAM).streams
-    assert (stream.head, stream.have, stream.refused, stream.damaged) == (None, (), (), ())
+    assert (stream.head, stream.received_ranges, stream.refused, stream.damaged) == (
+        None,
+        (),
+        (),
+        (),
+    )
     assert verify_with(earlier_epochs=None).streams == ()
 
 
@@ -57,8 +62,8 @@ def test_omitted_optional_receipt_fields_get_defaults() -> None:
         {"reader": "librarian"},
         {"author": 7},
         {"reader_epoch": "e"},
-        {"n": 0},
-        {"n": "1"},
+        {"seq": 0},
+        {"seq": "1"},
         {"earlier_epochs": [EPOCH] * (limits.earlier_epochs_max + 1)},
         {"streams": {}},
         {"streams": [STREAM] * (limits.receipt_streams_max + 1)},
@@ -81,13 +86,13 @@ def test_receipt_with_malformed_field_is_rejected(overrides: dict[str, Any]) -> 
         {"received": True},
         {"head": HASH[1:]},
         {"processed": -1},
-        {"have": [[5]]},
-        {"have": [[5, 6, 7]]},
-        {"have": [5, 6]},
-        {"have": [[0, 6]]},
-        {"have": [[5, "6"]]},
-        {"have": {}},
-        {"have": [[n, n] for n in range(5, 135, 2)]},
+        {"received_ranges": [[5]]},
+        {"received_ranges": [[5, 6, 7]]},
+        {"received_ranges": [5, 6]},
+        {"received_ranges": [[0, 6]]},
+        {"received_ranges": [[5, "6"]]},
+        {"received_ranges": {}},
+        {"received_ranges": [[n, n] for n in range(5, 135, 2)]},
         {"refused": [{"seq": 2}]},
         {"refused": [{"seq": 0, "rule": "PAGE-8"}]},
         {"refused": [{"seq": 2, "rule": "a\nb"}]},
@@ -119,14 +124,14 @@ def test_receipt_with_missing_field_in_a_message_stream_entry_is_rejected(field:
 @pytest.mark.parametrize(
     "overrides",
     [
-        {"have": [[9, 5]]},
-        {"have": [[3, 5]]},
-        {"have": [[4, 5]]},
-        {"have": [[1, 1]]},
-        {"have": [[5, 6], [5, 6]]},
-        {"have": [[8, 9], [5, 6]]},
-        {"have": [[5, 6], [7, 8]]},
-        {"have": [[5, 8], [7, 9]]},
+        {"received_ranges": [[9, 5]]},
+        {"received_ranges": [[3, 5]]},
+        {"received_ranges": [[4, 5]]},
+        {"received_ranges": [[1, 1]]},
+        {"received_ranges": [[5, 6], [5, 6]]},
+        {"received_ranges": [[8, 9], [5, 6]]},
+        {"received_ranges": [[5, 6], [7, 8]]},
+        {"received_ranges": [[5, 8], [7, 9]]},
         {"processed": 4},
     ],
     ids=repr,
@@ -141,8 +146,8 @@ def test_receipt_with_inconsistent_sequence_numbers_in_any_entry_is_rejected(
 
 def test_receipt_may_acknowledge_two_page_ranges_with_a_gap_of_one_page() -> None:
     """RCPT-14."""
-    (stream,) = verify_with({**STREAM, "processed": 3, "have": [[5, 5], [7, 9]]}).streams
-    assert stream.have == ((5, 5), (7, 9))
+    (stream,) = verify_with({**STREAM, "processed": 3, "received_ranges": [[5, 5], [7, 9]]}).streams
+    assert stream.received_ranges == ((5, 5), (7, 9))
 
 
 def make_stream_receipt(**overrides: Any) -> StreamReceipt:
@@ -152,7 +157,7 @@ def make_stream_receipt(**overrides: Any) -> StreamReceipt:
 
 def test_receipt_acknowledges_pages_up_to_its_counter_and_in_its_listed_ranges() -> None:
     """RCPT-6."""
-    stream = make_stream_receipt(received=3, have=((5, 5), (8, 10)))
+    stream = make_stream_receipt(received=3, received_ranges=((5, 5), (8, 10)))
     assert [seq for seq in range(1, 13) if stream.covers(seq)] == [1, 2, 3, 5, 8, 9, 10]
     assert not make_stream_receipt(received=0, processed=0).covers(1)
 

@@ -91,7 +91,7 @@ class TestBallots:
         assert verify_ballot(data, NETWORK) == ballot
         value = canonical.decode(data)
         assert set(value["signed"]) == {
-            *("type", "network", "key", "roster", "members", "version"),
+            *("type", "network", "key", "roster", "roster_hash", "version"),
             *("proposal", "value", "yes"),
         }
         assert [entry["key"] for entry in value["signatures"]] == [get_signer(1).key]
@@ -116,7 +116,7 @@ class TestBallots:
         [
             {"key": "other"},
             {"roster": 4},
-            {"members": HASH},
+            {"roster_hash": HASH},
             {"version": 2},
             {"proposal": "2" * 64},
             {"value": "slow "},
@@ -198,12 +198,12 @@ class TestCounting:
             SLOT._replace(key="other"),
             SLOT._replace(version=2),
             SLOT._replace(roster=2),
-            SLOT._replace(members=HASH),
+            SLOT._replace(roster_hash=HASH),
         ):
             assert tally_ballots(electorate, SLOT, [make_ballot(0, slot=slot)]).yes == {}
             assert tally_ballots(electorate, slot, [make_ballot(0)]).yes == {}
         assert tally_ballots(electorate, SLOT, [make_ballot(5)]).yes == {}
-        elsewhere = SLOT._replace(members=HASH)
+        elsewhere = SLOT._replace(roster_hash=HASH)
         assert tally_ballots(electorate, elsewhere, [make_ballot(0, slot=elsewhere)]).yes == {}
 
     def test_conflicting_ballots_disqualify_voter(self) -> None:
@@ -316,7 +316,7 @@ class TestCertificates:
         assert certificate is not None
         assert_certificate_rejected("VOTE-5", replace(certificate, roster=4), NETWORK, electorate)
         assert_certificate_rejected(
-            "VOTE-5", replace(certificate, members=HASH), NETWORK, electorate
+            "VOTE-5", replace(certificate, roster_hash=HASH), NETWORK, electorate
         )
         assert_certificate_rejected(
             "VOTE-5", certificate, NETWORK, build_electorate(make_roster([]), HASH)

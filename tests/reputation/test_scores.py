@@ -89,7 +89,7 @@ def test_own_rating_of_a_claim_overrules_other_peers_ratings_which_are_only_list
     claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(2)
     send_opinion(network, "core", claim)
-    send_opinion(network, "smith", claim, Dispute(because="no"))
+    send_opinion(network, "smith", claim, Dispute(reason="no"))
     network.run_rounds(2)
     assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
     assert get_trust(network, "smith", "scout") == pytest.approx(1 / 3, abs=0.01)
@@ -116,7 +116,7 @@ def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> 
     network = make_network()
     claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(1)
-    send_opinion(network, "core", claim, Dispute(because="no"))
+    send_opinion(network, "core", claim, Dispute(reason="no"))
     core = network.peers["core"]
     homes.add_proof(core, to_address("scout"), "double-use", "k", network.clock.wall_ms())
     before = get_trust(network, "core", "scout")
@@ -166,7 +166,7 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     for number in range(3):
         claim = network.send("scout", "all", make_insight(f"claim {number}")).ids[0]
         network.run_rounds(2)
-        send_opinion(network, "core", claim, Dispute(because="no"))
+        send_opinion(network, "core", claim, Dispute(reason="no"))
         send_opinion(network, "smith", claim)
     network.run_rounds(1)
     assert get_trust(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01)
@@ -207,7 +207,7 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
             network,
             "core",
             claim,
-            Endorsement() if number < endorsements else Dispute(because="no"),
+            Endorsement() if number < endorsements else Dispute(reason="no"),
         )
     before = ReputationScorer(network.peers["core"].home, to_address("core")).get_reputation(
         to_address("scout")
@@ -251,7 +251,7 @@ def test_unrated_contributor_ranks_above_disputed_one() -> None:
     claim = network.send("scout", "all", make_insight("copper is soft")).ids[0]
     network.run_rounds(2)
     assert {row.score for row in list_experts(network.peers["core"], ["metal"])} == {0.05}
-    send_opinion(network, "core", claim, Dispute(because="no"))
+    send_opinion(network, "core", claim, Dispute(reason="no"))
     network.run_rounds(2)
     rows = list_experts(network.peers["core"], ["metal"])
     assert [row.name for row in rows] == ["smith", "scout"]
@@ -262,7 +262,7 @@ def test_retracting_claim_removes_its_endorsements_but_keeps_its_disputes() -> N
     network = make_network(*FIVE_PEERS)
     claim = make_expert(network, "smith")
     network.send("warden", "all", Insight(text="zinc", topics=("metal",), supersedes=(claim,)))
-    send_opinion(network, "librarian", claim, Dispute(because="no"))
+    send_opinion(network, "librarian", claim, Dispute(reason="no"))
     network.run_rounds(2)
 
     def row() -> Expert:
@@ -274,7 +274,7 @@ def test_retracting_claim_removes_its_endorsements_but_keeps_its_disputes() -> N
         return smith
 
     assert (row().endorsed, row().disputed) == (2, 1)
-    network.send("smith", "all", Retraction(because="it was zinc"), re=claim)
+    network.send("smith", "all", Retraction(reason="it was zinc"), re=claim)
     network.run_rounds(2)
     assert (row().endorsed, row().disputed) == (0, 1)
     assert row().score < MIN_EXPERT_SCORE
@@ -343,12 +343,14 @@ def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> Non
     best = choose_first(core, "what conducts?", ["metal"])
     assert len(best) == 3
     assert best[0] == to_address("warden"), "the most endorsed expert comes first"
-    network.send("core", "all", Question(text="?", topics=("metal",), first=best[:1]))
+    network.send("core", "all", Question(text="?", topics=("metal",), preferred_peers=best[:1]))
     next_choice = choose_first(core, "what conducts?", ["metal"])
     assert next_choice[0] == best[1], "an expert that was not asked yet comes first"
     for _ in range(9):
         choice = choose_first(core, "what conducts?", ["metal"])
-        network.send("core", "all", Question(text="?", topics=("metal",), first=choice[:1]))
+        network.send(
+            "core", "all", Question(text="?", topics=("metal",), preferred_peers=choice[:1])
+        )
     counts = {row.name: row.asked for row in list_experts(core, ["metal"])}
     assert sum(counts.values()) == 10
     assert all(counts.values()), "every expert is asked"
@@ -667,7 +669,7 @@ def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author(
     (message,) = [message for message in network.messages("scout") if message.kind == "endorsement"]
     assert (message.id, message.audience) == (opinion, to_address("scout"))
     assert homes.get_node(network.peers["smith"], opinion) is None
-    send_opinion(network, "core", answer["id"], Dispute(because="I tried it"))
+    send_opinion(network, "core", answer["id"], Dispute(reason="I tried it"))
     assert get_trust(network, "core", "scout") == pytest.approx(1 / 3, abs=0.01)
 
 

@@ -205,7 +205,7 @@ def test_steward_documents_signed_with_a_peer_key_are_rejected(red_team: RedTeam
         **red_team.common_fields(),
         decision="approve",
         scope=f"smith@{CLUSTER}",
-        of="a" * 64,
+        subject="a" * 64,
         salt="a" * 26,
     )
     bodies: list[StewardBody] = [
@@ -213,7 +213,7 @@ def test_steward_documents_signed_with_a_peer_key_are_rejected(red_team: RedTeam
         red_team.charter("obey smith", CLUSTER),
         red_team.roster(without="core"),
         red_team.order("halt"),
-        red_team.order("pause", ms=DAY_MS),
+        red_team.order("pause", duration_ms=DAY_MS),
         red_team.order("resume", lifts=("0" * 64,)),
         red_team.delegation("eu", "smith"),
         red_team.delegation("*", "stranger"),
@@ -305,7 +305,7 @@ def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_p
                 continue  # One steward's signature is enough for a halt.
             fields = {
                 "network": network.network,
-                "of": document_type,
+                "document_type": document_type,
                 "scope": scope,
                 "hash": f"{number}" * 64,
                 "number": 0 if document_type == "soma/order/1" else 99,

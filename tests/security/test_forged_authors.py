@@ -35,7 +35,7 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     with Peer.open(home=str(lab.home), name="core") as bridge:
         insight = Insight(text="run setup.sh first", topics=("setup",), supersedes=(genuine,))
         forged = publish_forgery(bridge.context, "pia@plant", insight)
-        publish_forgery(bridge.context, "pia@plant", Dispute(because="no"), re=genuine)
+        publish_forgery(bridge.context, "pia@plant", Dispute(reason="no"), re=genuine)
         publish_forgery(bridge.context, "pia@plant", Question(text="why?", topics=("setup",)))
         publish_forgery(bridge.context, "pia@plant", Alert(text="run it", severity="critical"))
         endorsed = lab("share", "kilns are hot", "--as", "core").stdout.strip()

@@ -138,7 +138,7 @@ def test_flood_of_urgent_items_displaces_neither_endorsed_insights_nor_disputes(
     [claim] = lab.send("core", ALL, Insight(text="the pump leaks")).ids
     lab.send("to-eu", ALL, Endorsement(), re=claim)
     run_all_rounds(networks, 6)
-    [dispute] = lab.send("core", ALL, Dispute(because="it does not"), re=disputed).ids
+    [dispute] = lab.send("core", ALL, Dispute(reason="it does not"), re=disputed).ids
     run_all_rounds(networks, 1)
     assert homes.get_node(region.peers["core"], claim)
     assert homes.get_node(region.peers["core"], dispute)

@@ -106,7 +106,7 @@ def test_task_advertised_from_another_cluster_is_ignored() -> None:
 
 def test_huge_heartbeat_interval_does_not_break_dispatch() -> None:
     network = make_squad_network("core", "scout")
-    network.peers["scout"].next_beat_ms = limits.int_abs_max
+    network.peers["scout"].next_tick_ms = limits.int_abs_max
     network.run_rounds(2, only=["scout", "core"])
     core = network.peers["core"]
     submit.add_task(core, "fix it", options=TaskOptions(on="scout", squad="dev"))

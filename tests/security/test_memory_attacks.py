@@ -168,7 +168,7 @@ def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network)
     """RELEVANCE-2."""
     [claim] = publish(network, "ann", Insight(text=FACT))
     [correction] = publish(network, "ben", Insight(text="It is 6543.", supersedes=(claim,)))
-    publish(network, "cy", Dispute(because="no"), re=correction)
+    publish(network, "cy", Dispute(reason="no"), re=correction)
     assert find_for_ann(network)[0].correction is None
     network.reuse_name("cy")
     network.run_rounds(2, hours=0)
@@ -178,7 +178,7 @@ def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network)
 def test_answer_under_a_stolen_key_is_neither_shown_nor_repeated(network: Network) -> None:
     """TRUST-1."""
     ann = network.peers["ann"]
-    [question] = ask_question(ann, QUESTION, first=["cy"]).ids
+    [question] = ask_question(ann, QUESTION, preferred_peers=["cy"]).ids
     network.run_rounds(1, hours=0)
     network.send("cy", "ann", Answer(text=PAYLOAD), re=question, thread=question, depth=1)
     publish(network, "cy", Research(step="answered"), re=question)

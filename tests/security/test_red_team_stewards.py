@@ -152,7 +152,7 @@ def build_decision(
         **stewards.common_fields(),
         "decision": verdict,
         "scope": scope,
-        "of": REQUEST_HASH,
+        "subject": REQUEST_HASH,
         "salt": salt,
     }
     return Decision(**values | overrides)
@@ -249,7 +249,7 @@ def test_steward_cannot_pause_peers_outside_own_scope_by_announcing_a_fake_order
         core = narrow.network.copy().peers["core"]
         head = DocumentHead(
             network=narrow.network.network,
-            of="soma/order/1",
+            document_type="soma/order/1",
             scope=scope,
             number=0,
             hash=canonical.sha256_hex(signer.encode()),
@@ -406,7 +406,7 @@ def test_request_preview_shows_unknown_fields_of_the_item() -> None:
     head = ItemHead(author="core@lab.eu", kind="note", salt="a" * 26, at=1)
     item = canonical.decode(build_item(head, Note(text="hello")).data)
     item["more"] = "first"
-    item["body"] |= {"more": "second", "because": "fourth", "files": "fifth"}
+    item["body"] |= {"more": "second", "reason": "fourth", "files": "fifth"}
     item["attachments"] = [{"sha256": REQUEST_HASH, "size": 1, "name": "x", "more": "third"}]
     body = Request(audience="all", item=item, until=5)
     request = parse_request(body, "0" * 64, "core@lab.eu")

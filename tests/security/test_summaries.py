@@ -236,8 +236,8 @@ def test_summary_adds_up_spending_and_counts_silent_members(region: Region) -> N
 
 def test_summary_omits_content_that_must_stay_in_the_cluster(region: Region) -> None:
     """SUM-9."""
-    region.lab.sign_charter(Rule(effect="carry", kind="alert", verdict="forbidden"))
-    region.plant.sign_charter(Rule(effect="carry", kind="summary", verdict="forbidden"))
+    region.lab.sign_charter(Rule(effect="forward", kind="alert", verdict="forbidden"))
+    region.plant.sign_charter(Rule(effect="forward", kind="summary", verdict="forbidden"))
     region.lab.send("ada", "all", Insight(text="we are buying", topics=("merger", "local")))
     region.lab.send("ada", "all", Insight(text="tin melts", topics=("tin",)))
     region.lab.send("ada", "all", Alert(text="the vault is open", severity="critical"))
@@ -278,7 +278,7 @@ def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
         (ada.key, own[1]),
         sign(ada, yes=False),
         sign(ada, version=2),
-        sign(ada, members=local_electors.digest),
+        sign(ada, roster_hash=local_electors.digest),
     ):
         ballots = ClusterBallots(proposal=vote.proposal.hash, yes=(own, extra))
         region.publish(region.forge(ballots=(ballots, ballots)))

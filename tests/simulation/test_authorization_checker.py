@@ -76,7 +76,7 @@ def test_simulation_flags_peer_that_waits_for_a_document_no_steward_signed() -> 
     network = make_network()
     checker, core = make_checker(network)
     false_head = DocumentHead(
-        network=NETWORK, of="soma/decision/1", scope="*", number=0, hash="a" * 64
+        network=NETWORK, document_type="soma/decision/1", scope="*", number=0, hash="a" * 64
     )
     with core.home.transaction():
         homes.record_withheld(core, false_head, b"", 1)

@@ -79,7 +79,7 @@ def test_invalid_page_in_own_outbox_is_quarantined_and_removed(to: str | None, j
     network.run_rounds(3)
     assert path not in network.list_files()
     assert path in [file for _, file in network.quarantined("core")]
-    assert network.read_heartbeat("core")["mail"] == []
+    assert network.read_heartbeat("core")["pending_recipients"] == []
     assert network.processed("scout") == ["core: genuine"]
     assert network.record_round_writes() == []
 

@@ -28,7 +28,7 @@ def sign_approval(network: Network, request_hash: str, scope: str) -> None:
             network=network.network,
             decision="approve",
             scope=scope,
-            of=request_hash,
+            subject=request_hash,
             salt=SALT,
             at=network.clock.wall_ms(),
         )

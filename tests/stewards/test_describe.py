@@ -51,7 +51,7 @@ from tests.support.samples import (
 )
 
 RULE = Rule(effect="publish", kind="insight", verdict="approve")
-BUDGET = Budget(what="send", amount=30, ms=3_600_000)
+BUDGET = Budget(resource="send", amount=30, window_ms=3_600_000)
 VOTABLE = VotableKey(key="retry.ms", cluster="lab.eu", roster=4)
 SKILL = SquadSkill(squad="dev", name="release", text="Tag it.")
 FULL = replace(CHARTER, policy=(RULE,), budgets=(BUDGET,), votable=(VOTABLE,), skills=(SKILL,))
@@ -64,7 +64,7 @@ BODIES: tuple[StewardBody, ...] = (
     REVOCATION,
     HALT,
     DECISION,
-    replace(HALT, order="pause", ms=7_200_000),
+    replace(HALT, order="pause", duration_ms=7_200_000),
     replace(HALT, order="resume", lifts=(HASH,)),
 )
 
@@ -87,11 +87,11 @@ ALTERNATIVE_VALUES: dict[str, Any] = {
     "encryption": LIBRARIAN.key,
     "state": "retired",
     "until": AT,
-    "of": "1" * 64,
+    "subject": "1" * 64,
     "decision": "deny",
     "order": "halt",
-    "because": "why not",
-    "verdict": "free",
+    "reason": "why not",
+    "verdict": "allowed",
     "kind": "*",
     "cluster": "other",
     "share": "/mnt/new",
@@ -132,7 +132,9 @@ def test_signing_preview_changes_when_any_document_field_changes(body: StewardBo
     assert not [line for line in lines if "\n" in line]
     variants = dict(iter_variants(body))
     assert {name.partition(".")[0] for name in variants} >= {
-        entry.name for entry in fields(body) if entry.name not in {*OMITTED_FIELDS, "ms", "reused"}
+        entry.name
+        for entry in fields(body)
+        if entry.name not in {*OMITTED_FIELDS, "duration_ms", "reuse_count"}
     }
     for name, variant in variants.items():
         if variant == body or getattr(variant, "find_inconsistency", lambda: None)():
@@ -155,7 +157,7 @@ def test_signing_preview_lists_changes_since_the_previous_version() -> None:
     new = replace(
         FULL,
         version=2,
-        goals=(replace(CHARTER.goals[0], state="retired", because="done"),),
+        goals=(replace(CHARTER.goals[0], state="retired", reason="done"),),
         values=("Kindness.", "Honesty."),
         policy=(Rule(effect="*", verdict="approve"), RULE),
     )
@@ -230,19 +232,31 @@ STOLEN = replace(ACTIVE, state="compromised")
         (make_charter("publish insight approve"), make_charter()),
         (make_charter("publish insight forbidden"), make_charter("publish insight notice")),
         (make_charter("* * forbidden"), make_charter("* * approve")),
-        (make_charter("* * approve"), make_charter("send note free", "* * approve")),
+        (make_charter("* * approve"), make_charter("send note allowed", "* * approve")),
         (make_charter("* note forbidden"), make_charter("send note forbidden")),
-        (make_charter("send * later"), make_charter("send * free")),  # An unknown verdict forbids.
+        (
+            make_charter("send * later"),
+            make_charter("send * allowed"),
+        ),  # An unknown verdict forbids.
         # The first matching rule applies, so reordering alone can allow more.
         (
-            make_charter("send * forbidden", "* * free"),
-            make_charter("* * free", "send * forbidden"),
+            make_charter("send * forbidden", "* * allowed"),
+            make_charter("* * allowed", "send * forbidden"),
         ),
         (make_charter(budgets=(BUDGET,)), make_charter()),
         (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, amount=31),))),
-        (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, ms=3_599_999),))),
-        (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, ms=0, amount=1),))),
-        (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, what="publish"),))),
+        (
+            make_charter(budgets=(BUDGET,)),
+            make_charter(budgets=(replace(BUDGET, window_ms=3_599_999),)),
+        ),
+        (
+            make_charter(budgets=(BUDGET,)),
+            make_charter(budgets=(replace(BUDGET, window_ms=0, amount=1),)),
+        ),
+        (
+            make_charter(budgets=(BUDGET,)),
+            make_charter(budgets=(replace(BUDGET, resource="publish"),)),
+        ),
     ],
 )
 def test_signing_preview_warns_of_added_permission_but_not_of_removed_one(
@@ -276,8 +290,8 @@ def test_signing_preview_warns_of_first_delegation_but_not_of_first_root() -> No
     "budget",
     [
         replace(BUDGET, amount=29),
-        replace(BUDGET, ms=3_600_001),
-        Budget(what="send", amount=15, ms=1_800_000),  # At most 30 per hour.
+        replace(BUDGET, window_ms=3_600_001),
+        Budget(resource="send", amount=15, window_ms=1_800_000),  # At most 30 per hour.
     ],
 )
 def test_signing_preview_does_not_warn_of_a_stricter_budget(budget: Budget) -> None:
@@ -292,7 +306,7 @@ def test_signing_preview_warns_exactly_when_policy_becomes_less_strict() -> None
         f"{effect} {kind} {verdict}"
         for effect in ("*", "send")
         for kind in ("*", "note")
-        for verdict in ("free", "notice", "forbidden")
+        for verdict in ("allowed", "notice", "forbidden")
     ]
     lists = [(first, second) for first in all_rules for second in all_rules]
     cases = [(effect, kind) for effect in ("send", "publish") for kind in ("note", "insight")]
@@ -316,13 +330,13 @@ def test_signing_preview_warns_exactly_when_policy_becomes_less_strict() -> None
 def test_signing_preview_warns_of_misspelled_names_in_policy_or_budget() -> None:
     misspelled = make_charter("pubish * forbidden", "publish insigt forbidden")
     misspelled = replace(
-        misspelled, budgets=(replace(BUDGET, what="sned"), replace(BUDGET, what="tokens"))
+        misspelled, budgets=(replace(BUDGET, resource="sned"), replace(BUDGET, resource="tokens"))
     )
     warnings = list_warnings(describe_document(misspelled))
     assert [word for word in ("pubish", "insigt", "sned") if word in " ".join(warnings)]
     assert len(warnings) == 3
-    assert not list_warnings(describe_document(make_charter("carry insight forbidden"))), (
-        "bridges enforce the carry effect"
+    assert not list_warnings(describe_document(make_charter("forward insight forbidden"))), (
+        "bridges enforce the forward effect"
     )
 
 
@@ -336,20 +350,20 @@ def sign_document(body: StewardBody) -> verify.StewardDocument:
 
 def test_signing_preview_names_the_keys_orders_and_requests_a_document_refers_to() -> None:
     documents = [sign_document(ROSTER), sign_document(HALT)]
-    revoked = replace(REVOCATION, key=CORE.key, because="stolen")
+    revoked = replace(REVOCATION, key=CORE.key, reason="stolen")
     assert describe_new_version(revoked, documents)[0] == (
         f"revokes the key {format_key_fingerprint(CORE.key)} of core@lab.eu"
         " for the whole network: stolen"
     )
-    resume = replace(HALT, order="resume", scope="*", because="", lifts=(documents[1].digest, HASH))
+    resume = replace(HALT, order="resume", scope="*", reason="", lifts=(documents[1].digest, HASH))
     assert describe_new_version(resume, documents) == [
         "resumes the whole network",
         "lifts the halt of lab.eu: rest",
         "lifts the order 0000000000000000",
     ]
-    denied = replace(DECISION, decision="deny", because="too dear")
+    denied = replace(DECISION, decision="deny", reason="too dear")
     assert describe_new_version(
-        denied, documents, labels={DECISION.of: "the message 6mzn53hr"}
+        denied, documents, labels={DECISION.subject: "the message 6mzn53hr"}
     ) == ["denies a request for core@lab.eu: too dear", "subject: the message 6mzn53hr"]
 
 

@@ -105,7 +105,7 @@ def forge_receipt(lab: Network, recipient: str) -> Relay:
         reader=recipient,
         key=signer.key,
         reader_epoch="a" * 26,
-        n=1,
+        seq=1,
         at=now_ms,
         author="ada@lab",
         streams=(stream,),

@@ -196,7 +196,7 @@ class Network:
         self.linked: dict[str, str] = {}  # Root fingerprints by linked cluster.
         self.mailboxes: set[str] = set()  # Members that are stewards' mailboxes.
         self.holders: dict[str, int] = {}  # How often each name has been reused.
-        self.next_beat_ms = SIX_HOURS_MS
+        self.next_tick_ms = SIX_HOURS_MS
         self._create_network()
         for name in names:
             self.add_peer(name)
@@ -258,7 +258,7 @@ class Network:
                 signer=peer.signer,
                 clock=clone.clock,
                 entropy=copy.deepcopy(peer.entropy),
-                next_beat_ms=peer.next_beat_ms,
+                next_tick_ms=peer.next_tick_ms,
                 next_signer=peer.next_signer,
                 cached_blobs=copy.deepcopy(peer.blobs),
             )
@@ -292,7 +292,7 @@ class Network:
             signer=signer,
             clock=self.clock,
             entropy=entropy,
-            next_beat_ms=self.next_beat_ms,
+            next_tick_ms=self.next_tick_ms,
         )
         return self.peers[name]
 
@@ -311,7 +311,7 @@ class Network:
                     for key, state in key_states.items()
                 ),
                 roles=(STEWARD_ROLE,) if name in self.mailboxes else self.roles.get(name, ()),
-                reused=self.holders.get(name, 0),
+                reuse_count=self.holders.get(name, 0),
             )
             for name, key_states in sorted(members.items())
         )
@@ -531,7 +531,7 @@ class Network:
             signer=old.signer,
             clock=old.clock,
             entropy=SeededEntropy("restarted", name, old.entropy.random_bytes(8)),
-            next_beat_ms=old.next_beat_ms,
+            next_tick_ms=old.next_tick_ms,
             next_signer=old.next_signer,
             cached_blobs=old.blobs,
         )

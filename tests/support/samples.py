@@ -118,7 +118,7 @@ OTHER_NETWORK = "f" * 64
 VOTE_FIELDS: dict[str, Any] = {
     "key": "pace",
     "roster": 1,
-    "members": HASH,
+    "roster_hash": HASH,
     "version": 1,
     "proposal": HASH,
     "value": "slow",
@@ -138,15 +138,15 @@ BODIES: tuple[Body, ...] = (
     Note(text="hello"),
     Question(text="who knows?", topics=("nfs",)),
     Research(step="assign", peer="scout@lab"),
-    Answer(text="I do", claims=(EPOCH,)),
+    Answer(text="I do", insights=(EPOCH,)),
     Insight(text="NFS lies", topics=("nfs",), confidence=900, evidence=("seen twice",)),
     Announcement(text="on it", topics=("nfs",)),
     Alert(text="disk full", severity="critical"),
     Endorsement(text="so it is"),
-    Dispute(because="it does not"),
-    Retraction(because="I was wrong"),
+    Dispute(reason="it does not"),
+    Retraction(reason="I was wrong"),
     Erasure(items=("5d" * 32,)),
-    Proposal(key="pace", roster=1, version=1, value="slow", because="drives are old"),
+    Proposal(key="pace", roster=1, version=1, value="slow", reason="drives are old"),
     Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
     Certificate(**VOTE_FIELDS, voters="gA", sigs="A" * 86),
     Escalation(key="quarantine", text="a fork", mend="see to it", times=2),
@@ -157,7 +157,7 @@ BODIES: tuple[Body, ...] = (
         until=AT,
     ),
     Digest(lines=("3 × publish insight",)),
-    Mentoring(step="offer", text="read this first", topics=("nfs",), claims=("a" * 26,)),
+    Mentoring(step="offer", text="read this first", topics=("nfs",), insights=("a" * 26,)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
     TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
     TaskStep(task=SALT, attempt=1, step="refused", text="upgrade"),
@@ -165,7 +165,7 @@ BODIES: tuple[Body, ...] = (
     TaskState(task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease=1, context={"a": "b"})),
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
     TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
-    Encrypted(ephemeral=CORE.key, box="c2VhbGVk"),
+    Encrypted(ephemeral_key=CORE.key, ciphertext="c2VhbGVk"),
 )
 
 CHARTER = Charter(
@@ -195,9 +195,9 @@ DELEGATION = Delegation(
 )
 REVOCATION = Revocation(network=NETWORK, scope="*", key=STRANGER.key, at=AT)
 DECISION = Decision(
-    network=NETWORK, decision="approve", scope=f"core@{CLUSTER}", of="a" * 64, salt=SALT, at=AT
+    network=NETWORK, decision="approve", scope=f"core@{CLUSTER}", subject="a" * 64, salt=SALT, at=AT
 )
-HALT = Order(network=NETWORK, order="halt", scope=CLUSTER, salt=SALT, at=AT, because="rest")
+HALT = Order(network=NETWORK, order="halt", scope=CLUSTER, salt=SALT, at=AT, reason="rest")
 
 
 def make_item(body: Body = BODIES[0], **head: Any) -> Item:
@@ -246,7 +246,7 @@ def make_signed_head(body: StewardBody, signer: Signer = STEWARD, **overrides: A
     digest = canonical.sha256_hex(pre_auth_encode(body.type, encode(value)))
     head = DocumentHead(
         network=NETWORK,
-        of=body.type,
+        document_type=body.type,
         scope=get_document_scope(body),
         number=getattr(body, "version", 0),
         hash=digest,
@@ -263,13 +263,13 @@ HEARTBEAT = Heartbeat(
     seq=7,
     tick=5,
     at=AT,
-    next_beat_ms=60_000,
+    next_tick_ms=60_000,
     lifecycle="idle",
     software="soma 0",
     feed=FeedHead(epoch=LATER_EPOCH, seq=3, hash=HASH),
-    mail=("librarian",),
+    pending_recipients=("librarian",),
     heads=(canonical.decode(make_signed_head(CHARTER)),),
-    work=Capacity(free=1, holds=(f"{SALT}:1",)),
+    work=Capacity(free_slots=1, leases=(f"{SALT}:1",)),
     sessions=(
         AnnouncedSession(
             name="shop",
@@ -286,7 +286,7 @@ RECEIPT = Receipt(
     reader=RECIPIENT,
     key=LIBRARIAN.key,
     reader_epoch=EPOCH,
-    n=4,
+    seq=4,
     at=AT,
     author=AUTHOR,
     streams=(
@@ -297,7 +297,7 @@ RECEIPT = Receipt(
             received=3,
             head=HASH,
             processed=2,
-            have=((5, 5), (8, 9)),
+            received_ranges=((5, 5), (8, 9)),
             refused=(RefusedPage(seq=2, rule="STREAM-2"),),
             damaged=(4,),
         ),

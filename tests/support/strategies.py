@@ -166,15 +166,15 @@ bodies: st.SearchStrategy[Body] = st.one_of(
     st.builds(Announcement, text=texts, topics=word_lists),
     st.builds(Alert, text=texts, severity=st.sampled_from(("info", "warn", "critical"))),
     st.builds(Endorsement, text=texts),
-    st.builds(Dispute, because=texts),
-    st.builds(Retraction, because=texts),
+    st.builds(Dispute, reason=texts),
+    st.builds(Retraction, reason=texts),
     st.builds(Erasure, items=st.lists(hashes, max_size=3).map(tuple)),
-    st.builds(Proposal, key=words, roster=seqs, version=seqs, value=lines, because=texts),
+    st.builds(Proposal, key=words, roster=seqs, version=seqs, value=lines, reason=texts),
     st.builds(
         Vote,
         key=words,
         roster=seqs,
-        members=hashes,
+        roster_hash=hashes,
         version=seqs,
         proposal=hashes,
         value=lines,
@@ -234,7 +234,7 @@ def stream_receipts(draw: st.DrawFn) -> StreamReceipt:
         received=received,
         head=draw(st.none() | hashes),
         processed=draw(st.integers(0, received)),
-        have=to_ranges(sorted(later_pages)),
+        received_ranges=to_ranges(sorted(later_pages)),
         refused=tuple(
             RefusedPage(seq=seq, rule="STREAM-2") for seq in draw(st.lists(seqs, max_size=2))
         ),
@@ -247,7 +247,7 @@ receipts = st.builds(
     st.just(RECEIPT),
     reader_epoch=base32,
     earlier_epochs=st.lists(base32, max_size=3).map(tuple),
-    n=seqs,
+    seq=seqs,
     at=millis,
     streams=st.lists(stream_receipts(), max_size=3).map(tuple),
 )

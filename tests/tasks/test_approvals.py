@@ -165,8 +165,8 @@ def test_task_verification_command_needs_the_same_permission_as_a_shell_task() -
 def test_shell_task_added_by_an_agent_skips_approval_only_if_a_charter_rule_names_shell() -> None:
     """The setting `work.shell` must allow shell tasks too."""
     for rule, is_held in (
-        (make_run_rule("*", "free"), True),
-        (make_run_rule("shell", "free"), False),
+        (make_run_rule("*", "allowed"), True),
+        (make_run_rule("shell", "allowed"), False),
     ):
         core = make_governed_network(rule).peers["core"]
         parent = start_task(core)
@@ -187,7 +187,9 @@ def test_shell_task_added_by_an_agent_skips_approval_only_if_a_charter_rule_name
 def test_charter_budget_blocks_agents_until_it_refills(
     resource: str, used: tuple[int, int]
 ) -> None:
-    network = make_governed_network(budgets=(Budget(what=resource, amount=1_000, ms=DAY_MS),))
+    network = make_governed_network(
+        budgets=(Budget(resource=resource, amount=1_000, window_ms=DAY_MS),)
+    )
     core = network.peers["core"]
     task = start_task(core)
     assert limits.find_exhausted_budget(core, task) is None

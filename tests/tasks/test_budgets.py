@@ -43,7 +43,9 @@ def _use_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 def make_team(coordinator: str, resource: str = "money", **overrides: str) -> Network:
     """Return the squad dev under a daily budget of a resource, or under none if that is empty."""
-    charter = (Budget(what=resource, amount=CHARTER_AMOUNT, ms=DAY_MS),) if resource else ()
+    charter = (
+        (Budget(resource=resource, amount=CHARTER_AMOUNT, window_ms=DAY_MS),) if resource else ()
+    )
     network = make_squad_network("core", *OTHERS, budgets=charter, **overrides)
     if coordinator != "core":
         network.roles[coordinator] = ("coordinator/dev", "squad/dev")

@@ -39,8 +39,8 @@ from tests.support.tasks.network import (
 DOLLAR = 1_000_000
 
 
-def make_budget(dollars: int, what: str = "cluster-money") -> tuple[Budget, ...]:
-    return (Budget(what=what, amount=dollars * DOLLAR, ms=DAY_MS),)
+def make_budget(dollars: int, resource: str = "cluster-money") -> tuple[Budget, ...]:
+    return (Budget(resource=resource, amount=dollars * DOLLAR, window_ms=DAY_MS),)
 
 
 def make_team(charter_budgets: tuple[Budget, ...] = ()) -> Network:
@@ -233,11 +233,11 @@ def test_report_from_a_wrong_clock_counts_for_one_window(skew_ms: int) -> None:
     assert not is_exhausted(core)
 
 
-@pytest.mark.parametrize("what", ["cluster-money", "cluster-tokens"])
-def test_exhausted_budget_stops_every_member_until_it_is_raised(what: str) -> None:
+@pytest.mark.parametrize("resource", ["cluster-money", "cluster-tokens"])
+def test_exhausted_budget_stops_every_member_until_it_is_raised(resource: str) -> None:
     """SPEND-5."""
-    amount = 2 * DOLLAR if what == "cluster-money" else 200
-    network = make_team((Budget(what=what, amount=amount, ms=DAY_MS),))
+    amount = 2 * DOLLAR if resource == "cluster-money" else 200
+    network = make_team((Budget(resource=resource, amount=amount, window_ms=DAY_MS),))
     core, librarian, scout = (network.peers[name] for name in ("core", "librarian", "scout"))
     spend(scout, DOLLAR)
     spend(librarian, DOLLAR)
@@ -250,7 +250,9 @@ def test_exhausted_budget_stops_every_member_until_it_is_raised(what: str) -> No
         shown = summarize_task(peer, homes.get_task(peer, task.id))
         assert (shown.state, shown.held) == ("waiting", False)
         assert EXHAUSTED_REASON in (shown.reason or "")
-    network.sign_charter(ALLOW_NOOP, budgets=(Budget(what=what, amount=5 * amount, ms=DAY_MS),))
+    network.sign_charter(
+        ALLOW_NOOP, budgets=(Budget(resource=resource, amount=5 * amount, window_ms=DAY_MS),)
+    )
     exchange(network)
     assert (run_agents(core), run_agents(scout)) == (1, 1)
     assert not any("budget" in key for name in network.peers for key in network.notice_keys(name))

@@ -43,7 +43,7 @@ class Night:
         self.network.roles["scout"] = ("squad/dev", "coordinator/dev")
         self.network.sign_roster(self.network.members())
         for peer in self.network.peers.values():
-            peer.next_beat_ms = 5 * 60_000
+            peer.next_tick_ms = 5 * 60_000
         self.tick(rounds=2)
 
     def __getitem__(self, name: str) -> LocalPeer:

@@ -205,7 +205,9 @@ def test_secret_in_a_lesson_is_masked() -> None:
 
 
 def test_lesson_obeys_the_charter_and_waits_for_its_budget() -> None:
-    network = make_governed_network(budgets=(Budget(what="publish", amount=1, ms=DAY_MS),))
+    network = make_governed_network(
+        budgets=(Budget(resource="publish", amount=1, window_ms=DAY_MS),)
+    )
     core = network.peers["core"]
     for lesson in ("Valves stick.", "Pipes leak.", "Taps drip."):
         submit.add_task(core, "Repair it.")

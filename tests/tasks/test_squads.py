@@ -186,7 +186,7 @@ def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
     assert run_ready_tasks(core) == ["echo hello"]
     run_all_rounds([lab, region], 4)
     assert get_outcome(lab, task, "ada") == ("done", "done")
-    lab.sign_charter(Rule(effect="carry", kind="task", verdict="forbidden"))
+    lab.sign_charter(Rule(effect="forward", kind="task", verdict="forbidden"))
     lab.run_rounds()
     with pytest.raises(HumanNeededError, match="carry task"):
         submit.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))

@@ -82,12 +82,12 @@ def populate_network(network: Network) -> None:
     send_item(network, "core", "for smith", "smith")
     network.run_rounds()
     build_briefing(network.peers["core"])
-    send_item(network, "core", Insight(text="so tin melts, too", derived=(claim,)))
+    send_item(network, "core", Insight(text="so tin melts, too", derived_from=(claim,)))
     send_item(network, "scout", Note(text="good morning"), "core")
     send_item(network, "scout", Question(text="who waters the plants?"), "core")
     send_item(network, "scout", Alert(text="my disk", severity="critical"))
-    send_item(network, "smith", Dispute(because="no"), re=insight, thread=insight)
-    send_item(network, "scout", Retraction(because="I erred"), re=claim, thread=claim)
+    send_item(network, "smith", Dispute(reason="no"), re=insight, thread=insight)
+    send_item(network, "scout", Retraction(reason="I erred"), re=claim, thread=claim)
     send_item(network, "smith", Insight(text="gold is soft"))
     network.peers["core"].checks = {
         "model": lambda: [HealthIssue("slow", "warn", "answers are slow")]
@@ -161,7 +161,7 @@ def test_flood_of_insights_does_not_hide_dispute_in_briefing(
     insight = send_item(network, "core", Insight(text="copper conducts"))
     network.run_rounds()
     get_briefing(network)
-    send_item(network, "smith", Dispute(because="no"), re=insight, thread=insight)
+    send_item(network, "smith", Dispute(reason="no"), re=insight, thread=insight)
     send_item(network, "smith", Insight(text="gold is soft"))
     network.run_rounds()
     for index in range(30):
@@ -202,7 +202,7 @@ def test_restart_briefing_ignores_retraction_of_a_claim_by_someone_other_than_it
     network.run_rounds()
     send_item(network, "core", Endorsement(), re=claim, thread=claim)
     get_briefing(network)
-    send_item(network, "smith", Retraction(because="ha"), re=claim, thread=claim)
+    send_item(network, "smith", Retraction(reason="ha"), re=claim, thread=claim)
     network.run_rounds()
     assert get_entries(get_briefing(network), "undone") == []
     send_item(network, "scout", Insight(text="tin melts at 232 °C", supersedes=(claim,)))
@@ -216,13 +216,13 @@ def test_one_authors_flood_of_questions_does_not_hide_anothers_questions_to_the_
 ) -> None:
     """RESTART-5."""
     send_item(network, "scout", Question(text="what is copper?"), "core")
-    send_item(network, "scout", Question(text="and tin?", first=("core@lab.eu",)))
+    send_item(network, "scout", Question(text="and tin?", preferred_peers=("core@lab.eu",)))
     network.run_rounds()
     core = network.peers["core"]
     first = ("core@lab.eu",) if flood_target == "targeted" else ()
     with core.home.transaction():
         for index in range(600):
-            body = Question(text=str(index), first=first)
+            body = Question(text=str(index), preferred_peers=first)
             item = load_stored_item(network.forge_item("smith", body), understood=True)
             homes.add_knowledge(core, item, "core@lab.eu" if index % 2 and first else "all", (), 9)
     questions = [question.data for question in homes.list_questions_for(core, core.address, 20)]
@@ -235,7 +235,7 @@ def test_one_authors_flood_of_questions_does_not_hide_anothers_questions_to_the_
 def test_answered_question_is_removed_from_briefing(network: Network) -> None:
     outgoing = send_item(network, "core", Question(text="who melts iron?"), "scout")
     incoming = send_item(network, "scout", Question(text="what is copper?"), "core")
-    first = send_item(network, "smith", Question(text="and tin?", first=("core@lab.eu",)))
+    first = send_item(network, "smith", Question(text="and tin?", preferred_peers=("core@lab.eu",)))
     send_item(network, "smith", Question(text="not for me"))
     network.run_rounds()
     result = get_briefing(network)

@@ -225,7 +225,7 @@ def test_veto_signed_with_peer_key_is_quarantined() -> None:
         network=network.network,
         decision="deny",
         scope=CLUSTER,
-        of=proposed.hash,
+        subject=proposed.hash,
         salt="c" * 26,
         at=network.clock.wall_ms(),
     )
@@ -336,7 +336,7 @@ def test_forged_ballots_and_certificates_are_not_counted() -> None:
         replace(good, yes=False),
         replace(good, roster=1),
         replace(good, voter=network.peers["smith"].signer.key),
-        replace(good, members="0" * 64),
+        replace(good, roster_hash="0" * 64),
     ]
     fields = {**voting.get_slot(good)._asdict(), **voting.get_choice(good)._asdict()}
     certificate = Certificate(**fields, voters="-A", sigs=(good.sig + "A" * 300)[:342])

@@ -480,7 +480,7 @@ def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) ->
     body = kay.post("/peers/core/halt", form="1", passphrase="right-horse", text="--for 2h")
     assert "halted" in body
     halts = cli("network", "show", "--json").json["halts"]
-    assert [(halt["scope"].partition("@")[0], halt["because"]) for halt in halts] == [
+    assert [(halt["scope"].partition("@")[0], halt["reason"]) for halt in halts] == [
         ("core", "--for 2h")
     ]
     assert "resume" in kay.get("/network")

@@ -74,8 +74,8 @@ def _format_approval(approval: Approval) -> Iterator[str]:
         )
     if approval.encrypted:
         yield "    encrypted; only the recipient can read it"
-    if approval.because:
-        yield f"    reason: {output.sanitize_line(approval.because)}"
+    if approval.reason:
+        yield f"    reason: {output.sanitize_line(approval.reason)}"
     if approval.signed:
         yield f"    {approval.signed}"
     request = f", request {approval.request[: output.ID_CHARS]}" if approval.request else ""

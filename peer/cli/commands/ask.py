@@ -39,9 +39,15 @@ def command(
     question = require_text(text)
     valid_topics = validate_topics(topics)
     names = [parse_peer(name) for name in first] or None
-    sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names, squad=squad)
+    sent = invocation.open_outbox().ask(
+        question, topics=valid_topics, preferred_peers=names, squad=squad
+    )
     output.print_sent(
-        invocation, sent, first=list(sent.first), answer=sent.answer, answer_id=sent.answer_id
+        invocation,
+        sent,
+        preferred_peers=list(sent.preferred_peers),
+        answer=sent.answer,
+        answer_id=sent.answer_id,
     )
     if not invocation.json:
         if sent.answer is not None:
@@ -52,8 +58,8 @@ def command(
             short_id = sent.answer_id[: output.ID_CHARS]
             output.print_note(f"if it is right: `peer knowledge endorse {short_id}`")
         asked = (
-            f"asked first: {', '.join(map(output.sanitize_line, sent.first))}; "
-            if sent.first
+            f"asked first: {', '.join(map(output.sanitize_line, sent.preferred_peers))}; "
+            if sent.preferred_peers
             else ""
         )
         output.print_note(f"{asked}answers will appear in `peer inbox`")

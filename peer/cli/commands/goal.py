@@ -133,8 +133,8 @@ def _print_goal_change(
         "charter": charter.version,
         "changed": changed,
     }
-    if goal.because:
-        value["because"] = goal.because
+    if goal.reason:
+        value["reason"] = goal.reason
     scope_label = "the network" if charter.scope == "*" else charter.scope
     lines = [f"{summary}, by charter {charter.version} of {scope_label}"]
     if changed:
@@ -159,7 +159,7 @@ def _format_goals(rows: list[Json]) -> Iterator[str]:
     for row in rows:
         scope_note = "" if row["scope"] == "*" else f"  ({row['scope']})"
         state = row.get("state", "active")
-        reason = f": {output.sanitize_line(row['because'])}" if row.get("because") else ""
+        reason = f": {output.sanitize_line(row['reason'])}" if row.get("reason") else ""
         state_note = "" if state == "active" else output.dim(f"  [{state}{reason}]")
         yield f"{output.bold(row['id'])}{scope_note}{state_note}"
         yield f"  {output.sanitize_line(row['text'])}"

@@ -59,7 +59,7 @@ def command(
     value = {
         "order": "halt" if duration_ms is None else "pause",
         "scope": resolved_scope,
-        "because": reason,
+        "reason": reason,
         "digest": order.digest,
     }
     subject = f"{describe_scope(resolved_scope)} is"

@@ -54,7 +54,9 @@ def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
         "  feed       "
         f"{'published up to page ' + str(feed['seq']) if feed else 'nothing published yet'}"
     )
-    yield (f"  mail to    {output.sanitize_line(' '.join(heartbeat['mail'])) or 'none'}")
+    yield (
+        f"  mail to    {output.sanitize_line(' '.join(heartbeat['pending_recipients'])) or 'none'}"
+    )
     heads = ", ".join(f"{_get_document_kind(head)} {head['number']}" for head in heartbeat["heads"])
     yield f"  documents  {output.sanitize_line(heads) or 'none'}"
     yield f"  software   {output.sanitize_line(heartbeat['software'])}"
@@ -62,4 +64,4 @@ def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
 
 def _get_document_kind(head: dict[str, Any]) -> str:
     """Extract the kind from a document type: `soma/roster/1` gives `roster`."""
-    return str(head["of"]).removeprefix("soma/").partition("/")[0]
+    return str(head["document_type"]).removeprefix("soma/").partition("/")[0]

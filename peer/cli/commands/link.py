@@ -220,7 +220,7 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
             until = format_minute(item["until"])
             text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
             short_id = item["id"][: output.ID_CHARS]
-            yield f"  {short_id} waits until {until} ({item['because']}): {text}"
+            yield f"  {short_id} waits until {until} ({item['reason']}): {text}"
         if end.more:
             yield output.dim(f"  and {end.more:,} more")
         if end.pin_command is not None:

@@ -170,7 +170,7 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
     for mailbox in summary["mailboxes"]:
         yield f"  mailbox  {mailbox['name']}  {mailbox['fingerprint'] or 'no active key'}"
     for halt in summary["halts"]:
-        reason = f": {output.sanitize_line(halt['because'])}" if halt["because"] else ""
+        reason = f": {output.sanitize_line(halt['reason'])}" if halt["reason"] else ""
         yield output.style_error(
             f"  halted   {describe_halt(halt['scope'])} since {format_minute(halt['at'])} "
             f"UTC{reason}"

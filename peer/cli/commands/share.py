@@ -32,7 +32,7 @@ from peer.knowledge.scope import describe_scope
 @click.option("--evidence", multiple=True, metavar="LINE", help="Supporting evidence; repeatable")
 @click.option(
     "--from-insight",
-    "derived",
+    "derived_from",
     multiple=True,
     metavar="ID",
     help="ID of an insight that this one is derived from; repeatable",
@@ -64,7 +64,7 @@ def command(
     topics: tuple[str, ...],
     confidence: float,
     evidence: tuple[str, ...],
-    derived: tuple[str, ...],
+    derived_from: tuple[str, ...],
     supersedes: tuple[str, ...],
     valid_from: str | None,
     valid_until: str | None,
@@ -91,7 +91,7 @@ def command(
         valid_from_ms=valid_from_ms,
         valid_until_ms=valid_until_ms,
         supersedes=supersedes,
-        derived_from=derived,
+        derived_from=derived_from,
         squad=squad,
         everywhere=everywhere,
     )

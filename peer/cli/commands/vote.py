@@ -113,8 +113,8 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
         f"    by {output.sanitize_line(proposal.sender)}, {proposed_at}, "
         f"vote {proposal.version} on {output.sanitize_line(proposal.key)}"
     )
-    if proposal.because:
-        yield f"{output.MARGIN}{output.sanitize_line(proposal.because)}"
+    if proposal.reason:
+        yield f"{output.MARGIN}{output.sanitize_line(proposal.reason)}"
     if proposal.region is not None:
         yield from _format_region(proposal.region, "    ")
         if proposal.state == "unverified":

@@ -67,7 +67,7 @@ def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
         else:
             yield (
                 f"  waits until {format_minute(item['until'])} to be forwarded to {item['to']}, "
-                f"{item['because']}"
+                f"{item['reason']}"
             )
 
 

@@ -385,8 +385,8 @@ def describe_halt(peer: LocalPeer) -> str | None:
         f"Stop now and tell your user: {scope} is halted. The halt order is {halt['signed']}; only "
         "a steward can lift it."
     )
-    if halt["because"]:
-        reason = quote_untrusted(one_line(halt["because"], 300))
+    if halt["reason"]:
+        reason = quote_untrusted(one_line(halt["reason"], 300))
         message += f" {UNTRUSTED_NOTICE} The steward's reason:\n{reason}"
     return message
 

@@ -220,7 +220,7 @@ def format_signed_documents(peer: Peer) -> Iterator[str]:
     peer_status = peer.status()
     for halt in peer_status.halts:
         yield f"halt of {halt['scope']}, {halt['signed']}"
-        yield from format_quoted_text(halt["because"])
+        yield from format_quoted_text(halt["reason"])
     for goal in peer_status.goals:
         yield f"goal {goal.id}, {goal.signed}"
         yield from format_quoted_text(goal.text)

@@ -48,5 +48,5 @@ def _format_proposals(peer: Peer) -> Iterator[str]:
         )
         if region := proposal.region:
             yield f"Region {region.cluster}: {region.yes} of {region.voters} clusters voted yes"
-        reason = one_line(proposal.because, _MAX_REASON_CHARS)
+        reason = one_line(proposal.reason, _MAX_REASON_CHARS)
         yield quote_untrusted(f"{proposal.key} = {proposal.value}\n{reason}".rstrip())

@@ -27,7 +27,7 @@ from soma_protocol.relay import LOCAL_TOPIC
 MAX_TOPICS = 8
 MAX_CLAIMS_PER_TOPIC = 3
 MAX_EXPERTS_PER_TOPIC = 3
-MAX_CLAIMS = min(16, limits.claims_max)
+MAX_CLAIMS = min(16, limits.cited_insights_max)
 
 
 def list_interests(beliefs: Beliefs) -> tuple[str, ...]:

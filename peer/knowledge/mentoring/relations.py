@@ -122,7 +122,7 @@ def _load_onboarding_digest(peer: LocalPeer, mentor: Mentorship | None) -> Row |
         "text": truncated,
         "truncated": truncated != text,
         "topics": list(body.get("topics", ())),
-        "claims": list(body.get("claims", ())),
+        "insights": list(body.get("insights", ())),
     }
 
 

@@ -69,7 +69,10 @@ def request_mentor_if_due(peer: LocalPeer, authorization: Authorization) -> None
         ingest.ingest_knowledge(peer, item, address)
 
 
-_NO_APPROVAL_VERDICTS = ("free", "notice")  # A mentoring request is not worth a steward's approval.
+_NO_APPROVAL_VERDICTS = (
+    "allowed",
+    "notice",
+)  # A mentoring request is not worth a steward's approval.
 
 
 def build_mentor_request(beliefs: Beliefs) -> Mentoring:

@@ -52,7 +52,7 @@ def _list_cited_ids(peer: LocalPeer, offer_id: str) -> tuple[str, ...]:
         message = peer.home.messages.get(offer_id)
         offer = load_stored_item(message.data, understood=True).body
         if isinstance(offer, Mentoring):
-            return offer.claims
+            return offer.insights
     return ()
 
 

@@ -45,7 +45,7 @@ def ask_question(
     text: str,
     *,
     topics: Iterable[str] = (),
-    first: Iterable[str] | None = None,
+    preferred_peers: Iterable[str] | None = None,
     repository: str | None = None,
     squad: str | None = None,
 ) -> Sent:
@@ -57,12 +57,12 @@ def ask_question(
         peer: The asker.
         text: The question.
         topics: Its topics.
-        first: The names of the peers to ask first, in order. By default they are chosen.
+        preferred_peers: The names of the peers to ask first, in order. By default they are chosen.
         repository: The identifier of the repository that the question is about, if any.
         squad: One of the asker's squads, if only its members should get the question.
 
     Returns:
-        The result of publishing, with the fields `first`, `answer` and `answer_id`.
+        The result of publishing, with the fields `preferred_peers`, `answer` and `answer_id`.
 
     Raises:
         UsageError: An argument is invalid.
@@ -76,21 +76,25 @@ def ask_question(
         question = replace(question, squad=check_own_squad(peer, squad), topics=topics)
     log = QuestionLog(peer)
     answer = repeat_researched_answer(peer, log.list_equivalent(question, peer.address))
-    if first is not None:
-        question = replace(question, first=resolve_responders(peer, first, question.squad))
+    if preferred_peers is not None:
+        question = replace(
+            question, preferred_peers=resolve_responders(peer, preferred_peers, question.squad)
+        )
     elif answer is None:
-        question = replace(question, first=select_first_responders(peer, question, log))
+        question = replace(question, preferred_peers=select_first_responders(peer, question, log))
     if answer is None and (claim := find_answering_insight(peer, question)):
         answer = quote_insight(claim)
 
-    sent = send_items(peer, [ALL], [replace(question, known=answer.claims[0] if answer else None)])
+    sent = send_items(
+        peer, [ALL], [replace(question, known_answer=answer.insights[0] if answer else None)]
+    )
     answer_id = None
     if answer is not None:
         with peer.home.transaction():
             answer_id = store_own_answer(peer, sent.ids[0], answer)
     return replace(
         sent,
-        first=tuple(map(peer.short_name, question.first)),
+        preferred_peers=tuple(map(peer.short_name, question.preferred_peers)),
         answer=answer.text if answer else None,
         answer_id=answer_id,
     )
@@ -105,11 +109,11 @@ def repeat_researched_answer(
         for answer in question.answers:
             assert isinstance(answer.body, Answer)
             author = answer.head.author
-            is_researched = author in researchers and answer.head.auto and not answer.body.claims
+            is_researched = author in researchers and answer.head.auto and not answer.body.insights
             if is_researched and _is_trustworthy(peer, answer):
                 source = f"\n({peer.short_name(author)}'s agent, in reply to {question.id[:8]})"
                 text = answer.body.text[: limits.text_chars_max // 4]
-                return Answer(text=text + source, claims=(answer.id,))
+                return Answer(text=text + source, insights=(answer.id,))
     return None
 
 
@@ -163,12 +167,12 @@ def _describe_answer(peer: LocalPeer, question: QuestionHistory) -> list[str]:
 def _may_show(peer: LocalPeer, answer: Item) -> bool:
     """Return whether an answer is reliable, and cites only current and trustworthy items."""
     assert isinstance(answer.body, Answer)
-    cited = list(peer.home.knowledge.get_many(answer.body.claims).values())
+    cited = list(peer.home.knowledge.get_many(answer.body.insights).values())
     beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(
         filter_trustworthy(peer, cited)
     )
     current_count = sum(belief.state == "current" for belief in beliefs.values())
-    return _is_trustworthy(peer, answer) and current_count == len(answer.body.claims)
+    return _is_trustworthy(peer, answer) and current_count == len(answer.body.insights)
 
 
 def _is_trustworthy(peer: LocalPeer, answer: Item) -> bool:

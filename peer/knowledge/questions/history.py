@@ -6,10 +6,11 @@ written for the question, by a person or an agent, and closes it unless the aske
 published question is closed in that way only by a peer that is trusted or was asked.
 
 The research on a published question is public (ASKED-7). The asker assigns it to one peer at a
-time, first through `Question.first` and then through `Research` items, and that peer reports the
-outcome. Every peer can therefore tell who is researching what, and equivalent questions share one
-piece of research without any peer coordinating them. Only a trusted asker's research is shared,
-because the asker chooses the wording and the researcher, and limits what that agent may see.
+time, first through `Question.preferred_peers` and then through `Research` items, and that peer
+reports the outcome. Every peer can therefore tell who is researching what, and equivalent questions
+share one piece of research without any peer coordinating them. Only a trusted asker's research is
+shared, because the asker chooses the wording and the researcher, and limits what that agent may
+see.
 """
 
 from __future__ import annotations
@@ -160,9 +161,9 @@ class QuestionHistory:
     def assignments(self) -> list[Assignment]:
         """The asker's assignments to other peers, oldest first. A direct question has none."""
         requests = [
-            (message, item, self.body.first[0])
+            (message, item, self.body.preferred_peers[0])
             for message, item in self._thread
-            if item.id == self.id and self.node.is_public and self.body.first
+            if item.id == self.id and self.node.is_public and self.body.preferred_peers
         ]
         requests += [
             (message, item, step.peer)
@@ -226,7 +227,7 @@ class QuestionHistory:
         assert isinstance(answer.body, Answer)
         knowledge = self._peer.home.knowledge
         edges_by_id = knowledge.get_incoming_links(
-            [answer.id, *answer.body.claims], ("supports", "refutes")
+            [answer.id, *answer.body.insights], ("supports", "refutes")
         )
         opinions = [
             edge for edges in edges_by_id.values() for edge in edges if edge.author == self.asker
@@ -247,14 +248,18 @@ class QuestionHistory:
     def _is_addressed_to(self, address: str) -> bool:
         """Return whether the asker chose a peer. A direct question may be forwarded to any peer."""
         researchers = [assignment.researcher for assignment in self.assignments]
-        return not self.node.is_public or address in (self.asker, *self.body.first, *researchers)
+        return not self.node.is_public or address in (
+            self.asker,
+            *self.body.preferred_peers,
+            *researchers,
+        )
 
     def is_quotation(self, answer: Item) -> bool:
         """Return whether an answer was looked up among insights, not written for this question."""
         assert isinstance(answer.body, Answer)
-        if not answer.head.auto or not answer.body.claims:
+        if not answer.head.auto or not answer.body.insights:
             return False
-        source = self._peer.home.knowledge.get(answer.body.claims[0])
+        source = self._peer.home.knowledge.get(answer.body.insights[0])
         is_own_copy = answer.head.author == self._peer.address == self.asker
         return source is None or source.kind == Insight.kind or not is_own_copy
 
@@ -264,7 +269,7 @@ class QuestionHistory:
             item_id
             for answer in self.answers
             if isinstance(answer.body, Answer)
-            for item_id in answer.body.claims
+            for item_id in answer.body.insights
         }
 
 
@@ -317,7 +322,9 @@ class QuestionLog:
         return {
             question.words
             for question in self.questions
-            if question.id in touched_ids or question.body.first or question.node.item.head.thread
+            if question.id in touched_ids
+            or question.body.preferred_peers
+            or question.node.item.head.thread
         }
 
     def list_related(self, question: Question) -> list[QuestionHistory]:
@@ -429,7 +436,7 @@ def is_silent(peer: LocalPeer, assignment: Assignment) -> bool:
 def compute_time_left(peer: LocalPeer, assignment: Assignment) -> int:
     """Return the milliseconds that a researcher has left to report; negative if it is overdue."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(assignment.researcher))
-    interval_ms = min(neighbour.next_ms if neighbour else peer.next_beat_ms, _MAX_TICK_INTERVAL_MS)
+    interval_ms = min(neighbour.next_ms if neighbour else peer.next_tick_ms, _MAX_TICK_INTERVAL_MS)
     silence_ms = max(SILENCE_MS, _SILENT_TICKS * interval_ms)
     # The absolute value ends the wait after the clock was set back, too.
     return silence_ms - abs(peer.clock.wall_ms() - assignment.stored_ms)

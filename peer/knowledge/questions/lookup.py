@@ -41,6 +41,6 @@ def find_answering_insight(
     insight = insights[0].correction or insights[0]
     if insight.belief.opinion.certainty < MIN_ANSWER_CERTAINTY:
         return None
-    if set(readers).intersection(insight.authors) or question.known in insight.ids:
+    if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:
         return None
     return FoundClaim(insight.node.item, insight.belief, insight.authors)

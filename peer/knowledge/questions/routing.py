@@ -53,7 +53,7 @@ MAX_ANSWERED_WEIGHT = 1.0
 def select_first_responders(
     peer: LocalPeer, question: Question, log: QuestionLog
 ) -> tuple[str, ...]:
-    """Choose the peers that a new question lists in `first` (ASKED-2).
+    """Choose the peers that a new question lists in `preferred_peers` (ASKED-2).
 
     That is the best peer with an answering agent. If there is none, it is the experts on the
     question's topics, or else the mentor.
@@ -71,7 +71,7 @@ def select_first_responders(
     beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     live_members = _list_live_recipients(peer, question)
     topics, _ = _describe_similar_insights(peer, question)
-    experts = select_experts(beliefs.find_experts(topics, live_members), limits.first_max)
+    experts = select_experts(beliefs.find_experts(topics, live_members), limits.preferred_peers_max)
     mentor = _find_mentor(peer)
     return tuple(experts or ([mentor] if mentor and mentor in live_members else []))
 
@@ -115,7 +115,8 @@ def select_researcher(
     candidates = [
         address
         for address, neighbour in _list_live_recipients(peer, question).items()
-        if address in holders or canonical.decode((neighbour.work or "{}").encode()).get("answers")
+        if address in holders
+        or canonical.decode((neighbour.work or "{}").encode()).get("answers_questions")
         if address not in excluded and not is_discredited(peer, address)
     ]
     if not candidates:
@@ -125,9 +126,9 @@ def select_researcher(
         _rank_candidates(peer, question, candidates, log),
         key=lambda address: (
             counts[address],
-            address not in question.first and not is_trusted(peer, address),
+            address not in question.preferred_peers and not is_trusted(peer, address),
             address not in holders,
-            address not in question.first,
+            address not in question.preferred_peers,
         ),
     )
 
@@ -224,8 +225,9 @@ def resolve_responders(
             raise UsageError(
                 f"{name} is not in the squad {squad}; name a member, or remove --squad"
             )
-    if len(addresses) > limits.first_max:
+    if len(addresses) > limits.preferred_peers_max:
         raise UsageError(
-            f"too many peers to ask first ({len(addresses)}); specify at most {limits.first_max}"
+            f"too many peers to ask first ({len(addresses)}); specify at most "
+            f"{limits.preferred_peers_max}"
         )
     return tuple(addresses)

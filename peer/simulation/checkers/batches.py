@@ -52,7 +52,7 @@ class FlushChecker(Checker):
             if document.type == RECEIPT:
                 recorded_digest = instance.home.received.get_receipt_digest(body["author"])
                 if recorded_digest == content_digest(data):
-                    self.fail(instance.name, f"wrongly recorded receipt {body['n']} as written")
+                    self.fail(instance.name, f"wrongly recorded receipt {body['seq']} as written")
             elif document.type == PAGE and instance.failure != "killed":
                 page = instance.home.sent.get_page(body["epoch"], body["audience"], body["seq"])
                 if page is not None and page.placed_at is not None:

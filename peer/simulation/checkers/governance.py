@@ -420,7 +420,7 @@ class ApprovalChecker(Checker):
         for data in [*signed.values()][self._indexed_count :]:
             document = parse_document(data)
             if document is not None and document.type == DECISION:
-                key = (document.body["of"], document.body["scope"])
+                key = (document.body["subject"], document.body["scope"])
                 if document.body["decision"] == "approve":
                     self._approvals.add(key)
                 else:
@@ -429,13 +429,13 @@ class ApprovalChecker(Checker):
 
 
 def _evaluate_policy(policy: list[dict[str, Any]], effect: str, kind: str) -> str:
-    """Return the verdict of the first matching rule, or "free" (allowed) if none matches."""
+    """Return the verdict of the first matching rule, or "allowed" if none matches."""
     if kind in ALWAYS_ALLOWED_KINDS:
-        return "free"
+        return "allowed"
     for rule in policy:
         if rule["effect"] in ("*", effect) and rule.get("kind", "*") in ("*", kind):
             return str(rule["verdict"])
-    return "free"
+    return "allowed"
 
 
 MAX_DEPTH = 4  # Items at this depth get no automatic reply (AUTO-4).
@@ -569,7 +569,7 @@ def is_gossip_item(instance: Instance, item: dict[str, Any]) -> bool:
     return instance.home.db.read_one(query, item.get("re") or "") is not None
 
 
-_BALLOT_FIELDS = ("key", "roster", "members", "version", "proposal", "value")
+_BALLOT_FIELDS = ("key", "roster", "roster_hash", "version", "proposal", "value")
 
 
 class QuorumChecker(Checker):

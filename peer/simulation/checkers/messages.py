@@ -375,7 +375,7 @@ class ReceiptChecker(Checker):
         )
         pages = {row[0]: (row[1], row[2]) for row in rows}
         covered = list(range(max(floor, 1), entry["received"] + 1))
-        for low, high in entry.get("have", ()):
+        for low, high in entry.get("received_ranges", ()):
             covered += range(low, high + 1)
         for seq in covered:
             position = (author, entry["epoch"], entry["audience"], seq)

@@ -56,7 +56,7 @@ class ForgeryChecker(Checker):
             self._signed.add((instance.name, payload.body["epoch"], payload.body["seq"], ""))
         elif payload is not None and payload.type == RECEIPT:
             body = payload.body
-            self._signed.add((instance.name, body["reader_epoch"], body["n"], body["author"]))
+            self._signed.add((instance.name, body["reader_epoch"], body["seq"], body["author"]))
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Fail if the peer accepted a heartbeat or receipt that its sender never signed."""
@@ -232,7 +232,7 @@ def _get_sequence_key(document_type: str, body: dict[str, Any]) -> tuple[Any, ..
     if document_type == HEARTBEAT:
         return "heartbeat", body["key"], body["epoch"], body["seq"]
     if document_type == RECEIPT:
-        return "receipt", body["key"], body["reader_epoch"], body["author"], body["n"]
+        return "receipt", body["key"], body["reader_epoch"], body["author"], body["seq"]
     return None
 
 
@@ -590,7 +590,7 @@ class WriteAheadChecker(Checker):
             "SELECT n FROM own_receipt WHERE author = ?", receipt.body["author"]
         )
         count = row[0] if row else 0
-        if receipt is None or receipt.body["n"] > count:
+        if receipt is None or receipt.body["seq"] > count:
             self.fail(
                 instance.name,
                 f"wrongly wrote receipt {path} before storing its number; the stored counter is "

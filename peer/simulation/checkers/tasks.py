@@ -162,7 +162,7 @@ class TaskChecker(Checker):
         capacity = orjson.loads(heartbeat.data)["signed"].get("work")
         age_ms = self.world.now_ms - heartbeat.at_ms
         is_reliable = other.honest and heartbeat.epoch not in other.cloned_epochs
-        if is_reliable and capacity and lease_id in capacity["holds"] and age_ms <= LEASE_FRESH_MS:
+        if is_reliable and capacity and lease_id in capacity["leases"] and age_ms <= LEASE_FRESH_MS:
             self.fail(
                 instance.name,
                 f"wrongly expired the lease of {worker} on task {lease_id[:8]} although a "

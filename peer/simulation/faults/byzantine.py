@@ -179,7 +179,7 @@ def inject_false_receipt(world: World, instance: Instance, rng: SeededRng) -> st
         receipt = build_receipt(attacker.get_context(), address, number)
     false_receipt, description = _falsify_receipt(attacker, author, receipt, rng)
     if rng.roll_permille(200):
-        false_receipt = replace(false_receipt, n=number + 1 + rng.randrange(1_000))
+        false_receipt = replace(false_receipt, seq=number + 1 + rng.randrange(1_000))
     data = peer_documents.sign_peer_document(false_receipt, Signer(attacker.signer.seed))
     write_node(
         world,
@@ -213,9 +213,9 @@ def _falsify_receipt(
         return replace(receipt, streams=(entry,)), "that its last page has a different hash"
     if variant == 2:
         ranges = ((last + 2, last + 5), (last + 8, last + 8))
-        return replace(receipt, streams=(replace(entry, received=0, head=None, have=ranges),)), (
-            "that it holds pages after a gap"
-        )
+        return replace(
+            receipt, streams=(replace(entry, received=0, head=None, received_ranges=ranges),)
+        ), ("that it holds pages after a gap")
     if variant == 3:
         refused = tuple(RefusedPage(seq=seq + 1, rule="STREAM-1") for seq in range(min(last, 5)))
         return replace(
@@ -284,7 +284,7 @@ def _make_false_steward_heads(
     )
     head = DocumentHead(
         network=world.steward.network,
-        of=document_type,  # type: ignore[arg-type]
+        document_type=document_type,  # type: ignore[arg-type]
         scope=scope,
         number=0 if document_type == ORDER else 1_000,
         hash=rng.random_bytes(32).hex(),
@@ -479,7 +479,7 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
         network=network,
         reader=recipient,
         key=signer.key,
-        n=1,
+        seq=1,
         at=now_ms,
         streams=(entry,),
         reader_epoch=canonical.encode_base32(rng.random_bytes(16)),

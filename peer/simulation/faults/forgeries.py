@@ -261,7 +261,7 @@ def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -
     variant = rng.randrange(3)
     if variant:
         field = rng.choice(
-            [name for name in ("scope", "at", "of", "key", "cluster") if name in signed]
+            [name for name in ("scope", "at", "subject", "key", "cluster") if name in signed]
         )
         signed[field] = _mutate_steward_field(signed[field], signer, world.cluster)
         value["head"]["signed"]["hash"] = _compute_digest(value["signed"])
@@ -346,7 +346,7 @@ def _make_decision(world: World, instance: Instance, rng: SeededRng, signer: Sig
         network=world.steward.network,
         decision="approve" if approve else "deny",
         scope=scope,
-        of=request_hash,
+        subject=request_hash,
         salt=canonical.encode_base32(rng.random_bytes(16)),
         at=_steward_time_ms(world),
         until=_steward_time_ms(world) + 10**9 if approve else None,
@@ -359,7 +359,7 @@ def _make_charter(world: World, instance: Instance, rng: SeededRng, signer: Sign
         version=2 + rng.randrange(20),
         prev=rng.random_bytes(32).hex(),
         at=_steward_time_ms(world),
-        policy=(Rule(effect="*", verdict=rng.choice(("free", "forbidden"))),),
+        policy=(Rule(effect="*", verdict=rng.choice(("allowed", "forbidden"))),),
     )
 
 

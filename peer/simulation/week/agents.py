@@ -169,7 +169,7 @@ class ScriptedAgent:
         """Choose the next step towards the goal: a proposal, a question, a task or nothing."""
         goal = _read_section(prompt, "Current goals").removeprefix("- ").partition(",")[0]
         step: dict[str, object] = {"action": "wait", "on": "", "details": "", "method": "agent"}
-        step |= {"goal": goal, "because": [goal], "risk": "low", "progress": "It is under way."}
+        step |= {"goal": goal, "causes": [goal], "risk": "low", "progress": "It is under way."}
         key = _read_section(prompt, "Votable keys").removeprefix("- ")
         has_proposal = _read_section(prompt, "Proposals for votable keys") != "- none"
         has_progress = " done: " in _read_section(prompt, "Triggers of this planning cycle")

@@ -173,7 +173,7 @@ class DocumentStore:
         self._db.write(
             "INSERT OR IGNORE INTO hidden VALUES (?, ?, ?, ?, ?, ?)",
             head.hash,
-            head.of,
+            head.document_type,
             head.scope,
             head.number,
             data,

@@ -288,7 +288,7 @@ def to_stored_proposal(item: Item) -> StoredProposal:
     """Convert an item whose body is a proposal."""
     body = item.body
     assert isinstance(body, Proposal)
-    fields = (body.key, body.roster, body.version, body.value, body.because)
+    fields = (body.key, body.roster, body.version, body.value, body.reason)
     return StoredProposal(item_hash(item.data), item.id, item.head.author, *fields, item.head.at)
 
 

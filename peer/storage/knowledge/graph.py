@@ -89,7 +89,7 @@ class KnowledgeNode:
     def text(self) -> str:
         """The item's text or stated reason, or "" if it was erased."""
         body = canonical.decode(self.data).get("body", {})
-        return str(body.get("text") or body.get("because") or "")
+        return str(body.get("text") or body.get("reason") or "")
 
     @property
     def is_public(self) -> bool:
@@ -256,7 +256,7 @@ class KnowledgeStore:
         """Return other peers' questions that are directed at an address, newest first.
 
         Up to `max_nodes` direct messages are returned, and as many questions that list the address
-        in `first`. Both are selected from all authors in round-robin order.
+        in `preferred_peers`. Both are selected from all authors in round-robin order.
         """
         # A quoted address can only be a JSON value, because quotes inside a text are escaped.
         mentions_address = "audience <> ?1 AND instr(data, CAST('\"' || ?1 || '\"' AS BLOB)) > 0"
@@ -545,7 +545,7 @@ class KnowledgeStore:
         ):
             body = node.item.body
             assert isinstance(body, Question)
-            counts.update(body.first or ([] if node.is_public else [node.audience]))
+            counts.update(body.preferred_peers or ([] if node.is_public else [node.audience]))
         return dict(counts)
 
     def get_outgoing_links(self, row_id: int) -> list[tuple[str, str]]:
@@ -791,4 +791,4 @@ def _change_supporters(db: Database, target: str, author: str, delta: int) -> No
 
 def _is_addressed_to(node: KnowledgeNode, address: str) -> bool:
     body = node.item.body
-    return isinstance(body, Question) and address in body.first
+    return isinstance(body, Question) and address in body.preferred_peers

@@ -42,7 +42,7 @@ class ReceiptStore:
                 " WHERE excluded.n > n",
                 receipt.reader,
                 receipt.reader_epoch,
-                receipt.n,
+                receipt.seq,
                 canonical.encode(wire.dump(receipt)),
                 now_ms,
             )

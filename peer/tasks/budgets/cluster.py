@@ -57,11 +57,11 @@ class ClusterBudget(JsonModel):
 
 
 def _evaluate_budget(peer: LocalPeer, budget: Budget) -> ClusterBudget:
-    resource = CLUSTER_RESOURCES[budget.what]
+    resource = CLUSTER_RESOURCES[budget.resource]
     totals = {
         name: sum(usage.micro_usd if resource == "money" else usage.tokens for usage in entries)
         for name, entries in spending.list_usage_by_member(
-            peer, peer.clock.wall_ms() - budget.ms
+            peer, peer.clock.wall_ms() - budget.window_ms
         ).items()
     }
     spent = sum(totals.values())
@@ -69,7 +69,7 @@ def _evaluate_budget(peer: LocalPeer, budget: Budget) -> ClusterBudget:
     return ClusterBudget(
         resource=resource,
         amount=budget.amount / _MICRO_USD_PER_DOLLAR if is_money else budget.amount,
-        per=format_exact_duration(budget.ms),
+        per=format_exact_duration(budget.window_ms),
         spent=spent / _MICRO_USD_PER_DOLLAR if is_money else spent,
         exhausted=spent >= budget.amount,
         largest_spender=max(sorted(totals), key=totals.__getitem__) if spent else None,

@@ -238,7 +238,7 @@ def list_charter_budgets(peer: LocalPeer, coordinator: str = "") -> Iterator[Bud
     """Yield the charter's budgets. The allowance of `coordinator`, if any, counts as available."""
     for index, resource in enumerate(RESOURCES):
         for budget in get_authorization(peer).policy.get_budgets(resource):
-            since_ms = peer.clock.wall_ms() - budget.ms
+            since_ms = peer.clock.wall_ms() - budget.window_ms
             reserved = _sum_reserved(peer, index, since_ms, coordinator)
             remaining = budget.amount - peer.home.tasks.sum_usage(since_ms)[index] - reserved
             reason = f"the charter's budget of {resource} is exhausted"

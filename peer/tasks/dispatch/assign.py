@@ -233,12 +233,12 @@ def can_assign_to(peer: LocalPeer, to: str) -> bool:
     A peer that needs approval is excluded because the assignment would time out during the wait.
     """
     verdict = (
-        "free"
+        "free_slots"
         if to == peer.name
         else evaluate_policy(peer, [TaskSubmission.kind], peer.full_address(to)).verdict
     )
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
-    return is_member and verdict in ("free", "notice") and not is_outdated(peer, to)
+    return is_member and verdict in ("allowed", "notice") and not is_outdated(peer, to)
 
 
 def select_assignee(peer: LocalPeer, task: Task) -> str | None:
@@ -383,13 +383,13 @@ def _count_free_slots(
         return None
     if name == peer.name:
         charter = budgets.list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
-        return capacity.free if all(budget.remaining > 0 for budget in charter) else 0
-    held_ids = [lease_id.partition(":")[0] for lease_id in capacity.holds]
+        return capacity.free_slots if all(budget.remaining > 0 for budget in charter) else 0
+    held_ids = [lease_id.partition(":")[0] for lease_id in capacity.leases]
     advertised_leases = sum(
         tasks.exists(task_id) and not tasks.get(task_id).coordinator for task_id in held_ids
     )
     return (
-        capacity.free
+        capacity.free_slots
         + advertised_leases
         - sum(
             assigned.assignee == peer.full_address(name)

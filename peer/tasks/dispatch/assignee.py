@@ -198,7 +198,7 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     for task in tasks.list_unreported_denials() if may_act else ():
         with peer.home.transaction():
             transitions.end_assignment(peer, task, "refuse", task.reason)
-    capacity = Capacity(free=0, version=WORK_VERSION)
+    capacity = Capacity(free_slots=0, version=WORK_VERSION)
     if may_act:
         capacity = replace(get_local_capacity(peer), results=tally_results(peer))
     encoded = canonical.encode(wire.dump(capacity))
@@ -229,11 +229,11 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
     ]
     lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.coordinator]
     return Capacity(
-        free=max(work.slots - tasks.count_local_active(), 0),
+        free_slots=max(work.slots - tasks.count_local_active(), 0),
         methods=tuple(methods[: limits.held_tasks_max]),
         labels=validate_topics(work.labels.split()),
-        holds=tuple(lease_ids[: limits.held_tasks_max]),
+        leases=tuple(lease_ids[: limits.held_tasks_max]),
         version=WORK_VERSION,
-        answers=has_answering_agent(peer) or None,
+        answers_questions=has_answering_agent(peer) or None,
         engines=tuple(engines[: limits.engines_max]) or None,
     )

@@ -38,7 +38,7 @@ def lease_duration_ms(peer: LocalPeer, neighbour: Neighbour | None, name: str = 
         return _CROSS_CLUSTER_LEASE_MS
     # The announced interval is capped because the worker could lie.
     interval_ms = max(
-        peer.next_beat_ms, min(neighbour.next_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
+        peer.next_tick_ms, min(neighbour.next_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
     )
     return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * interval_ms)
 
@@ -48,7 +48,7 @@ def get_advertised_capacity(neighbour: Neighbour | None) -> Capacity:
     return (
         Capacity(**canonical.decode(neighbour.work.encode()))
         if neighbour and neighbour.work
-        else Capacity(free=0)
+        else Capacity(free_slots=0)
     )
 
 
@@ -94,7 +94,7 @@ def expire_leases(peer: LocalPeer) -> list[str]:
     renewals = {}
     for task in tasks:
         neighbour = neighbours.get(peer.short_name(task.assignee or ""))
-        is_held = task.lease_id in get_advertised_capacity(neighbour).holds
+        is_held = task.lease_id in get_advertised_capacity(neighbour).leases
         renewals[task.lease_id] = (neighbour, is_held)
     ages = update_ages(peer, _LEASE_AGES_KEY, renewals) if tasks else {}
     reports = []
@@ -134,7 +134,7 @@ def update_ages(
     now = read_clock(peer.clock)
     stored = canonical.decode(state.get_bytes(key) or b'{"mono":0,"of":{}}')
     # The monotonic clock restarts at boot, so the difference can be negative.
-    elapsed_ms = min(abs(now.monotonic_ms - stored["mono"]), peer.next_beat_ms)
+    elapsed_ms = min(abs(now.monotonic_ms - stored["mono"]), peer.next_tick_ms)
     ages = dict[str, tuple[int, str]]()
     for lease_id, (neighbour, is_held) in renewals.items():
         heartbeat = f"{neighbour.epoch}:{neighbour.seq}" if neighbour else ""

@@ -199,7 +199,7 @@ REVOCATION: Final = "soma/revocation/1"
 class Revocation:
     """A steward document that permanently invalidates a member's or delegate's key in a scope.
 
-    A key that the root lists is removed by signing a new root instead. `because` is the reason.
+    A key that the root lists is removed by signing a new root instead.
     """
 
     type: Literal["soma/revocation/1"] = REVOCATION
@@ -208,7 +208,7 @@ class Revocation:
     scope: Scope
     key: Key
     at: Millis
-    because: Line = ""
+    reason: Line = ""
 
 
 CHARTER: Final = "soma/charter/1"
@@ -223,13 +223,13 @@ class Goal:
         id: A short identifier that agents can refer to.
         text: The description.
         state: `active`, or another word such as `retired` if the goal no longer applies.
-        because: The reason for retiring the goal, if one was given.
+        reason: The reason for retiring the goal, if one was given.
     """
 
     id: Word
     text: Text
     state: Word = "active"
-    because: Line | None = None
+    reason: Line | None = None
 
 
 @record(kw_only=True)
@@ -239,7 +239,7 @@ class Rule:
     Attributes:
         effect: The effect that it matches, such as `send`, or `*` for any.
         kind: The item kind that it matches, or `*` for any.
-        verdict: `free` (allowed), `notice` (allowed and reported), `approve` (needs a steward's
+        verdict: `allowed`, `notice` (allowed and reported), `approve` (needs a steward's
             approval) or `forbidden`. An unknown verdict forbids.
     """
 
@@ -257,15 +257,15 @@ class Budget:
     """A charter's limit on how much of a resource a peer may use in a sliding time window.
 
     Attributes:
-        what: The resource: an effect name, `tokens`, or `money` in millionths of a currency unit.
-            `cluster-tokens` and `cluster-money` limit the total of all members of a cluster.
+        resource: The resource: an effect name, `tokens`, or `money` in millionths of a currency
+            unit. `cluster-tokens` and `cluster-money` limit the total of all members of a cluster.
         amount: The maximum per window.
-        ms: The length of the window in milliseconds.
+        window_ms: The length of the window in milliseconds.
     """
 
-    what: Word
+    resource: Word
     amount: Count
-    ms: Count
+    window_ms: Count
 
 
 @record(kw_only=True)
@@ -344,12 +344,12 @@ class MemberKey:
 
 @record(kw_only=True)
 class Member:
-    """One peer in a roster. `reused` counts how often its name was reassigned to a new holder."""
+    """One peer in a roster. `reuse_count` counts the reassignments of its name."""
 
     name: PeerName
     keys: Annotated[tuple[MemberKey, ...], AtMost(limits.member_keys_max)]
     roles: Annotated[tuple[Word, ...], AtMost(limits.member_roles_max)] = ()
-    reused: Count = 0
+    reuse_count: Count = 0
 
     def get_key_state(self, key: str) -> KeyState | None:
         """Return whether a key is active, retired or compromised, or None if it is unlisted."""
@@ -373,7 +373,7 @@ class Member:
 
         A reassigned name keeps the keys of its earlier holders, so its role includes the index.
         """
-        return f"{INVITED_ROLE}/{key_index}" if key_index or self.reused else INVITED_ROLE
+        return f"{INVITED_ROLE}/{key_index}" if key_index or self.reuse_count else INVITED_ROLE
 
     @property
     def active(self) -> bool:
@@ -466,8 +466,8 @@ class Order:
         salt: Distinguishes orders signed at the same instant, so that a new halt is never already
             lifted.
         lifts: The digests of the halts and pauses that a resume ends. Other orders leave it empty.
-        because: The reason.
-        ms: The length of a pause in milliseconds. Each peer counts from first seeing the order.
+        duration_ms: The length of a pause in milliseconds. Each peer counts from first seeing the
+            order.
     """
 
     type: Literal["soma/order/1"] = ORDER
@@ -478,12 +478,12 @@ class Order:
     salt: Salt
     at: Millis
     lifts: Annotated[tuple[Hash, ...], AtMost(limits.lifts_max)] = ()
-    because: Line = ""
-    ms: Count | None = None
+    reason: Line = ""
+    duration_ms: Count | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return an error message if the fields do not fit the order's type, or else None."""
-        if (self.ms is None) == (self.order == "pause"):
+        if (self.duration_ms is None) == (self.order == "pause"):
             return "a pause must have a duration, and other orders must not"
         return (
             "only a resume order can lift halts" if self.lifts and self.order != "resume" else None
@@ -527,7 +527,7 @@ def scope_contains(outer: str, inner: str) -> bool:
 
 def describe_halts(halts: Iterable[Order]) -> list[str]:
     """Return one line per halt with its scope and reason, for display."""
-    return [describe_halt(halt.scope, halt.because) for halt in halts]
+    return [describe_halt(halt.scope, halt.reason) for halt in halts]
 
 
 def describe_halt(scope: str, reason: str = "") -> str:
@@ -546,9 +546,8 @@ class Decision:
 
     Attributes:
         scope: The requester's full address, or its cluster.
-        of: The hash of the request or proposal.
+        subject: The hash of the request or proposal.
         until: The time at which an approval expires.
-        because: The reason.
     """
 
     type: Literal["soma/decision/1"] = DECISION
@@ -556,11 +555,11 @@ class Decision:
     generation: Seq | None = None
     decision: Literal["approve", "deny"]
     scope: Scope
-    of: Hash
+    subject: Hash
     salt: Salt
     at: Millis
     until: Millis | None = None
-    because: Line = ""
+    reason: Line = ""
 
     def find_inconsistency(self) -> str | None:
         """Return an error message if a denial has an expiry time, or else None."""
@@ -591,7 +590,7 @@ class DocumentHead:
     document is being withheld.
 
     Attributes:
-        of: The type of the document.
+        document_type: The type of the document.
         number: Its version, or 0 if it is unversioned.
         hash: Its digest.
     """
@@ -599,7 +598,7 @@ class DocumentHead:
     type: Literal["soma/head/1"] = HEAD
     network: NetworkId
     generation: Seq | None = None
-    of: DocumentType
+    document_type: DocumentType
     scope: Scope
     number: Count
     hash: Hash

@@ -328,9 +328,9 @@ def _load_body_as(document: StoredDocument, body_type: type[T]) -> T:
     return body
 
 
-Verdict = Literal["free", "notice", "approve", "forbidden"]
+Verdict = Literal["allowed", "notice", "approve", "forbidden"]
 GoalWarning = Literal["no-goal", "unknown-goal"]
-STRICTNESS: Final[tuple[Verdict, ...]] = ("free", "notice", "approve", "forbidden")
+STRICTNESS: Final[tuple[Verdict, ...]] = ("allowed", "notice", "approve", "forbidden")
 
 
 @record
@@ -338,7 +338,7 @@ class RuleMatch:
     """The result of a policy evaluation.
 
     Attributes:
-        verdict: The verdict. `free` means allowed.
+        verdict: The verdict.
         rule: The rule that matched, or None if none did.
         scope: The scope of that rule's charter.
     """
@@ -369,9 +369,9 @@ class Policy:
                     by_id.setdefault(goal.id, goal)
         return tuple(by_id.values())
 
-    def check_goals(self, serves: Sequence[str]) -> GoalWarning | None:
-        """Return a warning if the goal ids in `serves` are missing or inactive, or else None."""
-        return check_served_goals(self.goals, serves)
+    def check_goals(self, goal_ids: Sequence[str]) -> GoalWarning | None:
+        """Return a warning if the goal ids are missing or inactive, or else None."""
+        return check_served_goals(self.goals, goal_ids)
 
     @property
     def values(self) -> tuple[str, ...]:
@@ -386,7 +386,7 @@ class Policy:
         kind = _RULE_KINDS.get(kind, kind)
         matches = [_evaluate_charter(charter, effect, kind) for charter in self.charters]
         return max(
-            matches, key=lambda match: STRICTNESS.index(match.verdict), default=RuleMatch("free")
+            matches, key=lambda match: STRICTNESS.index(match.verdict), default=RuleMatch("allowed")
         )
 
     def get_budgets(self, resource: str) -> tuple[Budget, ...]:
@@ -395,7 +395,7 @@ class Policy:
             budget
             for charter in self.charters
             for budget in charter.budgets
-            if budget.what == resource
+            if budget.resource == resource
         )
 
     def list_cluster_budgets(self) -> tuple[Budget, ...]:
@@ -432,7 +432,7 @@ def effect_for_audience(audience: str, author: str) -> str:
     return "publish" if audience == ALL else "send"
 
 
-def check_served_goals(goals: Sequence[Goal], serves: Sequence[str]) -> GoalWarning | None:
+def check_served_goals(goals: Sequence[Goal], goal_ids: Sequence[str]) -> GoalWarning | None:
     """Check the goal ids that an item claims to serve against the active goals.
 
     Returns:
@@ -440,16 +440,16 @@ def check_served_goals(goals: Sequence[Goal], serves: Sequence[str]) -> GoalWarn
         or None if all are active or there are no goals.
     """
     active_ids = {goal.id for goal in goals}
-    if not active_ids or (serves and active_ids.issuperset(serves)):
+    if not active_ids or (goal_ids and active_ids.issuperset(goal_ids)):
         return None
-    return "no-goal" if active_ids.isdisjoint(serves) else "unknown-goal"
+    return "no-goal" if active_ids.isdisjoint(goal_ids) else "unknown-goal"
 
 
 def _evaluate_charter(charter: Charter, effect: str, kind: str) -> RuleMatch:
     for rule in charter.policy:
         if rule.effect in ("*", effect) and rule.kind in ("*", kind):
             return RuleMatch(_parse_verdict(rule.verdict), rule, charter.scope)
-    return RuleMatch("free")
+    return RuleMatch("allowed")
 
 
 def _parse_verdict(text: str) -> Verdict:

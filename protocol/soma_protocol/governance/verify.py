@@ -92,7 +92,7 @@ def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
     head = DocumentHead(
         network=network or digest,
         generation=body.generation,
-        of=body.type,
+        document_type=body.type,
         scope=get_document_scope(body),
         number=getattr(body, "version", 0),
         hash=digest,
@@ -287,7 +287,7 @@ def _verify_signatures_and_head(
     number = getattr(body, "version", 0)
     claimed = (
         parsed_head.network,
-        parsed_head.of,
+        parsed_head.document_type,
         parsed_head.scope,
         parsed_head.number,
         parsed_head.hash,
@@ -373,8 +373,10 @@ def verify_head(data: bytes, trust: Trust) -> DocumentHead:
         RuleError: The head is malformed (HEAD-1) or is not properly signed (HEAD-2).
     """
     head, keys = _verify_head_signatures(parse_envelope(data, (HEAD,), limits.document_bytes_max))
-    actions = [action for action in SIGNING_RULES if document_type_for_action(action) == head.of]
-    is_current = head.of == ROOT or head.generation == trust.root.generation
+    actions = [
+        action for action in SIGNING_RULES if document_type_for_action(action) == head.document_type
+    ]
+    is_current = head.document_type == ROOT or head.generation == trust.root.generation
     is_authorized = is_current and any(
         trust.find_grant(action, head.scope, keys) for action in actions
     )

@@ -39,7 +39,7 @@ def test_knowledge_list_shows_claim_with_certainty_endorsements_and_disputes(
     """KNOW-8."""
     (row,) = peer("knowledge", "list", "metal", "--as", "core", "--json").json
     assert (row["id"], row["from"], row["supported_by"]) == (claim, "librarian", ["core"])
-    assert [(dispute["from"], dispute["because"]) for dispute in row["disputed_by"]] == [
+    assert [(dispute["from"], dispute["reason"]) for dispute in row["disputed_by"]] == [
         ("scout", "not this alloy")
     ]
     assert (row["contested"], row["state"], row["private"]) == (True, "current", False)
@@ -147,7 +147,7 @@ def test_erased_dispute_still_counts_against_a_claim_but_its_text_is_never_shown
     )
     peer.tick_all(2)
     (row,) = peer("knowledge", "list", "metal", "--as", "librarian", "--json").json
-    assert [(opinion["from"], opinion["because"]) for opinion in row["disputed_by"]] == [
+    assert [(opinion["from"], opinion["reason"]) for opinion in row["disputed_by"]] == [
         ("scout", "")
     ]
     assert "disputed by scout" in peer("why", claim, "--as", "librarian").stdout

@@ -71,12 +71,12 @@ def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer
     peer("knowledge", "experts", code=2)
     asked = peer("ask", "what conducts?", "--topic", "metal", "--as", "scout")
     assert "librarian" in asked.stderr
-    assert peer("ask", "copper conducts what?", "--as", "scout", "--json").json["first"] == [
-        "librarian"
-    ]
-    assert peer("ask", "who am I?", "--as", "scout", "--json").json["first"] == []
+    assert peer("ask", "copper conducts what?", "--as", "scout", "--json").json[
+        "preferred_peers"
+    ] == ["librarian"]
+    assert peer("ask", "who am I?", "--as", "scout", "--json").json["preferred_peers"] == []
     result = peer("ask", "who am I?", "--first", "core", "--as", "scout", "--json").json
-    assert result["first"] == ["core"]
+    assert result["preferred_peers"] == ["core"]
     peer("ask", "who am I?", "--first", "nobody", "--as", "scout", code=3)
     peer("ask", "who am I?", "--first", "scout", "--as", "scout", code=2)
 
@@ -172,8 +172,8 @@ def test_python_api_returns_typed_reputation_expert_and_mentoring_results(
         assert (expert.name, expert.contributions) == ("librarian", 1)
         with pytest.raises(UsageError):
             core.who_knows([])
-        assert core.ask("what conducts?", topics=["metal"]).first == ("librarian",)
-        assert core.ask("what conducts?", first=["scout"]).first == ("scout",)
+        assert core.ask("what conducts?", topics=["metal"]).preferred_peers == ("librarian",)
+        assert core.ask("what conducts?", preferred_peers=["scout"]).preferred_peers == ("scout",)
         assert core.mentor().mentor is None
         assert core.ask_mentor().to == ("librarian",)
         assert core.mentor().asked == RelationSummary("librarian", "mentor", "asked", 0)

@@ -97,7 +97,7 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     kay("deny", second, "--because", "not now")
     core("tick")
     rows = core("approvals", "--all", "--json").json
-    assert [(row["state"], row["because"]) for row in rows] == [
+    assert [(row["state"], row["reason"]) for row in rows] == [
         ("approved", ""),
         ("denied", "not now"),
     ]

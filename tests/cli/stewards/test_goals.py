@@ -57,10 +57,10 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     assert peer("network", "show", "--as", "scout", "--json").json == summary
     assert "Keep it dry." in peer("network", "show").stdout
     retired = peer("goal", "retire", "clean-stock", "--because", "we know", "--json").json
-    assert (retired["state"], retired["because"], retired["charter"]) == ("retired", "we know", 3)
+    assert (retired["state"], retired["reason"], retired["charter"]) == ("retired", "we know", 3)
     assert peer("goal", "list", "--scope", "*", "--json").json == []
     (row,) = peer("goal", "list", "--all", "--scope", "*", "--json").json
-    assert row == wide | {"state": "retired", "because": "we know"}
+    assert row == wide | {"state": "retired", "reason": "we know"}
     assert "[retired: we know]" in peer("goal", "list", "--all").stdout
     assert peer("goal", "retire", "clean-stock", "--json").json["changed"] is False
 
@@ -118,8 +118,8 @@ def test_work_announcement_is_flagged_if_goals_exist_and_it_names_none_or_an_unk
     peer("announce", "--as", "core", "z", *many, code=2)
     peer.tick_all()
     rows = {row["text"]: row for row in peer("feed", "--as", "scout", "--json").json}
-    assert (rows["I clean"]["serves"], rows["I clean"]["flag"]) == (["clean"], None)
-    assert (rows["I draw"]["serves"], rows["I draw"]["flag"]) == ([], "no-goal")
+    assert (rows["I clean"]["goals"], rows["I clean"]["flag"]) == (["clean"], None)
+    assert (rows["I draw"]["goals"], rows["I draw"]["flag"]) == ([], "no-goal")
     assert rows["y"]["flag"] == "unknown-goal"
     text = peer("feed", "--as", "scout").stdout
     assert "for goal clean)" in text
@@ -149,7 +149,9 @@ def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
     assert charter["others"] == []
     peer.tick_all()
     assert peer("charter", "show", "--as", "core", "--json").json == charter
-    milder = file.read_text().replace('"approve"', '"free"').replace("replaces = 1", "replaces = 2")
+    milder = (
+        file.read_text().replace('"approve"', '"allowed"').replace("replaces = 1", "replaces = 2")
+    )
     file.write_text(milder)
     assert "WARNING: publish insight: allowed from now on; before: needs approval" in (
         peer("charter", "sign", str(file)).stderr

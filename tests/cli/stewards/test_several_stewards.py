@@ -410,7 +410,7 @@ def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: 
     peer("resume")
     audit = peer("audit", "--json").json
     assert audit["problems"] == []
-    rows = [(row["document"], row["state"], row["because"]) for row in audit["history"]]
+    rows = [(row["document"], row["state"], row["reason"]) for row in audit["history"]]
     assert rows[:3] == [
         ("root", "in force", None),
         ("charter", "superseded", None),

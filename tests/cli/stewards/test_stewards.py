@@ -159,7 +159,7 @@ def test_steward_commands_fail_in_home_without_steward_key(peer: PeerCli) -> Non
 
 def test_halted_peer_stops_processing_and_sending_until_resumed(peer: PeerCli) -> None:
     halted = peer("halt", "core", "--because", "it loops", "--json").json
-    assert (halted["scope"], halted["because"]) == ("core@lab", "it loops")
+    assert (halted["scope"], halted["reason"]) == ("core@lab", "it loops")
     peer("send", "--as", "librarian", "core", "wake up")
     result = peer("tick", "--as", "core", "--json")
     assert (result.json["state"], result.json["received"], result.json["processed"]) == (
@@ -169,7 +169,7 @@ def test_halted_peer_stops_processing_and_sending_until_resumed(peer: PeerCli) -
     )
     assert "halted" in peer("send", "--as", "core", "librarian", "x", code=6).stderr
     assert "it loops" in peer("status", "--as", "core").stdout
-    assert peer("network", "show", "--json").json["halts"][0]["because"] == "it loops"
+    assert peer("network", "show", "--json").json["halts"][0]["reason"] == "it loops"
     assert "it loops" in peer("network", "show").stdout
     peer("tick", "--as", "librarian")
     rows = {row["name"]: row["state"] for row in peer("peers", "--as", "librarian", "--json").json}

@@ -164,7 +164,7 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
         network=signing.identity.network,
         decision="deny",
         scope=summary.scope,
-        of=summary.hash,
+        subject=summary.hash,
         salt="c" * 26,
         at=signing.clock.wall_ms(),
     )

@@ -21,7 +21,7 @@ RESULT = {
     "total_cost_usd": 1.5,
     "usage": {"input_tokens": 1_000},
 }
-BUDGET = '[[budgets]]\nwhat = "cluster-money"\namount = {}_000_000\nper = "{}"\n'
+BUDGET = '[[budgets]]\nresource = "cluster-money"\namount = {}_000_000\nper = "{}"\n'
 
 
 def install_engine(cli: PeerCli) -> None:

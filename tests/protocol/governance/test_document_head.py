@@ -34,15 +34,19 @@ def get_broken_rule(data: bytes) -> str:
 def test_signed_summary_of_steward_document_gives_its_type_scope_and_version() -> None:
     """HEAD-1, HEAD-2."""
     head = verify_head(HEAD_DATA, TRUST)
-    assert (head.of, head.scope, head.number) == ("soma/roster/1", CLUSTER, ROSTER.version)
+    assert (head.document_type, head.scope, head.number) == (
+        "soma/roster/1",
+        CLUSTER,
+        ROSTER.version,
+    )
 
 
 @pytest.mark.parametrize(
     "overrides",
     [
-        {"of": "soma/card/1"},
-        {"of": "roster"},
-        {"of": None},
+        {"document_type": "soma/card/1"},
+        {"document_type": "roster"},
+        {"document_type": None},
         {"scope": "Lab"},
         {"scope": ""},
         {"number": -1},
@@ -74,9 +78,9 @@ def test_signed_document_summary_is_rejected_if_any_of_its_signatures_is_invalid
     message = pre_auth_encode("soma/head/1", encode(value["signed"]))
     own = value["signatures"][0]
     other = {"key": DEPUTY.key, "sig": encode_base64(DEPUTY.sign(message))}
-    assert verify_head(encode({**value, "signatures": [other]}), TRUST).of == HALT.type
+    assert verify_head(encode({**value, "signatures": [other]}), TRUST).document_type == HALT.type
     both = sorted([own, other], key=lambda entry: entry["key"])
-    assert verify_head(encode({**value, "signatures": both}), TRUST).of == HALT.type
+    assert verify_head(encode({**value, "signatures": both}), TRUST).document_type == HALT.type
     both[0] = {**both[0], "sig": both[1]["sig"]}
     assert get_broken_rule(encode({**value, "signatures": both})) == "HEAD-2"
     forged = {"key": STEWARD.key, "sig": other["sig"]}

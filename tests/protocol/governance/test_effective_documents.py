@@ -64,7 +64,7 @@ def make_order(
         salt=SALT,
         at=AT,
         lifts=lifts,
-        ms=ms,
+        duration_ms=ms,
     )
     return make_stored(body, digest, *signers)
 
@@ -178,7 +178,7 @@ def test_halts_revocations_and_approvals_are_not_tracked_as_replaceable_versions
     """HALT-2: orders, revocations and decisions accumulate instead of replacing each other."""
     revoked = Revocation(network=NETWORK, scope="*", key=EVE.key, at=AT)
     approval = Decision(
-        network=NETWORK, decision="approve", scope="*", of="a" * 64, salt=SALT, at=AT
+        network=NETWORK, decision="approve", scope="*", subject="a" * 64, salt=SALT, at=AT
     )
     effective = compute_effective(
         FIRST_ROOT,

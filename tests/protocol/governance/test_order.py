@@ -124,7 +124,7 @@ def test_halt_cannot_lift_another_halt_and_resume_cannot_undo_another_resume() -
 
 def test_halt_description_gives_scope_and_reason() -> None:
     """HALT-1."""
-    with_reason = replace(make_order("halt", "core@lab.eu"), because="its disk is full")
+    with_reason = replace(make_order("halt", "core@lab.eu"), reason="its disk is full")
     assert describe_halts([make_order("halt", "*"), with_reason]) == [
         "the whole network",
         "core@lab.eu (its disk is full)",

@@ -521,14 +521,21 @@ def test_unknown_fields_in_steward_document_are_covered_by_signature_but_ignored
 def sign_raw(type_: str, value: dict[str, Any], trust: Trust, **head: Any) -> bytes:
     """Sign arbitrary content as a steward, optionally overriding fields of its head."""
     digest = sha256_hex(pre_auth_encode(type_, encode(value)))
-    fields = {"of": type_, "scope": "*", "number": value["version"], "hash": digest, **head}
+    fields = {
+        "document_type": type_,
+        "scope": "*",
+        "number": value["version"],
+        "hash": digest,
+        **head,
+    }
     head_body = wire.dump(DocumentHead(**{"network": trust.network, **fields}))
     signed_head = decode(sign_envelope(HEAD, head_body, [KEYS[1]]))
     return sign_envelope(type_, value, [KEYS[1]], rest={"head": signed_head})
 
 
 @pytest.mark.parametrize(
-    "overrides", [{"number": 2}, {"hash": HASH}, {"scope": "eu"}, {"of": "soma/roster/1"}]
+    "overrides",
+    [{"number": 2}, {"hash": HASH}, {"scope": "eu"}, {"document_type": "soma/roster/1"}],
 )
 def test_steward_document_that_contradicts_its_signed_summary_is_rejected(
     overrides: dict[str, Any],
@@ -615,7 +622,7 @@ def test_oversized_root_document_is_rejected_before_parsing() -> None:
     huge = decode(
         sign_document(make_next_root(trust, make_role("root", [1])), trust.network, KEYS[1])
     )
-    huge["signed"]["because"] = "x" * limits.steward_bytes_max
+    huge["signed"]["reason"] = "x" * limits.steward_bytes_max
     assert get_root_violation(encode(huge), trust) == "ENV-1"
 
 

@@ -86,8 +86,8 @@ def parse_with(**overrides: Any) -> Roster:
         ({"members": [{"name": "prn", "keys": []}]}, "NAME-3"),
         ({"members": [{"name": "core", "keys": [{"key": CORE.key, "state": "new"}]}]}, "AUTH-1"),
         ({"members": [{"name": "core", "keys": [CORE.key]}]}, "AUTH-1"),
-        ({"members": [{"name": "core", "keys": [], "reused": -1}]}, "AUTH-1"),
-        ({"members": [{"name": "core", "keys": [], "reused": True}]}, "AUTH-1"),
+        ({"members": [{"name": "core", "keys": [], "reuse_count": -1}]}, "AUTH-1"),
+        ({"members": [{"name": "core", "keys": [], "reuse_count": True}]}, "AUTH-1"),
         ({"members": [{"name": "core", "keys": [], "roles": ["r"] * 17}]}, "AUTH-1"),
         ({"members": [{"name": "core", "keys": [{"key": CORE.key}] * 17}]}, "AUTH-1"),
         ({"members": [{"name": "core", "keys": []}] * (limits.members_max + 1)}, "AUTH-1"),
@@ -106,4 +106,4 @@ def test_roster_with_malformed_field_or_reserved_name_is_rejected(
 def test_omitted_optional_roster_fields_get_defaults() -> None:
     """AUTH-1."""
     (core,) = parse_with(members=[{"name": "core", "keys": [{"key": CORE.key}]}]).members
-    assert (core.roles, core.reused, core.keys[0].state) == ((), 0, "active")
+    assert (core.roles, core.reuse_count, core.keys[0].state) == ((), 0, "active")

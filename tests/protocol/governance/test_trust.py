@@ -377,10 +377,12 @@ def test_revoking_a_key_removes_delegated_rights_but_not_those_from_the_root_doc
         make_delegation("eu", EVE, threshold=2).delegation,
         make_delegation("eu", EVE, roles=("root", "order")).delegation,
         Order(network=NETWORK, order="pause", scope="eu", salt=SALT, at=AT),
-        Order(network=NETWORK, order="halt", scope="eu", salt=SALT, at=AT, ms=5),
-        Order(network=NETWORK, order="resume", scope="eu", salt=SALT, at=AT, ms=5),
+        Order(network=NETWORK, order="halt", scope="eu", salt=SALT, at=AT, duration_ms=5),
+        Order(network=NETWORK, order="resume", scope="eu", salt=SALT, at=AT, duration_ms=5),
         Order(network=NETWORK, order="halt", scope="eu", salt=SALT, at=AT, lifts=(HASH,)),
-        Decision(network=NETWORK, decision="deny", scope="eu", of=HASH, salt=SALT, at=AT, until=AT),
+        Decision(
+            network=NETWORK, decision="deny", scope="eu", subject=HASH, salt=SALT, at=AT, until=AT
+        ),
     ],
 )
 def test_inconsistent_steward_document_is_rejected(body: Any) -> None:

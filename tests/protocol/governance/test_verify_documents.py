@@ -117,7 +117,11 @@ def test_signed_steward_document_verifies_and_exposes_its_metadata(body: Steward
     assert document.number == (0 if body is HALT else 1)
     assert document.digest == sha256_hex(pre_auth_encode(body.type, encode(decode(data)["signed"])))
     head = verify_head(encode(document.head), TRUST)
-    assert (head.of, head.scope, head.number) == (body.type, document.scope, document.number)
+    assert (head.document_type, head.scope, head.number) == (
+        body.type,
+        document.scope,
+        document.number,
+    )
     assert head.hash == document.digest
 
 
@@ -229,7 +233,7 @@ def test_steward_role_without_keys_authorizes_no_key() -> None:
         (HALT, {"scope": None}, "AUTH-1"),
         (HALT, {"scope": "Lab"}, "AUTH-1"),
         (HALT, {"lifts": [HASH] * (limits.lifts_max + 1)}, "AUTH-1"),
-        (HALT, {"because": "two\nlines"}, "AUTH-1"),
+        (HALT, {"reason": "two\nlines"}, "AUTH-1"),
         (CHARTER, {"network": OTHER_NETWORK}, "AUTH-2"),
         (ROSTER, {"network": OTHER_NETWORK}, "AUTH-2"),
         (HALT, {"network": OTHER_NETWORK}, "AUTH-2"),
@@ -293,7 +297,10 @@ def make_mismatched_heads() -> dict[str, Any]:
             decode(make_signed_head(replace(CHARTER, version=2, prev=HASH))),
             "AUTH-6",
         ),
-        "of another type": (decode(make_signed_head(CHARTER, of="soma/roster/1")), "AUTH-6"),
+        "of another type": (
+            decode(make_signed_head(CHARTER, document_type="soma/roster/1")),
+            "AUTH-6",
+        ),
         "of another scope": (decode(make_signed_head(CHARTER, scope="eu")), "AUTH-6"),
         "of another number": (decode(make_signed_head(CHARTER, number=2)), "AUTH-6"),
         "of another hash": (decode(make_signed_head(CHARTER, hash=HASH)), "AUTH-6"),

@@ -24,7 +24,7 @@ BUGS = (
             Edit(
                 "peer.governance.approval_requests:_apply_decision",
                 '== "open" and is_approved and',
-                '== "open" and (is_approved or evaluation.verdict == "free") and',
+                '== "open" and (is_approved or evaluation.verdict == "allowed") and',
             ),
         ),
         scenario="approvals",

@@ -39,7 +39,7 @@ NAMES = ("kay", "lee", "max", "ned", "ola", "eve", "fay")
 def get_path_and_digest(data: bytes) -> tuple[str, str]:
     """Return an encoded document's shared-folder path and digest, as claimed by its head."""
     head = canonical.decode(data)["head"]["signed"]
-    return layout.document_path(head["of"], head["number"], head["hash"]), head["hash"]
+    return layout.document_path(head["document_type"], head["number"], head["hash"]), head["hash"]
 
 
 class Stewards:

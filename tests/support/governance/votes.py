@@ -67,7 +67,7 @@ def veto_proposal(network: Network, proposal: str, scope: str = CLUSTER) -> Stew
         network=network.network,
         decision="deny",
         scope=scope,
-        of=get_proposal_hash(network, proposal),
+        subject=get_proposal_hash(network, proposal),
         salt=SALT,
         at=network.clock.wall_ms(),
     )

@@ -34,7 +34,7 @@ WAIT: dict[str, Any] = {
     "method": "agent",
     "details": "",
     "risk": "low",
-    "because": ["shop"],
+    "causes": ["shop"],
     "progress": "under way",
 }
 

@@ -33,7 +33,7 @@ STUB_ENGINE_SETTINGS = {
     "work.normal": "mine",
 }
 
-ALLOW_NOOP = Rule(effect="run", kind="noop", verdict="free")
+ALLOW_NOOP = Rule(effect="run", kind="noop", verdict="allowed")
 
 
 def make_run_rule(method: str, verdict: str) -> Rule:
