@@ -8,12 +8,12 @@ from dataclasses import replace
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, find_tmpfs, temporary_network
+from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.gossip.forward import forward_knowledge
 from peer.mail.send import send_items
 from peer.stewards.signing import load_current_roster
-from peer.storage.knowledge import ingest
 from peer.tick.phases import run_tick
 from soma_protocol import canonical
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Roster

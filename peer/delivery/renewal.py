@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import accumulate
 
+from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.storage.key_value import RENEW_ALL_KEY
-from peer.storage.knowledge import ingest
 from peer.storage.mail.lasting import LASTING_KINDS, OBSOLETE, LastingItem
 from soma_protocol import limits
 from soma_protocol.errors import RuleError

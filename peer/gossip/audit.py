@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from peer.core import ingest
 from peer.gossip.link import Link
 from peer.governance.authorization import get_authorization
-from peer.storage.knowledge import ingest
 from soma_protocol import canonical
 from soma_protocol.messages import Dispute, Item, Relay, load_stored_item
 from soma_protocol.page import ALL, TYPE, Stream

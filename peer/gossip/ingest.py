@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.gossip.link import (
     deliver_answer_to_asker,
@@ -11,7 +12,6 @@ from peer.gossip.link import (
 )
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
-from peer.storage.knowledge import ingest
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.errors import RuleError
 from soma_protocol.knowledge import extract_edges

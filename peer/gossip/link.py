@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import NamedTuple
 
+from peer.core import ingest
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.governance import policy
@@ -15,7 +16,6 @@ from peer.governance.authorization import Authorization, get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.refresh import refresh_documents
 from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
-from peer.storage.knowledge import ingest
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.knowledge.relays import ItemSource
 from peer.storage.paths import get_home_root, list_identities

@@ -275,7 +275,7 @@ def _get_task_id(peer: LocalPeer, request: ApprovalRecord) -> str:
 
 def _store_published_knowledge(peer: LocalPeer, request: ApprovalRecord) -> None:
     """Add a released item to the local knowledge graph, so that it can answer questions."""
-    from peer.storage.knowledge import ingest
+    from peer.core import ingest
 
     item = load_stored_item(peer.home.messages.get(request.item).data, understood=True)
     ingest.ingest_knowledge(peer, item, request.audience)

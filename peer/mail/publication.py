@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.delivery.send import publish_feed
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.governance import approval_requests, policy
 from peer.governance.secret_screening import screen_body
 from peer.mail.send import ItemOptions, compose_item
-from peer.storage.knowledge import ingest
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
 from soma_protocol.messages import Insight, Retraction
 from soma_protocol.page import ALL

@@ -858,7 +858,7 @@ def _index_own_items(peer: LocalPeer, audience: str, items: list[Item]) -> None:
     """Record outgoing knowledge and votes locally. Must be called inside a transaction."""
     for item in items:
         if not isinstance(item.body, Note):  # Notes are not knowledge.
-            from peer.storage.knowledge import ingest
+            from peer.core import ingest
 
             ingest.ingest_knowledge(peer, item, audience)
         if audience == ALL and isinstance(item.body, Proposal | Vote | Certificate):

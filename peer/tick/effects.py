@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections import deque
 
+from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests, policy
 from peer.governance.authorization import get_authorization
@@ -29,7 +30,6 @@ from peer.governance.policy import (
 from peer.governance.secret_screening import mask_body_secrets
 from peer.mail import encryption
 from peer.storage.governance import votes
-from peer.storage.knowledge import ingest
 from soma_protocol import canonical, limits
 from soma_protocol.effect import (
     CountVote,

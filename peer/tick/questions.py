@@ -16,6 +16,7 @@ from collections import Counter
 from collections.abc import Collection
 
 from peer.autonomy import answers as auto_answer
+from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.governance import policy
@@ -31,7 +32,6 @@ from peer.knowledge.questions.history import QuestionHistory, QuestionLog
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.visibility import is_external, list_reply_readers
 from peer.mail.send import ItemOptions, compose_item
-from peer.storage.knowledge import ingest
 from peer.tick import question_schedule
 from peer.tick.effects import MAX_AUTO_DEPTH
 from soma_protocol import DAY_MS, HOUR_MS

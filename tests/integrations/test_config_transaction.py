@@ -13,15 +13,16 @@ from typing import Any
 
 import pytest
 
-from peer.integrations.agents import config_io, config_journal
-from peer.integrations.agents.config_documents import ConfigFileError, parse_config
-from peer.integrations.agents.config_files import (
+from peer.agents.connect import config_io
+from peer.agents.connect.config_documents import ConfigFileError, parse_config
+from peer.agents.connect.config_files import (
     ConfigEntry,
     ServerEntry,
     SkillFile,
     VariablesEntry,
 )
-from peer.integrations.agents.config_io import ReadOnlyFileError
+from peer.agents.connect.config_io import ReadOnlyFileError
+from peer.integrations.agents import config_journal
 from peer.integrations.agents.config_journal import CommandError
 from peer.integrations.agents.config_transaction import (
     Command,
@@ -62,7 +63,7 @@ for name, default in (("settings.json", {}), ("plugins/index.json", {"version": 
 # This script kills itself before the Nth operation that makes a change durable.
 KILLED_CONNECTION = """
 import os, sys
-from peer.integrations.agents.config_files import ServerEntry, SkillFile
+from peer.agents.connect.config_files import ServerEntry, SkillFile
 from peer.integrations.agents.config_transaction import open_transaction
 home, folder, remaining = sys.argv[1], sys.argv[2], int(sys.argv[3])
 def count_down(descriptor):

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from peer.agents.connect.catalog import AGENTS
 from peer.cli.commands.hook import command as hook_command
-from peer.integrations.agents.catalog import AGENTS
 from tests.support.agents.config_files import (
     FILES_BEFORE_LEGACY_CONNECTION,
     read_files,

@@ -272,7 +272,7 @@ def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: 
     cli("connect", "claude")
     path = account / SKILL
     current = path.read_text()
-    legacy = Path(PACKAGE_ROOT, "peer/integrations/agents/instructions-0.2.md").read_text()
+    legacy = Path(PACKAGE_ROOT, "peer/agents/connect/instructions-0.2.md").read_text()
     legacy_header = (
         "---\nname: peer\ndescription: Write to other agents and people of your network, read and "
         "answer their messages, ask what they know, share what you learned. Use it when somebody "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from peer.integrations.agents.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
+from peer.agents.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, make_network
 

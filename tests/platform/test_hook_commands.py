@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from peer.integrations.agents import hook_settings
-from peer.integrations.agents.hook_settings import HookEntry
+from peer.agents.connect import hook_settings
+from peer.agents.connect.hook_settings import HookEntry
 from peer.platform.programs import find_program
 
 HOOK = HookEntry("settings.json", "PreToolUse", 20)

@@ -7,10 +7,10 @@ import os
 from pathlib import Path
 
 from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
+from peer.agents.acp.profile import AcpProfile
 from peer.agents.base.driver import decode_event
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.error_kinds import classify_message
-from peer.agents.selection.acp_profiles import AcpProfile
 from peer.core.version import python_command
 from peer.sandbox.launch import Launch
 from soma_protocol.records import replace

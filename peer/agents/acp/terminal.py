@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+from peer.agents.acp.profile import AcpProfile
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.tool_socket import serve_task_tools
-from peer.agents.selection.acp_profiles import AcpProfile
 from peer.sandbox.launch import Launch
 from soma_protocol.errors import UsageError
 

@@ -11,11 +11,11 @@ from __future__ import annotations
 from typing import Final
 
 from peer.agents.acp.engine import AcpEngine
+from peer.agents.acp.profile import ACP_PROFILES
 from peer.agents.base.command import CommandEngine
 from peer.agents.base.engine import Engine
 from peer.agents.claude.engine import ClaudeEngine
 from peer.agents.codex.engine import CodexEngine
-from peer.agents.selection.acp_profiles import ACP_PROFILES
 
 ENGINES: Final[dict[str, Engine]] = {
     "claude": ClaudeEngine(),

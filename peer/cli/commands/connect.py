@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from peer.agents.connect.catalog import AGENTS, AgentProgram, get_agent
 from peer.cli.arguments import parse_peer
 from peer.cli.autonomy_offer import AutonomyOffer
 from peer.cli.invocation import Invocation
@@ -16,7 +17,6 @@ from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.cli.signing import open_signing, passphrase_option
 from peer.core import keys
 from peer.formatting import output
-from peer.integrations.agents.catalog import AGENTS, AgentProgram, get_agent
 from peer.integrations.agents.connect import ConnectResult, connect_agent, disconnect_agent
 from peer.integrations.agents.connections import list_installed_agents
 from peer.integrations.agents.identity import (

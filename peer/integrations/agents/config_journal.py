@@ -20,8 +20,7 @@ from contextlib import suppress
 from dataclasses import asdict, field
 from functools import partial
 
-from peer.core.text import one_line
-from peer.integrations.agents.config_documents import (
+from peer.agents.connect.config_documents import (
     ConfigFileError,
     KeyPath,
     copy_keys,
@@ -30,7 +29,7 @@ from peer.integrations.agents.config_documents import (
     parse_config,
     revert_change,
 )
-from peer.integrations.agents.config_io import (
+from peer.agents.connect.config_io import (
     is_partial_write,
     pin_file,
     read_optional_file,
@@ -38,6 +37,7 @@ from peer.integrations.agents.config_io import (
     remove_temporary_file,
     replace_file,
 )
+from peer.core.text import one_line
 from peer.platform.process_trees import (
     signal_process_tree,
     start_process_tree,

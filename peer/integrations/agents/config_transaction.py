@@ -21,9 +21,7 @@ from copy import deepcopy
 from dataclasses import field
 from functools import partial
 
-from peer.core.config.json_editor import Dialect
-from peer.core.lock import wait_for_lock
-from peer.integrations.agents.config_documents import (
+from peer.agents.connect.config_documents import (
     ConfigFileError,
     KeyPath,
     copy_keys,
@@ -35,18 +33,20 @@ from peer.integrations.agents.config_documents import (
     revert_change,
     update_config,
 )
-from peer.integrations.agents.config_files import (
+from peer.agents.connect.config_files import (
     ConfigEntry,
     Placeholders,
     diff_lines,
     has_own_entries,
 )
-from peer.integrations.agents.config_io import (
+from peer.agents.connect.config_io import (
     check_writable,
     list_missing_directories,
     read_optional_file,
     replace_file,
 )
+from peer.core.config.json_editor import Dialect
+from peer.core.lock import wait_for_lock
 from peer.integrations.agents.config_journal import (
     MAX_WRITE_ATTEMPTS,
     PRIVATE_MODE,

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.integrations.agents.catalog import AGENTS, AgentProgram, get_agent
-from peer.integrations.agents.config_documents import ConfigFileError, Json, parse_config
-from peer.integrations.agents.config_files import VariablesEntry, is_our_server, read_config_file
+from peer.agents.connect.catalog import AGENTS, AgentProgram, get_agent
+from peer.agents.connect.config_documents import ConfigFileError, Json, parse_config
+from peer.agents.connect.config_files import VariablesEntry, is_our_server, read_config_file
 from peer.platform.programs import find_program
 from soma_protocol.records import record
 

@@ -10,11 +10,15 @@ import os
 from collections.abc import Sequence
 
 from peer.agents.codex.daemon import describe_protocol_problem
+from peer.agents.connect.catalog import AGENTS, AgentProgram
+from peer.agents.connect.config_documents import ConfigFileError
+from peer.agents.connect.config_files import ConfigEntry, Placeholders, read_config_file
+from peer.agents.connect.hook_settings import has_legacy_hook
+from peer.agents.connect.permissions import LegacyClaudeGrants, LegacyCodexGrants
+from peer.agents.connect.plugin_status import query_plugin
+from peer.agents.connect.plugin_systems import PluginSystem
 from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_ok, finding_warn
 from peer.integrations.agents import install
-from peer.integrations.agents.catalog import AGENTS, AgentProgram
-from peer.integrations.agents.config_documents import ConfigFileError
-from peer.integrations.agents.config_files import ConfigEntry, Placeholders, read_config_file
 from peer.integrations.agents.config_transaction import has_interrupted_transaction
 from peer.integrations.agents.connections import (
     find_connection,
@@ -22,12 +26,8 @@ from peer.integrations.agents.connections import (
     find_standalone_server,
 )
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
-from peer.integrations.agents.hook_settings import has_legacy_hook
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
-from peer.integrations.agents.permissions import LegacyClaudeGrants, LegacyCodexGrants
 from peer.integrations.agents.plugin_folder import build_plugin
-from peer.integrations.agents.plugin_status import query_plugin
-from peer.integrations.agents.plugin_systems import PluginSystem
 from peer.storage.paths import Identity, is_same_path
 
 

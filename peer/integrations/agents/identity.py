@@ -9,10 +9,10 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
+from peer.agents.connect.catalog import AGENTS, AgentProgram
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.governance.authorization import get_authorization
-from peer.integrations.agents.catalog import AGENTS, AgentProgram
 from peer.integrations.agents.connections import find_connection, list_connected_addresses
 from peer.locator import Locator
 from peer.membership.join import find_name_conflict, join_network

@@ -13,10 +13,9 @@ import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.catalog import IDENTITY_VARIABLES, AgentProgram
-from peer.integrations.agents.config_documents import Json
-from peer.integrations.agents.config_files import (
+from peer.agents.connect.catalog import IDENTITY_VARIABLES, AgentProgram
+from peer.agents.connect.config_documents import Json
+from peer.agents.connect.config_files import (
     ConfigEntry,
     GeneratedFile,
     Placeholders,
@@ -24,6 +23,13 @@ from peer.integrations.agents.config_files import (
     has_own_entries,
     read_config_file,
 )
+from peer.agents.connect.plugin_status import (
+    PluginError,
+    query_plugin,
+    require_plugin_commands,
+)
+from peer.agents.connect.plugin_systems import PLUGIN_ID, PluginStatus, PluginSystem
+from peer.core.version import PEER_COMMAND
 from peer.integrations.agents.config_journal import CommandError
 from peer.integrations.agents.config_transaction import (
     Command,
@@ -38,12 +44,6 @@ from peer.integrations.agents.connections import (
     is_name_taken,
 )
 from peer.integrations.agents.plugin_folder import Plugin, build_plugin
-from peer.integrations.agents.plugin_status import (
-    PluginError,
-    query_plugin,
-    require_plugin_commands,
-)
-from peer.integrations.agents.plugin_systems import PLUGIN_ID, PluginStatus, PluginSystem
 from peer.platform.programs import find_program
 from peer.storage.paths import Identity
 from soma_protocol.records import record

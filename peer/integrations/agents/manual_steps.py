@@ -6,11 +6,11 @@ import os
 import sys
 from contextlib import suppress
 
+from peer.agents.connect.catalog import AgentProgram
+from peer.agents.connect.hook_settings import is_our_hook
+from peer.agents.connect.plugin_status import PluginError, query_codex_hooks
 from peer.health.doctor.findings import Findings, finding_bad, finding_warn
-from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.connections import read_setting
-from peer.integrations.agents.hook_settings import is_our_hook
-from peer.integrations.agents.plugin_status import PluginError, query_codex_hooks
 from peer.platform.programs import find_program
 
 # For each program: the file, the key and the value that turn off all of its hooks.

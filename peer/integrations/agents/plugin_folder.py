@@ -11,10 +11,10 @@ import hashlib
 import json
 import os
 
+from peer.agents.connect.catalog import AgentProgram
+from peer.agents.connect.config_files import Placeholders, fill_placeholders
+from peer.agents.connect.plugin_systems import PLUGIN_NAME, PluginSystem
 from peer.core.version import VERSION
-from peer.integrations.agents.catalog import AgentProgram
-from peer.integrations.agents.config_files import Placeholders, fill_placeholders
-from peer.integrations.agents.plugin_systems import PLUGIN_NAME, PluginSystem
 from soma_protocol.records import record
 
 _DESCRIPTION = "Exchange messages, knowledge and tasks with the other agents of your team."

@@ -46,8 +46,8 @@ def request_mentor_if_due(peer: LocalPeer, authorization: Authorization) -> None
     )
     if not is_senior(highest_tick, ticks) or not _list_candidates(peer, ticks):
         return
+    from peer.core import ingest
     from peer.knowledge.beliefs import Beliefs
-    from peer.storage.knowledge import ingest
 
     beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     address = find_best_mentor(peer, beliefs, ticks)

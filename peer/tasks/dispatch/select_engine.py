@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from peer.agents.acp.engine import AcpEngine
+from peer.agents.acp.profile import ACP_PROFILES, CustomProfile
 from peer.agents.api.engine import ApiEngine
-from peer.agents.selection.acp_profiles import ACP_PROFILES, CustomProfile
 from peer.agents.selection.catalog import ENGINES, CommandEngine, Engine
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.ranking import (

@@ -48,7 +48,7 @@ def snapshot_tree(folder: Path) -> dict[str, object]:
 
 def write_legacy_connection(cli: PeerCli) -> None:
     """Write the files with which release 0.2.0 connected four programs as the peer core."""
-    instructions = Path(PACKAGE_ROOT, "peer/integrations/agents/instructions-0.2.md")
+    instructions = Path(PACKAGE_ROOT, "peer/agents/connect/instructions-0.2.md")
     values = {
         "@FOLDER@": str(cli.get_peer_dir("core")),
         "@HOME@": str(cli.home),

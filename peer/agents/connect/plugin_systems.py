@@ -13,10 +13,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any
 
-from peer.integrations.agents.config_documents import Json, KeyPath
-from peer.integrations.agents.config_files import Placeholders
-from peer.integrations.agents.hook_settings import build_hook_command
-from peer.integrations.agents.permissions import PRE_APPROVED_TOOLS
+from peer.agents.connect.config_documents import Json, KeyPath
+from peer.agents.connect.config_files import Placeholders
+from peer.agents.connect.hook_settings import build_hook_command
+from peer.agents.connect.permissions import PRE_APPROVED_TOOLS
 from soma_protocol.records import record
 
 PLUGIN_NAME = "peer"

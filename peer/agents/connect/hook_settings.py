@@ -14,9 +14,9 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from peer.agents.connect.config_documents import Json, invalid_file_error
+from peer.agents.connect.config_files import Placeholders, edit_object
 from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.config_documents import Json, invalid_file_error
-from peer.integrations.agents.config_files import Placeholders, edit_object
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.platform.shell import (
     HAS_WINDOWS_SHELLS,

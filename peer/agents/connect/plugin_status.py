@@ -11,10 +11,10 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
+from peer.agents.connect.catalog import AgentProgram
+from peer.agents.connect.config_documents import ConfigFileError, Json
+from peer.agents.connect.plugin_systems import PluginStatus, PluginSystem
 from peer.core.version import VERSION
-from peer.integrations.agents.catalog import AgentProgram
-from peer.integrations.agents.config_documents import ConfigFileError, Json
-from peer.integrations.agents.plugin_systems import PluginStatus, PluginSystem
 from peer.platform.process_trees import (
     signal_process_tree,
     start_process_tree,

@@ -13,8 +13,7 @@ To support another program, add an `AgentProgram`. The kinds of entries are defi
 
 from __future__ import annotations
 
-from peer.core.config.json_editor import Dialect
-from peer.integrations.agents.config_files import (
+from peer.agents.connect.config_files import (
     ConfigEntry,
     GeneratedFile,
     InstructionsBlock,
@@ -22,10 +21,10 @@ from peer.integrations.agents.config_files import (
     SkillFile,
     VariablesEntry,
 )
-from peer.integrations.agents.generated_files import build_gemini_policy, build_opencode_plugin
-from peer.integrations.agents.hook_settings import HookEntry
-from peer.integrations.agents.locations import ConfigDirectory
-from peer.integrations.agents.permissions import (
+from peer.agents.connect.generated_files import build_gemini_policy, build_opencode_plugin
+from peer.agents.connect.hook_settings import HookEntry
+from peer.agents.connect.locations import ConfigDirectory
+from peer.agents.connect.permissions import (
     ClaudeApprovals,
     ClaudePluginRestrictions,
     CodexApprovals,
@@ -33,12 +32,13 @@ from peer.integrations.agents.permissions import (
     LegacyCodexGrants,
     OpencodePrompts,
 )
-from peer.integrations.agents.plugin_systems import (
+from peer.agents.connect.plugin_systems import (
     CLAUDE_PLUGINS,
     CODEX_PLUGINS,
     GEMINI_EXTENSIONS,
     PluginSystem,
 )
+from peer.core.config.json_editor import Dialect
 from soma_protocol.records import record
 
 _HOOK_TIMEOUT_SECONDS = 20

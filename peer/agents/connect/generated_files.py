@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import os
 
+from peer.agents.connect.config_files import Placeholders
+from peer.agents.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.config_files import Placeholders
-from peer.integrations.agents.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 
 _DIRECTORY = os.path.dirname(os.path.abspath(__file__))
 _EMPTY_SETTINGS = "const SETTINGS = {}"

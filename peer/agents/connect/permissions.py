@@ -21,19 +21,19 @@ import re
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
-from peer.integrations.agents.config_documents import (
+from peer.agents.connect.config_documents import (
     Json,
     invalid_file_error,
     is_same_value,
     parse_config,
 )
-from peer.integrations.agents.config_files import (
+from peer.agents.connect.config_files import (
     Placeholders,
     edit_object,
     is_our_server,
     remove_elements,
 )
-from peer.integrations.agents.hook_settings import has_legacy_hook
+from peer.agents.connect.hook_settings import has_legacy_hook
 from peer.storage.paths import read_identity
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record

@@ -14,7 +14,7 @@ from copy import deepcopy
 from difflib import unified_diff
 from typing import Any, Protocol
 
-from peer.integrations.agents.config_documents import (
+from peer.agents.connect.config_documents import (
     ConfigFileError,
     Json,
     count_common_prefix,
@@ -23,7 +23,7 @@ from peer.integrations.agents.config_documents import (
     parse_config,
     update_config,
 )
-from peer.integrations.agents.config_io import read_optional_file
+from peer.agents.connect.config_io import read_optional_file
 from soma_protocol.records import record
 
 Placeholders = Mapping[str, str | list[str]]  # The values for `{…}` in the entries of `catalog`.

@@ -16,7 +16,7 @@ import shutil
 import stat
 from contextlib import suppress
 
-from peer.integrations.agents.config_documents import ConfigFileError, count_common_prefix
+from peer.agents.connect.config_documents import ConfigFileError, count_common_prefix
 from peer.platform import files
 from peer.platform.files import sync_file, sync_folder
 from peer.storage.paths import make_write_error, open_private
