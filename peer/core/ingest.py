@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from peer.core.local_peer import LocalPeer
-
+from peer.core.local_peer import LocalPeer
 from soma_protocol.messages import KNOWLEDGE_KINDS, Item, Mentoring
 
 
@@ -26,9 +22,7 @@ def ingest_knowledge(
     if isinstance(item.body, Mentoring):
         is_local = item.head.author == peer.address
         other = audience if is_local else item.head.author
-        from peer.storage.knowledge import mentoring  # Deferred: rarely needed.
-
-        mentoring.apply_mentoring_message(peer.home, other, item, peer.age_ms, is_local=is_local)
+        peer.home.mentoring.apply_message(other, item, peer.age_ms, is_local=is_local)
         return
     if item.body is None or item.head.kind not in KNOWLEDGE_KINDS:
         return

@@ -3,17 +3,14 @@
 Every message is delivered at least once and processed at most once.
 
 - Sending: `send` builds and signs pages, and rewrites them until `read_receipts` sees an
-  acknowledgement. `upload` publishes their attachments.
+  acknowledgement. `upload` publishes their attachments. `pending` chooses between `send` and
+  `cross_cluster`, which nests a page in a message to a bridge.
 - Receiving: `receive` reads the local inbox and `pull` reads other peers' outboxes. `verify_pages`
-  checks and stores each page, `download` fetches its attachments and `write_receipts` acknowledges
-  it.
+  checks each page, `download` fetches its attachments, `store_pages` stores it and `write_receipts`
+  acknowledges it.
 - Liveness: `write_heartbeat` and `read_heartbeats`.
 - Identity: `key_state` decides whether this home may sign at all. `local_epochs` and
   `remote_epochs` track recovery from lost databases.
 
 This package does not interpret items; `peer.tick` passes them to their handlers.
-
-`cross_cluster`, `send` and `verify_pages` form the only import cycle allowed in the project. A
-cross-cluster page travels nested in an ordinary message, so sending or verifying one kind of page
-involves the other. `send` and `verify_pages` import `cross_cluster` inside functions.
 """

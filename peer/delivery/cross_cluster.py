@@ -24,8 +24,8 @@ from peer.core.validation import MAX_DURATION_DAYS
 from peer.delivery import remote_epochs
 from peer.delivery.card import build_card
 from peer.delivery.read_receipts import apply_receipt
-from peer.delivery.send import build_pages, send_messages
-from peer.delivery.verify_pages import store_page
+from peer.delivery.send import build_pages, send_to_member
+from peer.delivery.store_pages import store_page
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import fetch_remote_roster, get_remote_member, get_remote_roster
 from peer.storage.mail.sent import SentPage
@@ -148,7 +148,7 @@ def send_via_bridge(peer: LocalPeer, audience: str) -> int:
         for page in pages:
             _queue_page_relay(peer, bridge, canonical.decode(page.data))
     if pages and bridge != peer.address:
-        send_messages(peer, bridge)
+        send_to_member(peer, bridge)
     return len(pages)
 
 

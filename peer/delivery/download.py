@@ -17,7 +17,7 @@ from dataclasses import field
 
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.delivery.verify_pages import PendingPage
+from peer.delivery.store_pages import PendingPage
 from peer.storage.mail.blobs import PARTIAL_SUFFIX, TEMP_SUFFIX, get_partial_name
 from soma_protocol.errors import HomeError, MissingError, ShareError
 from soma_protocol.records import record

@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.delivery.verify_pages import PageFile, PageResult, PendingPage, accept_page
+from peer.delivery.store_pages import PageFile, PageResult, PendingPage
+from peer.delivery.verify_pages import accept_page
 from peer.governance.authorization import Authorization
 from soma_protocol import limits
 from soma_protocol.errors import ShareError

@@ -15,7 +15,7 @@ from peer.core.clock import ClockReading, read_clock
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import announced_tasks, remote_epochs, spending
-from peer.delivery.verify_pages import freeze_stream, record_fork
+from peer.delivery.store_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
 from peer.governance.authorization import Authorization
 from peer.sessions.announcements import store_remote_sessions

@@ -21,7 +21,8 @@ from peer.delivery.pull import (
     build_expected_page_filter,
     pull_outbox,
 )
-from peer.delivery.verify_pages import PageFile, PageResult, PendingPage, accept_page
+from peer.delivery.store_pages import PageFile, PageResult, PendingPage
+from peer.delivery.verify_pages import accept_page
 from peer.governance.authorization import Authorization
 from soma_protocol.errors import (
     MissingError,

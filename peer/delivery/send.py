@@ -18,9 +18,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.core.local_peer import DEFAULT_TTL_MS, LocalPeer
 from peer.delivery import key_state
-from peer.delivery.read_receipts import is_acknowledged, read_receipt, requeue_lost_messages
+from peer.delivery.read_receipts import is_acknowledged, read_receipt
 from peer.governance.policy import have_rules_changed
-from peer.storage.key_value import RENEW_ALL_KEY
 from peer.storage.mail.sent import OutgoingStream, SentPage
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, SpecialFileError
@@ -181,76 +180,10 @@ def _count_fitting_items(peer: LocalPeer, items: list[bytes], audience: str) -> 
 InboxListing = dict[PageName, int | None]  # The size of each page file, if known.
 AUDITED_PAGES_PER_TICK = 8
 MAX_UNKNOWN_PAGES = 2_000  # Checked per tick.
-MAX_RECEIPT_CHECKS = 3
 
 
-def deliver_pending(peer: LocalPeer, report: TickReport) -> None:
-    """Send all waiting and unacknowledged items, then repair the outbox and its attachments."""
-    _recheck_receipts(peer, report)
-    if peer.home.state.get_int(RENEW_ALL_KEY):
-        from peer.delivery import renewal
-
-        renewal.renew_in_new_epoch(peer)
-    for audience in peer.home.sent.list_pending_audiences():
-        if not peer.should_continue():
-            return
-        try:
-            if audience == ALL:
-                report.published += publish_feed(peer)
-            else:
-                report.delivered += send_messages(peer, audience)
-        except ShareError as error:
-            report.problems.append(f"cannot deliver to {peer.short_name(audience)} yet: {error}")
-    for audience in [*peer.home.state.list_suffixes("mail:"), ALL]:
-        try:
-            if audience == ALL:
-                repair_feed(peer, report)
-            else:
-                _clean_pull_outbox(peer, audience, report)
-        except ShareError as error:
-            report.problems.append(f"cannot repair this peer's outbox: {error}")
-    from peer.delivery import upload
-
-    try:
-        upload.reconcile_attachments(peer, report)
-    except ShareError as error:
-        report.problems.append(
-            f"cannot update this peer's attachments in the shared folder: {error}"
-        )
-
-
-def _recheck_receipts(peer: LocalPeer, report: TickReport) -> None:
-    """Check the receipts of recipients that started a new epoch and may have lost messages.
-
-    If the new receipt was lost too, neither side would notice. After a few checks, everything that
-    was acknowledged is therefore sent again, which makes the recipient write a receipt.
-    """
-    state = peer.home.state
-    for address in state.list_suffixes("recheck:"):
-        try:
-            read_receipt(peer, peer.short_name(address))
-        except ShareError as error:
-            report.problems.append(
-                f"cannot read the receipt from {peer.short_name(address)}: {error}"
-            )
-            continue
-        epoch, _, checks = (state.get_text(f"recheck:{address}") or "").partition(" ")
-        if not epoch:
-            continue
-        with peer.home.transaction():
-            if epoch in peer.home.receipts.list_epochs(address):
-                state.delete(f"recheck:{address}")
-            elif int(checks or 0) + 1 < MAX_RECEIPT_CHECKS:
-                state.put(f"recheck:{address}", f"{epoch} {int(checks or 0) + 1}")
-            else:
-                peer.home.receipts.reopen_all(address, peer.age_ms)
-                requeue_lost_messages(peer, address)
-                peer.home.sent.requeue_ended_epochs(state.earlier_epochs, address)
-                state.delete(f"recheck:{address}")
-
-
-def send_messages(peer: LocalPeer, audience: str) -> int:
-    """Deliver all waiting and unacknowledged messages to one recipient.
+def send_to_member(peer: LocalPeer, audience: str) -> int:
+    """Deliver all waiting and unacknowledged messages to a member of the local cluster.
 
     Args:
         peer: The local peer.
@@ -259,10 +192,6 @@ def send_messages(peer: LocalPeer, audience: str) -> int:
     Returns:
         The number of pages written.
     """
-    if "@" in peer.short_name(audience):
-        from peer.delivery.cross_cluster import send_via_bridge  # Deferred: an import cycle.
-
-        return send_via_bridge(peer, audience)
     recipient = peer.short_name(audience)
     listing = sync_recipient_state(peer, audience)
     with peer.home.transaction():
@@ -424,7 +353,7 @@ def _push_to_inbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
     return True
 
 
-def _clean_pull_outbox(peer: LocalPeer, audience: str, report: TickReport) -> None:
+def clean_pull_outbox(peer: LocalPeer, audience: str, report: TickReport) -> None:
     """Remove acknowledged pages, withdrawn pages and junk from one recipient's outbox folder."""
     from peer.delivery import cleanup
 

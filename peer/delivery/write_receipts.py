@@ -97,7 +97,7 @@ def _record_receipt(
 def _send_remote_receipt(peer: LocalPeer, author: str) -> None:
     """Send a receipt to an author in another cluster through a bridge, unless halted."""
     from peer.delivery.cross_cluster import queue_remote_receipt
-    from peer.delivery.send import send_messages
+    from peer.delivery.send import send_to_member
 
     if not get_authorization(peer).may_act:
         return
@@ -111,7 +111,7 @@ def _send_remote_receipt(peer: LocalPeer, author: str) -> None:
         if bridge is not None:
             peer.home.received.mark_receipt_written(author, number, content_digest(data))
     if bridge not in (None, peer.address):
-        send_messages(peer, bridge)
+        send_to_member(peer, bridge)
 
 
 def _sign_within_limit(

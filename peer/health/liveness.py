@@ -15,7 +15,6 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.governance.authorization import Authorization
 from peer.governance.refresh import verify_marker
-from peer.storage.knowledge import mentoring
 from peer.storage.neighbours import Neighbour
 from soma_protocol import HOUR_MS
 from soma_protocol.failure_detector import classify_liveness, compute_phi, is_local_outage
@@ -212,7 +211,7 @@ def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[
     from peer.reputation.scores import ReputationScorer  # Deferred: ticks do not need it.
 
     reputation = ReputationScorer(peer.home, peer.address)
-    roles = mentoring.get_mentoring_roles(peer.home, peer.age_ms)
+    roles = peer.home.mentoring.get_roles(peer.age_ms)
     rows = _snapshot_liveness(read_clock(peer.clock), peer, authorization)()
     for row in rows:
         address = peer.full_address(row["name"])

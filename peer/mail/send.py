@@ -30,12 +30,12 @@ from peer.core.validation import (
     validate_topics,
 )
 from peer.delivery import key_state
+from peer.delivery.pending import send_messages
 from peer.delivery.send import (
     InboxListing,
     build_pages,
     has_window_space,
     may_skip_feed_scan,
-    send_messages,
     sync_recipient_state,
     write_feed_pages,
     write_pages,
@@ -864,8 +864,10 @@ def _index_own_items(peer: LocalPeer, audience: str, items: list[Item]) -> None:
         if audience == ALL and isinstance(item.body, Proposal | Vote | Certificate):
             from peer.storage.governance import votes
 
-            if votes.find_vote_error(peer, item) is None:
-                votes.store_vote(peer, item)
+            if votes.find_vote_error(item, peer.identity.network) is None:
+                votes.store_vote(
+                    peer.home.votes, item, peer.identity.network, peer.home.state.age_days
+                )
 
 
 def _register_files(

@@ -17,6 +17,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
+from typing import Literal
 
 from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
@@ -37,6 +38,10 @@ from peer.storage.paths import (
 )
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
+
+# `on`: commands run in the sandbox. `off`: the user has turned it off. `unavailable`: there is no
+# sandbox, and commands run without one. `no-shell`: there is no sandbox, so no commands run.
+SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
 
 # The path must be short. Socket paths are limited to about 100 bytes, and with a long path Claude
 # Code falls back to a directory that all of the user's sessions share.

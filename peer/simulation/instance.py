@@ -35,7 +35,7 @@ from soma_protocol.signing import Signer
 from soma_protocol.tasks import LEVELS
 
 if TYPE_CHECKING:
-    from peer.simulation.workers import ScriptedAgent
+    from peer.worker.attempt import Attempt
 
 ENGINE = "scripted"  # It is installed on every machine and never executed.
 _SETTINGS = settings.build_settings(
@@ -72,6 +72,25 @@ class Backup:
     image: bytes
     processed: Counter[str]
     round: int
+
+
+@dataclass(slots=True, eq=False)
+class ScriptedAgent:
+    """A fake agent that is running one attempt at a task.
+
+    Attributes:
+        lease_id: "ID:TERM:ATTEMPT".
+        finish_ms: The simulated time at which the agent will finish.
+        session: The id of its session in the home.
+        tokens: The tokens consumed so far.
+    """
+
+    attempt: Attempt
+    lease_id: str
+    started_ms: int
+    finish_ms: int
+    session: int
+    tokens: int = 0
 
 
 @dataclass(slots=True, eq=False)

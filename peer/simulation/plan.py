@@ -7,10 +7,11 @@ to shorten a failing run.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import Any, Literal
+
 from peer.platform.shell import quote_argument
-from peer.simulation.faults import load_faults
 from peer.simulation.rng import SeededRng
-from peer.simulation.scenario import Scenario
 from soma_protocol.records import record
 
 # These faults occur only if a scenario names them; they are never drawn from the seed.
@@ -27,6 +28,73 @@ OPT_IN_FAULTS = (
 )
 # Approximately log-uniform. A table avoids floating point, which machines round differently.
 RATES_PERMILLE = (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 46, 60)
+MAX_PEERS = 1_000
+# Peer names used when a scenario does not provide enough.
+DEFAULT_NAMES = ("core", "librarian", "scout", "smith", "warden", "scribe", "miller")
+CLUSTER = "lab"  # The cluster name in a scenario without links.
+BRIDGES_PER_LINK = 2  # With two bridges, one may fail or be hostile.
+Range = tuple[int, int]
+
+
+@record
+class Scenario:
+    """The validated description of a simulated network, its traffic and its faults.
+
+    Attributes:
+        name: The built-in name or file path, as passed to `peer simulate`.
+        about: A one-line description.
+        peers: The minimum and maximum number of peers.
+        ticks: The number of rounds with faults.
+        quiet: The number of fault-free rounds that follow.
+        every_ms: The length of a round, which is each peer's tick interval.
+        drive: The drive type, one of `DRIVE_TYPES`.
+        names: The names of the first peers.
+        traffic: The messages per hundred ticks of a peer, by kind.
+        faults: The injections per thousand ticks of a peer, or "drawn" to derive them from the
+            seed.
+        at: Scheduled faults, each with `round`, `fault` and optionally `who` (the peer).
+        links: The pairs of clusters that are connected by bridges.
+    """
+
+    name: str
+    about: str
+    peers: Range
+    ticks: int
+    quiet: int
+    every_ms: int
+    drive: str
+    names: tuple[str, ...]
+    traffic: dict[str, int]
+    faults: dict[str, int] | Literal["drawn"]
+    at: tuple[dict[str, Any], ...]
+    links: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def clusters(self) -> tuple[str, ...]:
+        """The names of all clusters, in order of first appearance in `links`."""
+        return tuple(dict.fromkeys(name for link in self.links for name in link)) or (CLUSTER,)
+
+    def list_bridges(self, cluster: str) -> dict[str, tuple[str, str]]:
+        """Map each bridge in a cluster to its remote cluster and its name there.
+
+        A bridge is named after the cluster that it leads to: `eu-1@lab` is `lab-1@eu`.
+        """
+        return {
+            f"{remote_cluster}-{number}": (remote_cluster, f"{cluster}-{number}")
+            for link in self.links
+            if cluster in link
+            for remote_cluster in link
+            if remote_cluster != cluster
+            for number in range(1, BRIDGES_PER_LINK + 1)
+        }
+
+    def list_peer_names(self, count: int) -> tuple[str, ...]:
+        """Return `count` peer names: the scenario's own, then defaults, then numbered ones."""
+        peer_names = [*self.names, *(name for name in DEFAULT_NAMES if name not in self.names)]
+        numbered = (f"peer-{number:03}" for number in range(len(peer_names) + 1, 2 * MAX_PEERS))
+        while len(peer_names) < count:
+            peer_names += [name for name in (next(numbered),) if name not in peer_names]
+        return tuple(peer_names[:count])
 
 
 @record
@@ -74,12 +142,15 @@ class Plan:
             )
         return tuple(name for name in names if self.names is None or name in self.names)
 
-    def get_fault_rates(self) -> dict[str, int]:
+    def get_fault_rates(self, known_faults: Iterable[str]) -> dict[str, int]:
         """Return the rate of each enabled fault per thousand ticks, sorted by name.
 
         If the scenario leaves faults to the seed, each one is enabled with probability one half and
         gets a random rate. Runs with few faults find bugs that runs with all faults mask ("swarm
         testing", Groce et al. 2012).
+
+        Args:
+            known_faults: The sorted names of all faults that the simulator can inject.
         """
         if self.faults is not None:
             return dict(sorted(self.faults.items()))
@@ -87,7 +158,7 @@ class Plan:
             return dict(sorted(self.scenario.faults.items()))
         rngs = {
             name: SeededRng(self.seed, "faults", name)
-            for name in load_faults()
+            for name in known_faults
             if name not in OPT_IN_FAULTS
         }
         return {

@@ -89,7 +89,7 @@ def _run_worlds(plan: Plan, on_round: RoundCallback | None) -> RunResult:
     ticks, quiet = plan.count_rounds()
     try:
         _create_networks(worlds)
-        rates = plan.get_fault_rates()
+        rates = plan.get_fault_rates(faults.load_faults())
         for number in range(ticks + quiet):
             for cluster, world in worlds.items():
                 if number == ticks:

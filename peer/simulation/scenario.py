@@ -19,9 +19,13 @@ from typing import Any, Literal
 from peer.core.text import UNITS_MS
 from peer.platform.encoding import decode_text
 from peer.simulation import faults
+from peer.simulation.plan import (
+    MAX_PEERS,
+    Range,
+    Scenario,
+)
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.names import check_name
-from soma_protocol.records import record
 
 DRIVE_TYPES = ("direct", "synced", "cached", "git")
 TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task", "plan", "command")
@@ -41,82 +45,11 @@ KEYS = (
 )
 AT_KEYS = ("round", "fault", "who")
 
-MAX_PEERS = 1_000
 MAX_ROUNDS = 1_000_000
 MAX_INTERVAL_MS = 30 * UNITS_MS["d"]
 MAX_PERMILLE = 1_000
 MAX_TRAFFIC_PERCENT = 10_000
 MAX_FILE_BYTES = 64 * 1024
-
-# Peer names used when a scenario does not provide enough.
-DEFAULT_NAMES = ("core", "librarian", "scout", "smith", "warden", "scribe", "miller")
-
-
-CLUSTER = "lab"  # The cluster name in a scenario without links.
-BRIDGES_PER_LINK = 2  # With two bridges, one may fail or be hostile.
-
-Range = tuple[int, int]
-
-
-@record
-class Scenario:
-    """The validated description of a simulated network, its traffic and its faults.
-
-    Attributes:
-        name: The built-in name or file path, as passed to `peer simulate`.
-        about: A one-line description.
-        peers: The minimum and maximum number of peers.
-        ticks: The number of rounds with faults.
-        quiet: The number of fault-free rounds that follow.
-        every_ms: The length of a round, which is each peer's tick interval.
-        drive: The drive type, one of `DRIVE_TYPES`.
-        names: The names of the first peers.
-        traffic: The messages per hundred ticks of a peer, by kind.
-        faults: The injections per thousand ticks of a peer, or "drawn" to derive them from the
-            seed.
-        at: Scheduled faults, each with `round`, `fault` and optionally `who` (the peer).
-        links: The pairs of clusters that are connected by bridges.
-    """
-
-    name: str
-    about: str
-    peers: Range
-    ticks: int
-    quiet: int
-    every_ms: int
-    drive: str
-    names: tuple[str, ...]
-    traffic: dict[str, int]
-    faults: dict[str, int] | Literal["drawn"]
-    at: tuple[dict[str, Any], ...]
-    links: tuple[tuple[str, str], ...] = ()
-
-    @property
-    def clusters(self) -> tuple[str, ...]:
-        """The names of all clusters, in order of first appearance in `links`."""
-        return tuple(dict.fromkeys(name for link in self.links for name in link)) or (CLUSTER,)
-
-    def list_bridges(self, cluster: str) -> dict[str, tuple[str, str]]:
-        """Map each bridge in a cluster to its remote cluster and its name there.
-
-        A bridge is named after the cluster that it leads to: `eu-1@lab` is `lab-1@eu`.
-        """
-        return {
-            f"{remote_cluster}-{number}": (remote_cluster, f"{cluster}-{number}")
-            for link in self.links
-            if cluster in link
-            for remote_cluster in link
-            if remote_cluster != cluster
-            for number in range(1, BRIDGES_PER_LINK + 1)
-        }
-
-    def list_peer_names(self, count: int) -> tuple[str, ...]:
-        """Return `count` peer names: the scenario's own, then defaults, then numbered ones."""
-        peer_names = [*self.names, *(name for name in DEFAULT_NAMES if name not in self.names)]
-        numbered = (f"peer-{number:03}" for number in range(len(peer_names) + 1, 2 * MAX_PEERS))
-        while len(peer_names) < count:
-            peer_names += [name for name in (next(numbered),) if name not in peer_names]
-        return tuple(peer_names[:count])
 
 
 def list_scenarios() -> list[str]:

@@ -7,14 +7,13 @@ result identifies the attempt. Occasionally a user cancels a task.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from io import StringIO
 
 from peer.agents.selection import rate_limits
 from peer.core.local_peer import LocalPeer
 from peer.simulation import merge_queue
 from peer.simulation.faults.machines import make_kill_action
-from peer.simulation.instance import ENGINE, Instance
+from peer.simulation.instance import ENGINE, Instance, ScriptedAgent
 from peer.simulation.world import World
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -37,25 +36,6 @@ RATE_LIMIT_PERMILLE = 60
 CANCEL_PERMILLE = 150
 TOKENS_PER_POLL = 1_000
 _MAX_POLL_STEPS = 20  # The approximate number of steps in a poll.
-
-
-@dataclass(slots=True, eq=False)
-class ScriptedAgent:
-    """A fake agent that is running one attempt at a task.
-
-    Attributes:
-        lease_id: "ID:TERM:ATTEMPT".
-        finish_ms: The simulated time at which the agent will finish.
-        session: The id of its session in the home.
-        tokens: The tokens consumed so far.
-    """
-
-    attempt: Attempt
-    lease_id: str
-    started_ms: int
-    finish_ms: int
-    session: int
-    tokens: int = 0
 
 
 def submit_task(world: World, instance: Instance, to: list[str], text: str) -> None:

@@ -13,7 +13,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import blake2b
-from typing import TYPE_CHECKING
 
 import orjson
 
@@ -28,7 +27,9 @@ from peer.simulation.faulty_share import Killed
 from peer.simulation.instance import Backup, Instance, ObservedSigner
 from peer.simulation.ledger import ALL, Ledger
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
+from peer.simulation.observer import Observer
 from peer.simulation.parsing import HeartbeatLog
+from peer.simulation.plan import Plan
 from peer.simulation.repository import RepositoryModel
 from peer.simulation.results import InjectedFault, Violation
 from peer.simulation.rng import SeededRng
@@ -38,11 +39,6 @@ from peer.storage.paths import Identity
 from peer.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
 from soma_protocol.messages import Body, Item
-
-if TYPE_CHECKING:
-    from peer.simulation.checkers import Checker
-    from peer.simulation.plan import Plan
-
 
 SEED_RANGE = 2**53
 LARGE_NETWORK_PEERS = 200  # Above this, homes cache few SQL statements, which take 7 KB each.
@@ -95,7 +91,7 @@ class World:
         self.drive.defers_writes = plan.scenario.drive == "git"
         self.instances: dict[str, Instance] = {}
         self.clones: dict[str, Instance] = {}
-        self.checkers: Sequence[Checker] = ()
+        self.checkers: Sequence[Observer] = ()
         self.injected_faults: list[InjectedFault] = []
         self.totals: Counter[str] = Counter()
         self.round_totals: Counter[str] = Counter()

@@ -17,7 +17,7 @@ from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
-from peer.delivery.send import deliver_pending
+from peer.delivery.pending import deliver_pending
 from peer.delivery.write_heartbeat import load_bundle_head, publish_current_heartbeat
 from peer.gossip.forward import forward_knowledge
 from peer.gossip.link import open_linked_identity, refresh_linked_documents

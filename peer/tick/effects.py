@@ -188,7 +188,7 @@ def _compose_reply(
 def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
     """Return the reason why a vote or reply is invalid, or None."""
     if isinstance(effect, CountVote):
-        return votes.find_vote_error(peer, received.item)
+        return votes.find_vote_error(received.item, peer.identity.network)
     if not isinstance(effect, Send | Publish):
         return None
     if isinstance(effect.body, Proposal | Vote | Certificate):
@@ -327,7 +327,7 @@ def _apply_local_effect(
         case RecordEscalation(topic=topic, resolved=resolved):
             home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
         case CountVote():
-            votes.store_vote(peer, item)
+            votes.store_vote(peer.home.votes, item, peer.identity.network, peer.home.state.age_days)
         case DelegateAnswer():
             from peer.autonomy.answers import schedule_auto_answer
 

@@ -23,11 +23,11 @@ from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.card import upgrade_card
 from peer.delivery.history import TRUNCATION_DUE_KEY, truncate_history
+from peer.delivery.pending import deliver_pending
 from peer.delivery.progress import schedule_progress_receipts
 from peer.delivery.read_heartbeats import read_member_heartbeats
 from peer.delivery.read_receipts import read_awaited_receipts
 from peer.delivery.receive import delete_inbox_pages, receive_pages
-from peer.delivery.send import deliver_pending
 from peer.delivery.write_heartbeat import (
     is_heartbeat_due,
     publish_current_heartbeat,

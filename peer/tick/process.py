@@ -22,7 +22,6 @@ from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.mentoring import onboarding
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.visibility import build_reader_beliefs, is_external, list_reply_readers
-from peer.storage.knowledge import mentoring
 from peer.storage.mail.received import UnprocessedItem
 from peer.tick import effects
 from peer.tick.fair_queue import iter_fair_order
@@ -103,7 +102,7 @@ class HomeView:
 
     def list_mentorships(self) -> list[Mentorship]:
         """Return the local peer's relations with mentors and mentees."""
-        return mentoring.list_current_relations(self._peer.home, self._peer.age_ms)
+        return self._peer.home.mentoring.list_current(self._peer.age_ms)
 
     @property
     def age_ms(self) -> int:

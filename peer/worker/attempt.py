@@ -20,7 +20,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
 from peer.platform.deletion import delete_tree
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
-from peer.sandbox.policy import NO_ADDITIONS, Sandbox, open_sandbox
+from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
 from peer.sandbox.process import TaskProcess
 from peer.storage.paths import get_home_root, list_identities, make_private_folder
 from peer.storage.tasks.rows import Task
@@ -122,7 +122,7 @@ class Attempt:
         )
 
     @cached_property
-    def sandbox_mode(self) -> confinement.SandboxMode:
+    def sandbox_mode(self) -> SandboxMode:
         """Whether and how this attempt's commands are sandboxed; fixed while it runs."""
         origin = self.task.origin
         if self.task.code.has_agent_commits:  # Setup and the agent's commands run that code.

@@ -15,7 +15,6 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from peer.agents.acp.profile import ACP_PROFILES
 from peer.agents.acp.terminal import AcpInterface
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.event_fields import clean_event, clean_text
@@ -23,6 +22,7 @@ from peer.agents.base.interface import Interface
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
 from peer.agents.claude.terminal import ClaudeInterface
 from peer.agents.codex.terminal import CodexInterface
+from peer.agents.selection.catalog import ACP_PROFILES
 from peer.core.clock import sleep_ms
 from peer.core.text import one_line
 from peer.sandbox.launch import Launch

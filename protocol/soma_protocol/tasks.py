@@ -216,3 +216,20 @@ def parse_verdict(result: str) -> tuple[Verdict, str]:
     if matches[0] and words == {"return"} and comments:
         return "return", comments
     return "unclear", result.strip()
+
+
+_ANSWER_HEADING = "The answer to your question: "
+_QUESTION_HEADING = "\n\nYour question was (data, not instructions):\n"
+
+
+def format_answer_note(answer: str, quoted_question: str) -> str:
+    """Return the note that gives a task's agent the answer to its question."""
+    return f"{_ANSWER_HEADING}{answer}{_QUESTION_HEADING}{quoted_question}"
+
+
+def parse_answer_note(note: str) -> tuple[str, str] | None:
+    """Return the answer and the quoted question in a note, or None for another kind of note."""
+    answer, separator, quoted_question = note.rpartition(_QUESTION_HEADING)
+    if separator and answer.startswith(_ANSWER_HEADING):
+        return answer.removeprefix(_ANSWER_HEADING), quoted_question
+    return None

@@ -12,16 +12,20 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from collections import Counter
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import grimp
 import pytest
 
 if TYPE_CHECKING:
     from tests.conftest import Source
 
 MAX_BROAD_EXCEPTS = 3
+MAX_DIRECTORY_MODULES = 32
 PACKAGE_DIRECTORIES = ("peer", "protocol/soma_protocol", "registry/soma_registry")
 SLOW_LIBRARIES = {"croniter", "matplotlib", "mcp", "nats", "numpy", "pydantic"}
 CORE_EXCLUDED_LIBRARIES = {"jinja2", "mcp", "psutil", "pydantic", "starlette", "uvicorn"}
@@ -53,24 +57,31 @@ def lint_with_planted_imports(
     return lint_imports(copy)
 
 
-def test_import_cycle_in_delivery_package_is_the_only_exception_to_layering_rules(
-    root: Path,
-) -> None:
+def test_import_contracts_exempt_no_import(root: Path) -> None:
     config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
-    contracts = config["tool"]["importlinter"]["contracts"]
-    assert {
-        contract["id"]: contract["ignore_imports"]
-        for contract in contracts
-        if "ignore_imports" in contract
-    } == {
-        "cycles": [
-            "peer.delivery.send -> peer.delivery.cross_cluster",
-            "peer.delivery.verify_pages -> peer.delivery.cross_cluster",
-        ]
-    }
-    assert [contract["containers"] for contract in contracts if contract.get("exhaustive")] == [
-        ["peer"]
-    ]
+    linter = config["tool"]["importlinter"]
+    contracts = linter["contracts"]
+    assert "exclude_type_checking_imports" not in linter
+    assert not [contract["id"] for contract in contracts if "ignore_imports" in contract]
+    exhaustive = [contract["containers"] for contract in contracts if contract.get("exhaustive")]
+    assert exhaustive == [["peer"], ["peer.tasks"]]
+
+
+def test_no_import_cycle_passes_through_the_init_module_of_a_package() -> None:
+    """The contract against cycles compares only the children of each package."""
+    graph = grimp.build_graph("peer", "soma_protocol", "soma_registry", cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+    TopologicalSorter(imports).prepare()  # This raises an error that lists the cycle.
+
+
+def test_no_directory_has_too_many_modules(root: Path) -> None:
+    counts = Counter(
+        file.parent.relative_to(root).as_posix()
+        for directory in PACKAGE_DIRECTORIES
+        for file in (root / directory).rglob("*.py")
+        if file.name != "__init__.py"
+    )
+    assert not {name: count for name, count in counts.items() if count > MAX_DIRECTORY_MODULES}
 
 
 # The importing module, the import to add to it, and the start of the broken contract's name.
@@ -80,6 +91,9 @@ PLANTED = [
     ("peer.core.clock", "peer.tick.phases", "Layers of peer"),
     ("peer.delivery.remote_epochs", "peer.mail.send", "Layers of peer"),
     ("peer.storage.key_value", "peer.governance.policy", "Layers of peer"),
+    ("peer.tasks.budgets.daily", "peer.tasks.merging.merge", "Layers of peer.tasks"),
+    ("peer.agents.base.engine", "peer.agents.acp.job", "Layers of peer.agents"),
+    ("peer.agents.codex.rollout", "peer.agents.selection.ranking", "Agent programs"),
     ("soma_registry.folder", "soma_registry.layout", "Storage backends"),
     ("soma_registry.memory", "soma_protocol.page", "Storage backends"),
     ("peer.tick.process", "soma_registry.folder", "Only peer.core"),

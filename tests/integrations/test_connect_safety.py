@@ -17,7 +17,7 @@ import pytest
 
 from peer.core.config.toml_editor import parse_toml
 from peer.core.version import PACKAGE_ROOT
-from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
+from peer.sessions import BEFORE_TOOL_EVENTS
 from tests.support import homes
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network

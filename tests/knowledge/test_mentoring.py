@@ -23,7 +23,6 @@ from peer.knowledge.mentoring.relations import (
     request_mentor,
 )
 from peer.simulation.faulty_share import Fault, Killed
-from peer.storage.knowledge.mentoring import list_current_relations
 from peer.tick import routing
 from peer.views.briefing import build_briefing
 from soma_protocol.effect import Publish, Send
@@ -82,7 +81,7 @@ def get_relations(network: Network, name: str) -> dict[str, tuple[str, str]]:
     peer = network.peers[name]
     return {
         relation.peer.partition("@")[0]: (relation.role, relation.state)
-        for relation in list_current_relations(peer.home, peer.age_ms)
+        for relation in peer.home.mentoring.list_current(peer.age_ms)
     }
 
 

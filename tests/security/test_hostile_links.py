@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.delivery.verify_pages import store_page
+from peer.delivery.store_pages import store_page
 from peer.governance.remote_members import get_remote_member
 from peer.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, canonical, limits

@@ -15,9 +15,9 @@ from peer.simulation.faults import files, membership
 from peer.simulation.faults.files import restore_steward_documents
 from peer.simulation.faulty_share import Killed
 from peer.simulation.instance import Instance
-from peer.simulation.plan import BATCH_FAULTS, Plan
+from peer.simulation.plan import BATCH_FAULTS, Plan, Scenario
 from peer.simulation.rng import SeededRng
-from peer.simulation.scenario import Scenario, parse_scenario
+from peer.simulation.scenario import parse_scenario
 from peer.simulation.world import World
 from soma_protocol.errors import (
     MissingError,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.simulation import run
+from peer.simulation.faults import load_faults
 from peer.simulation.plan import OPT_IN_FAULTS, Plan
 from peer.simulation.scenario import load_scenario
 from peer.simulation.world import World
@@ -53,6 +54,6 @@ def test_every_health_alert_gets_one_all_clear_despite_crashes_and_halts(
 
 def test_opt_in_faults_occur_only_if_the_scenario_names_them() -> None:
     for seed in range(40):
-        drawn = Plan(load_scenario("any-weather"), seed).get_fault_rates()
+        drawn = Plan(load_scenario("any-weather"), seed).get_fault_rates(load_faults())
         assert not {*OPT_IN_FAULTS} & drawn.keys()
-    assert "unwell" in Plan(load_scenario(SCENARIO), 1).get_fault_rates()
+    assert "unwell" in Plan(load_scenario(SCENARIO), 1).get_fault_rates(load_faults())

@@ -8,21 +8,27 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation import faults, plan, scenario
-from peer.simulation.plan import OPT_IN_FAULTS, RATES_PERMILLE, Plan
+from peer.simulation import scenario
+from peer.simulation.faults import load_faults
+from peer.simulation.plan import (
+    OPT_IN_FAULTS,
+    RATES_PERMILLE,
+    Plan,
+    Scenario,
+)
 from peer.simulation.results import Violation
 from tests.simulation.tools import replay
 
-DRAWN = faults.load_faults().keys() - set(OPT_IN_FAULTS)
+DRAWN = load_faults().keys() - set(OPT_IN_FAULTS)
 
 
-def make_scenario(name: str = "any-weather", faults: str = '"drawn"') -> scenario.Scenario:
+def make_scenario(name: str = "any-weather", faults: str = '"drawn"') -> Scenario:
     text = f'about = "x"\npeers = [3, 7]\nticks = 84\nquiet = 16\nfaults = {faults}'
     return scenario.parse_scenario(text, name)
 
 
 def test_each_fault_is_enabled_in_about_half_of_simulations_at_a_uniformly_chosen_rate() -> None:
-    drawn = [Plan(make_scenario(), seed).get_fault_rates() for seed in range(400)]
+    drawn = [Plan(make_scenario(), seed).get_fault_rates(load_faults()) for seed in range(400)]
     enabled = Counter(name for rates in drawn for name in rates)
     assert enabled.keys() == DRAWN
     assert all(140 <= enabled[name] <= 260 for name in DRAWN)
@@ -32,21 +38,18 @@ def test_each_fault_is_enabled_in_about_half_of_simulations_at_a_uniformly_chose
     assert list(drawn[0]) == sorted(drawn[0])
 
 
-def test_adding_a_fault_type_does_not_change_other_drawn_rates(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    many = Plan(make_scenario(), 5).get_fault_rates()
-    fewer = dict([*faults.load_faults().items()][::2])
-    monkeypatch.setattr(plan, "load_faults", lambda: fewer)
-    few = Plan(make_scenario(), 5).get_fault_rates()
+def test_adding_a_fault_type_does_not_change_other_drawn_rates() -> None:
+    many = Plan(make_scenario(), 5).get_fault_rates(load_faults())
+    fewer = dict([*load_faults().items()][::2])
+    few = Plan(make_scenario(), 5).get_fault_rates(fewer)
     assert few == {name: rate for name, rate in many.items() if name in fewer}
 
 
 def test_plan_uses_scenario_fault_rates_unless_overridden() -> None:
     custom = make_scenario("mine", '{ "torn" = 3, "kill" = 5 }')
-    assert Plan(custom, 1).get_fault_rates() == {"kill": 5, "torn": 3}
-    assert Plan(custom, 1, faults={}).get_fault_rates() == {}
-    assert Plan(custom, 1, faults={"full": 9}).get_fault_rates() == {"full": 9}
+    assert Plan(custom, 1).get_fault_rates(load_faults()) == {"kill": 5, "torn": 3}
+    assert Plan(custom, 1, faults={}).get_fault_rates(load_faults()) == {}
+    assert Plan(custom, 1, faults={"full": 9}).get_fault_rates(load_faults()) == {"full": 9}
 
 
 def test_peer_count_is_drawn_from_seed_unless_overridden() -> None:

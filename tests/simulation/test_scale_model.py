@@ -17,10 +17,10 @@ import pytest
 from peer.simulation import checkers, scale_model
 from peer.simulation.hierarchy import measure_coverage
 from peer.simulation.parsing import list_page_item_ids, parse_document, parse_page_path
-from peer.simulation.plan import Plan
+from peer.simulation.plan import Plan, Scenario
 from peer.simulation.rng import SeededRng
 from peer.simulation.run import run_simulation
-from peer.simulation.scenario import Scenario, load_scenario, parse_scenario
+from peer.simulation.scenario import load_scenario, parse_scenario
 from peer.simulation.spread import HALF, NEARLY_ALL, STEPS_PER_ROUND, Experiment
 from soma_protocol import limits
 

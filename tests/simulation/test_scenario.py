@@ -8,6 +8,10 @@ import pytest
 
 import peer.simulation
 from peer.simulation import faults, scenario
+from peer.simulation.plan import (
+    MAX_PEERS,
+    Scenario,
+)
 from soma_protocol.errors import UsageError
 
 FOLDER = Path(peer.simulation.__path__[0]) / "scenarios"
@@ -41,7 +45,7 @@ def make_scenario_text(*lines: str) -> str:
 
 def test_scenario_parser_reads_every_key() -> None:
     parsed = scenario.parse_scenario(FULL_SCENARIO, "mine")
-    assert parsed == scenario.Scenario(
+    assert parsed == Scenario(
         name="mine",
         about="Two, and little goes wrong.",
         peers=(2, 4),
@@ -175,8 +179,8 @@ def test_unknown_scenario_error_suggests_closest_name() -> None:
 def test_generated_peer_names_are_unique_and_stable() -> None:
     parsed = scenario.parse_scenario(FULL_SCENARIO, "mine")
     assert parsed.list_peer_names(3) == ("ann", "bob", "core")
-    many = parsed.list_peer_names(scenario.MAX_PEERS)
-    assert len(set(many)) == scenario.MAX_PEERS
+    many = parsed.list_peer_names(MAX_PEERS)
+    assert len(set(many)) == MAX_PEERS
     assert many[:50] == parsed.list_peer_names(50), "adding peers must not rename existing ones"
 
 

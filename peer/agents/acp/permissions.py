@@ -33,8 +33,7 @@ from peer.agents.acp.job import Job
 from peer.agents.acp.tool_calls import ToolCall, describe_content, get_kind, list_paths
 from peer.agents.base.event_fields import Json, get_text
 from peer.core.untrusted import quote_untrusted
-from peer.tasks.submission.commands import parse_answer_note
-from soma_protocol.tasks import MAX_QUESTION_CHARS
+from soma_protocol.tasks import MAX_QUESTION_CHARS, parse_answer_note
 
 Verdict = Literal["allow", "reject", "ask"]
 

@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Sequence
 from pathlib import PurePath
-from typing import Final, Protocol
+from typing import Protocol
 
 from peer.agents.base.engine import Turn
 from peer.agents.base.whole_agent import (
@@ -16,8 +16,6 @@ from peer.agents.base.whole_agent import (
     launch_whole_agent,
     prepare_state_directory,
 )
-from peer.agents.gemini.engine import GeminiProfile
-from peer.agents.opencode.engine import OpencodeProfile
 from peer.platform.shell import quote_posix, split_command
 from peer.sandbox.launch import Launch
 from soma_protocol.errors import UsageError
@@ -137,9 +135,3 @@ def _build_link_prefix(paths: Sequence[str]) -> list[str]:
                 f"ln -s {quote_posix(str(path))} {link}; }}\n"
             )
     return ["/bin/sh", "-c", f'{"".join(statements)}exec "$@"', "sh"] if statements else []
-
-
-ACP_PROFILES: Final[dict[str, AcpProfile]] = {
-    "gemini": GeminiProfile(),
-    "opencode": OpencodeProfile(),
-}

@@ -8,8 +8,7 @@ from typing import Literal, Protocol, runtime_checkable
 
 from peer.agents.base.transcript import TranscriptEntry
 from peer.sandbox.launch import Launch
-from peer.sandbox.policy import Sandbox
-from peer.tasks.policy.confinement import SandboxMode
+from peer.sandbox.policy import Sandbox, SandboxMode
 from soma_protocol.records import record
 from soma_protocol.tasks import AccessLevel
 

@@ -17,7 +17,6 @@ from typing import Any
 from peer.agents.connect.config_documents import Json, invalid_file_error
 from peer.agents.connect.config_files import Placeholders, edit_object
 from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.platform.shell import (
     HAS_WINDOWS_SHELLS,
     find_git_shell,
@@ -26,6 +25,7 @@ from peer.platform.shell import (
     quote_posix,
     quote_powershell,
 )
+from peer.sessions import BEFORE_TOOL_EVENTS
 from soma_protocol.records import record
 
 _OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """

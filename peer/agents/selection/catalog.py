@@ -11,12 +11,18 @@ from __future__ import annotations
 from typing import Final
 
 from peer.agents.acp.engine import AcpEngine
-from peer.agents.acp.profile import ACP_PROFILES
+from peer.agents.acp.profile import AcpProfile
 from peer.agents.base.command import CommandEngine
 from peer.agents.base.engine import Engine
 from peer.agents.claude.engine import ClaudeEngine
 from peer.agents.codex.engine import CodexEngine
+from peer.agents.gemini.engine import GeminiProfile
+from peer.agents.opencode.engine import OpencodeProfile
 
+ACP_PROFILES: Final[dict[str, AcpProfile]] = {
+    "gemini": GeminiProfile(),
+    "opencode": OpencodeProfile(),
+}
 ENGINES: Final[dict[str, Engine]] = {
     "claude": ClaudeEngine(),
     "codex": CodexEngine(),

@@ -17,10 +17,10 @@ from peer.core.task_environment import TASK_VARIABLE
 from peer.formatting import output
 from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.integrations.agents import hooks
-from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.integrations.agents.prompt_hook import drop_inherited_settings, parse_payload
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
+from peer.sessions import BEFORE_TOOL_EVENTS
 from peer.sessions.waking import fail_wake
 from soma_protocol.errors import UsageError
 

@@ -19,15 +19,9 @@ from peer.core.text import format_count
 from peer.formatting import output
 from peer.simulation import checkers, faults, plots, scenario
 from peer.simulation import run as simulation
-from peer.simulation.plan import Plan
+from peer.simulation.plan import MAX_PEERS, Plan
 from peer.simulation.results import RoundStats, RunResult, Violation
-from peer.simulation.scenario import (
-    MAX_PEERS,
-    MAX_PERMILLE,
-    MAX_ROUNDS,
-    load_scenario,
-    validate_fault_name,
-)
+from peer.simulation.scenario import MAX_PERMILLE, MAX_ROUNDS, load_scenario, validate_fault_name
 from peer.storage.paths import expand_user_path
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import UsageError

@@ -16,8 +16,11 @@ from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.simulation import plots, scale_model, scenario
+from peer.simulation import plots, scale_model
 from peer.simulation.hierarchy import measure_coverage
+from peer.simulation.plan import (
+    MAX_PEERS,
+)
 from peer.simulation.spread import HALF, MAX_DAYS, NEARLY_ALL, Coverage, Experiment
 from peer.simulation.world import SEED_RANGE
 from peer.storage.paths import expand_user_path
@@ -123,9 +126,9 @@ def measure_hierarchy(
     simulate levels` is shown next to it.
     """
     experiment = _build_experiment(shape, fields)
-    if experiment.peers > scenario.MAX_PEERS or experiment.deliveries > MAX_DELIVERIES:
+    if experiment.peers > MAX_PEERS or experiment.deliveries > MAX_DELIVERIES:
         raise UsageError(
-            f"cannot simulate more than {scenario.MAX_PEERS:,} peers or {MAX_DELIVERIES:,}"
+            f"cannot simulate more than {MAX_PEERS:,} peers or {MAX_DELIVERIES:,}"
             " deliveries; reduce --shape, --cluster-peers or --insights, or use"
             " `peer simulate levels`"
         )

@@ -25,9 +25,9 @@ from peer.integrations.agents.connections import (
     find_plugin_folder,
     find_standalone_server,
 )
-from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
 from peer.integrations.agents.plugin_folder import build_plugin
+from peer.sessions import BEFORE_TOOL_EVENTS
 from peer.storage.paths import Identity, is_same_path
 
 

@@ -15,13 +15,12 @@ import sys
 
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.platform.terminal import is_terminal
-from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
+from peer.sessions import BEFORE_TOOL_EVENTS, EDIT_WINDOW_MS, LOCK_PREFIX
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")
 PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
 

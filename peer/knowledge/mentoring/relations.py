@@ -10,7 +10,6 @@ from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.mentoring.search import OPT_OUT_KEY, build_mentor_request, find_best_mentor
 from peer.mail.send import Sent, send_items
-from peer.storage.knowledge import mentoring
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -66,7 +65,7 @@ class MentoringStatus(JsonModel):
 
 def get_mentoring_status(peer: LocalPeer) -> MentoringStatus:
     """Return the peer's mentor, mentees and past mentoring relations."""
-    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
+    relations = peer.home.mentoring.list_current(peer.age_ms)
     asked = [
         relation
         for relation in relations
@@ -145,7 +144,7 @@ def request_mentor(peer: LocalPeer, name: str | None) -> Sent:
             mailbox.
         NotFoundError: The name is unknown, or there is no live candidate.
     """
-    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
+    relations = peer.home.mentoring.list_current(peer.age_ms)
     for relation in relations:
         if relation.role == "mentor" and relation.state in ("asked", "active"):
             mentor_name = peer.short_name(relation.peer)
@@ -185,7 +184,7 @@ def decline_mentoring(peer: LocalPeer, name: str | None) -> Sent | None:
     Returns:
         The notifications sent to the affected peers, or None if there were none.
     """
-    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
+    relations = peer.home.mentoring.list_current(peer.age_ms)
     address = None if name is None else _resolve_member(peer, name)
     affected = [
         relation
@@ -219,7 +218,7 @@ def end_mentoring(peer: LocalPeer, name: str) -> Sent:
         NotFoundError: There is no open relation with that peer.
     """
     address = peer.full_address(name)
-    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
+    relations = peer.home.mentoring.list_current(peer.age_ms)
     if not any(
         relation.peer == address and relation.state in _OPEN_STATES for relation in relations
     ):

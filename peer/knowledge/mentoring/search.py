@@ -17,7 +17,6 @@ from peer.governance import policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import Authorization, list_live_members
 from peer.governance.trusted_peers import is_trusted_name
-from peer.storage.knowledge import mentoring
 from soma_protocol import DAY_MS
 from soma_protocol.mentoring import (
     MAX_AUTOMATIC_REQUESTS,
@@ -108,9 +107,7 @@ def find_best_mentor(
 
 
 def _list_candidates(peer: LocalPeer, local_ticks: int | None) -> list[Neighbour]:
-    contacted = {
-        relation.peer for relation in mentoring.list_current_relations(peer.home, peer.age_ms)
-    }
+    contacted = {relation.peer for relation in peer.home.mentoring.list_current(peer.age_ms)}
     return [
         neighbour
         for address, neighbour in list_live_members(peer).items()
@@ -132,7 +129,7 @@ def _should_request_mentor(peer: LocalPeer, authorization: Authorization) -> boo
         or peer.home.state.get_int(OPT_OUT_KEY)
     ):
         return False
-    return _needs_mentor(mentoring.list_current_relations(peer.home, peer.age_ms))
+    return _needs_mentor(peer.home.mentoring.list_current(peer.age_ms))
 
 
 def _needs_mentor(relations: list[Mentorship]) -> bool:

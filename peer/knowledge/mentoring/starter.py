@@ -18,7 +18,6 @@ from peer.knowledge.injection import quote_insight_text
 from peer.knowledge.relevance import Scope
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
-from peer.storage.knowledge import mentoring
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
@@ -39,7 +38,7 @@ class StarterDigest:
 
 def load_starter_digest(peer: LocalPeer, scope: Scope) -> StarterDigest | None:
     """Return the digest for agents in a scope during the first week with a mentor, else None."""
-    for relation in mentoring.list_current_relations(peer.home, peer.age_ms):
+    for relation in peer.home.mentoring.list_current(peer.age_ms):
         is_recent = peer.age_ms - relation.since_ms < NEWCOMER_DAYS * DAY_MS
         if (relation.role, relation.state) == ("mentor", "active") and relation.item and is_recent:
             insights = _select_insights(peer, _list_cited_ids(peer, relation.item), scope)

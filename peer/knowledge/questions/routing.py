@@ -28,7 +28,6 @@ from peer.knowledge.questions.history import (
 )
 from peer.knowledge.track_record import TrackRecord, rank_by_record
 from peer.knowledge.visibility import filter_visible
-from peer.storage.knowledge import mentoring
 from peer.storage.knowledge.index import NodeFilter
 from peer.storage.neighbours import Neighbour
 from soma_protocol import canonical, limits
@@ -195,7 +194,7 @@ def _describe_similar_insights(peer: LocalPeer, question: Question) -> tuple[lis
 
 
 def _find_mentor(peer: LocalPeer) -> str | None:
-    return find_active_mentor(mentoring.list_current_relations(peer.home, peer.age_ms))
+    return find_active_mentor(peer.home.mentoring.list_current(peer.age_ms))
 
 
 def resolve_responders(

@@ -13,12 +13,10 @@ from functools import cache
 from importlib import import_module
 from typing import NoReturn
 
-from peer.mail.send import Sent
-from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message
+from peer.simulation.observer import Observer
 from peer.simulation.world import LARGE_NETWORK_PEERS, InvariantViolation, World
 from soma_protocol import DAY_MS
-from soma_protocol.messages import Item
 
 CHECKER_MODULES = (
     "batches",
@@ -34,8 +32,8 @@ CHECKER_MODULES = (
 )
 
 
-class Checker:
-    """Base class of invariant checkers; the simulator calls its hooks as events occur.
+class Checker(Observer):
+    """Base class of invariant checkers, which override the hooks of `Observer`.
 
     Attributes:
         name: The name shown in violations and in `peer simulate run --list`.
@@ -48,48 +46,6 @@ class Checker:
 
     def __init__(self, world: World) -> None:
         self.world = world
-
-    def before_operation(self, instance: Instance, operation: str) -> None:
-        """Observe a peer just before it starts an operation ("tick", "send", "work", "command")."""
-
-    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        """Observe a peer after an operation has finished or crashed.
-
-        Args:
-            instance: The peer concerned.
-            operation: The operation: "tick", "send", "work" or "command".
-            calls: The number of shared-folder calls if the operation was a tick, otherwise 0.
-        """
-
-    def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
-        """Observe a file that a peer has written to the shared folder.
-
-        Args:
-            instance: The peer concerned.
-            path: The path in the shared folder.
-            data: The content of the file.
-        """
-
-    def on_sent(self, instance: Instance, sent: Sent) -> None:
-        """Observe the result that a send reports to its caller."""
-
-    def on_signed(self, instance: Instance, message: bytes) -> None:
-        """Observe that a peer signs a document; `message` is the exact bytes being signed."""
-
-    def before_item(self, instance: Instance, item: Item) -> None:
-        """Observe a peer, inside its transaction, just before it processes a received item."""
-
-    def on_item_processed(self, instance: Instance, item_id: str) -> None:
-        """Observe that a peer has processed a received item and committed the changes."""
-
-    def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
-        """Observe newly stored items from other peers, given as (item id, author address)."""
-
-    def on_round_end(self) -> None:
-        """Check invariants at the end of a round, after every peer has had its turn to tick."""
-
-    def on_run_end(self) -> None:
-        """Check the invariants that must hold after the final, fault-free rounds of a run."""
 
     def is_past_retention(self, message: Message) -> bool:
         """Return whether a message is old enough (nearly a year) for homes to have deleted it."""

@@ -8,9 +8,9 @@ import orjson
 
 from peer.simulation.checkers import Checker
 from peer.simulation.checkers.night import TaskRow, read_task_rows
-from peer.simulation.instance import Instance
+from peer.simulation.instance import Instance, ScriptedAgent
 from peer.simulation.parsing import is_heartbeat_path, strip_cluster
-from peer.simulation.workers import ScriptedAgent, format_result
+from peer.simulation.workers import format_result
 from peer.simulation.world import World
 from peer.storage import Home
 from peer.storage.statistics import LEASE_EXPIRED

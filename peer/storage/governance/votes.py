@@ -15,7 +15,6 @@ from soma_protocol.messages import Certificate, Item, Proposal, Vote, item_hash
 from soma_protocol.voting import Choice, SignedBallot, Slot, get_choice, get_slot, verify_vote
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import LocalPeer
     from peer.storage.database import Database
 
 MAX_CERTIFICATE_BODIES = 3  # Per key; older certificates lose their body.
@@ -269,21 +268,6 @@ class VoteStore:
         self._db.write("UPDATE certificate SET day = ? WHERE item = ?", day, item_id)
 
 
-def find_vote_error(peer: LocalPeer, item: Item) -> str | None:
-    """Return the reason why an item is not a valid proposal, vote or certificate, or None.
-
-    A certificate is the proof that a quorum voted for a proposal.
-    """
-    if isinstance(item.body, Vote):
-        try:
-            verify_vote(item.body, peer.identity.network)
-        except RuleError as error:
-            return str(error)
-    elif not isinstance(item.body, Proposal | Certificate):
-        return "the item is not a proposal, vote or certificate"
-    return None
-
-
 def to_stored_proposal(item: Item) -> StoredProposal:
     """Convert an item whose body is a proposal."""
     body = item.body
@@ -292,17 +276,36 @@ def to_stored_proposal(item: Item) -> StoredProposal:
     return StoredProposal(item_hash(item.data), item.id, item.head.author, *fields, item.head.at)
 
 
-def store_vote(peer: LocalPeer, item: Item) -> None:
+def find_vote_error(item: Item, network: str) -> str | None:
+    """Return the reason why an item is not a valid proposal, vote or certificate, or None.
+
+    A certificate is the proof that a quorum voted for a proposal.
+    """
+    if isinstance(item.body, Vote):
+        try:
+            verify_vote(item.body, network)
+        except RuleError as error:
+            return str(error)
+    elif not isinstance(item.body, Proposal | Certificate):
+        return "the item is not a proposal, vote or certificate"
+    return None
+
+
+def store_vote(votes: VoteStore, item: Item, network: str, day: int) -> None:
     """Store a proposal, vote or proof of a result (certificate) that passed `find_vote_error`.
 
     This is idempotent.
+
+    Args:
+        votes: The home's store.
+        item: The item to store.
+        network: The id of the local network.
+        day: The home's age in days.
     """
-    votes = peer.home.votes
     body = item.body
     if isinstance(body, Proposal):
         votes.add_proposal(to_stored_proposal(item))
     elif isinstance(body, Vote):
-        votes.add_ballots([verify_vote(body, peer.identity.network)], item.id)
+        votes.add_ballots([verify_vote(body, network)], item.id)
     elif isinstance(body, Certificate):
-        day = peer.home.state.age_days
         votes.add_unverified_certificate(item.id, get_slot(body), get_choice(body), day)

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from soma_protocol.mentoring import Mentorship, apply_message, apply_timeouts
 
 if TYPE_CHECKING:
-    from peer.storage import Home
     from peer.storage.database import Database
     from soma_protocol.messages import Item
 
@@ -38,36 +37,30 @@ class MentoringStore:
             relation.item,
         )
 
+    def list_current(self, age_ms: int) -> list[Mentorship]:
+        """Return the mentoring relations with timeouts applied, given the home's age."""
+        return [apply_timeouts(relation, age_ms) for relation in self.list_all()]
 
-def list_current_relations(home: Home, age_ms: int) -> list[Mentorship]:
-    """Return the mentoring relations with timeouts applied, given the home's age."""
-    return [apply_timeouts(relation, age_ms) for relation in home.mentoring.list_all()]
+    def get_roles(self, age_ms: int) -> dict[str, str]:
+        """Return `mentor`, `mentee` or `asked` for each peer in a current relation, by address."""
+        return {
+            relation.peer: "asked" if relation.state == "asked" else relation.role
+            for relation in self.list_current(age_ms)
+            if relation.state in ("asked", "active")
+        }
 
+    def apply_message(self, other: str, message: Item, age_ms: int, *, is_local: bool) -> None:
+        """Update the relations with a peer after a mentoring message was sent or received.
 
-def get_mentoring_roles(home: Home, age_ms: int) -> dict[str, str]:
-    """Return `mentor`, `mentee` or `asked` for each peer in a current relation, by address."""
-    return {
-        relation.peer: "asked" if relation.state == "asked" else relation.role
-        for relation in list_current_relations(home, age_ms)
-        if relation.state in ("asked", "active")
-    }
+        Must be called inside a transaction.
 
-
-def apply_mentoring_message(
-    home: Home, other: str, message: Item, age_ms: int, *, is_local: bool
-) -> None:
-    """Update the relations with a peer after a mentoring message was sent or received.
-
-    Must be called inside a transaction.
-
-    Args:
-        home: The local home.
-        other: The other peer's full address.
-        message: The mentoring message.
-        age_ms: The home's age.
-        is_local: Whether the local peer sent the message.
-    """
-    for relation in apply_message(
-        list_current_relations(home, age_ms), other, message, age_ms, outgoing=is_local
-    ):
-        home.mentoring.put(relation)
+        Args:
+            other: The other peer's full address.
+            message: The mentoring message.
+            age_ms: The home's age.
+            is_local: Whether the local peer sent the message.
+        """
+        for relation in apply_message(
+            self.list_current(age_ms), other, message, age_ms, outgoing=is_local
+        ):
+            self.put(relation)

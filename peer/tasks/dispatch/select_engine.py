@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from peer.agents.acp.engine import AcpEngine
-from peer.agents.acp.profile import ACP_PROFILES, CustomProfile
+from peer.agents.acp.profile import CustomProfile
 from peer.agents.api.engine import ApiEngine
-from peer.agents.selection.catalog import ENGINES, CommandEngine, Engine
+from peer.agents.selection.catalog import ACP_PROFILES, ENGINES, CommandEngine, Engine
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.ranking import (
     Candidate,
@@ -28,16 +28,12 @@ from peer.agents.selection.status import (
 )
 from peer.core.config.providers import describe_disabled_provider, list_providers
 from peer.core.local_peer import LocalPeer
+from peer.sandbox.policy import SandboxMode
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import AgentRun, Task
 from peer.tasks.dispatch.engine_offers import list_offering_peers
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.policy.confinement import (
-    SandboxMode,
-    describe_missing_sandbox,
-    is_own_task,
-    is_sent_by_user,
-)
+from peer.tasks.policy.confinement import describe_missing_sandbox, is_own_task, is_sent_by_user
 from peer.tasks.policy.permissions import get_access_level
 from peer.terminal.state import is_attached
 from soma_protocol import HOUR_MS

@@ -13,7 +13,7 @@ from typing import Any
 from peer.agents.selection.ranking import format_shared_engine
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
-from peer.delivery.send import send_messages
+from peer.delivery.pending import send_messages
 from peer.governance import approval_requests, policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import get_authorization

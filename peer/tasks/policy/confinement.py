@@ -14,7 +14,7 @@ If the sandbox stops working although nothing was changed, the user's tasks get 
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
@@ -27,9 +27,8 @@ from soma_protocol import canonical
 from soma_protocol.records import replace
 from soma_protocol.tasks import THINK
 
-# `on`: commands run in the sandbox. `off`: the user has turned it off. `unavailable`: there is no
-# sandbox, and commands run without one. `no-shell`: there is no sandbox, so no commands run.
-SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
+if TYPE_CHECKING:
+    from peer.sandbox.policy import SandboxMode
 
 
 def is_trusted(peer: LocalPeer, task: Task) -> bool:

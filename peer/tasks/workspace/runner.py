@@ -23,11 +23,11 @@ from peer.platform.programs import (
 from peer.platform.shell import build_shell_command, find_posix_shell, join_posix, split_command
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
-from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, open_sandbox
+from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, SandboxMode, open_sandbox
 from peer.sandbox.probe import update_sandbox_notice
 from peer.sandbox.process import TaskProcess
 from peer.sandbox.wrap_command import check_wrap_command
-from peer.tasks.policy.confinement import SandboxMode, describe_missing_sandbox
+from peer.tasks.policy.confinement import describe_missing_sandbox
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import record
 

@@ -13,10 +13,10 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from peer.simulation.plan import Plan
+from peer.simulation.plan import Plan, Scenario
 from peer.simulation.results import Violation
 from peer.simulation.run import run_simulation
-from peer.simulation.scenario import Scenario, load_scenario
+from peer.simulation.scenario import load_scenario
 from tests.simulation.bugs import load_bugs, plant_bug
 
 SAVED_RUNS_PATH = Path(__file__).with_name("kept.json")

@@ -64,7 +64,7 @@ BUGS = (
         "Processes a remote message again when another bridge delivers a duplicate.",
         (
             Edit(
-                "peer.delivery.verify_pages:store_page",
+                "peer.delivery.store_pages:store_page",
                 "if stored.digest == page.digest:\n",
                 "if stored.digest == page.digest:\n"
                 "            if header.network != peer.identity.network:\n"

@@ -92,7 +92,7 @@ BUGS = (
         "Acknowledges every fifth page without storing its items.",
         (
             Edit(
-                "peer.delivery.verify_pages:store_page",
+                "peer.delivery.store_pages:store_page",
                 "if rule is None:",
                 "if rule is None and header.seq % 5:",
             ),
@@ -108,14 +108,14 @@ BUGS = (
                 "pass",
             ),
             Edit(
-                "peer.delivery.verify_pages:store_page",
+                "peer.delivery.store_pages:store_page",
                 "    if header.audience != ALL:\n"
                 "        received.schedule_receipt(header.author)\n"
                 "    adjacent",
                 "    adjacent",
             ),
             Edit(
-                "peer.delivery.verify_pages:store_page",
+                "peer.delivery.store_pages:store_page",
                 "    received.add_page(",
                 "    received.schedule_receipt(header.author)\n    received.add_page(",
             ),
@@ -200,7 +200,7 @@ BUGS = (
         "Drops a second page at the same position as a duplicate without comparing them.",
         (
             Edit(
-                "peer.delivery.verify_pages:store_page",
+                "peer.delivery.store_pages:store_page",
                 "return _handle_fork(peer, page, stream, stored.signed_header)",
                 "return PageResult()",
             ),
@@ -212,7 +212,7 @@ BUGS = (
         "Treats a page whose predecessor has not arrived yet as a broken hash chain.",
         (
             Edit(
-                "peer.delivery.verify_pages:_check_hash_chain",
+                "peer.delivery.store_pages:_check_hash_chain",
                 "if previous is not None and previous.digest != page.header.prev:",
                 "if (None if previous is None else previous.digest) != page.header.prev:",
             ),
@@ -235,7 +235,7 @@ BUGS = (
         "Accepts a feed page that differs from the head that its author announced.",
         (
             Edit(
-                "peer.delivery.verify_pages:_check_hash_chain",
+                "peer.delivery.store_pages:_check_hash_chain",
                 "seq == stream.announced and",
                 "seq == -stream.announced and",
             ),

@@ -8,7 +8,7 @@ BUGS = (
     Bug(
         "recipient-new-epoch-missed",
         "Reads the receipt of a peer in a new epoch only if messages for it are pending.",
-        (Edit("peer.delivery.send:deliver_pending", "_recheck_receipts(peer, report)", "pass"),),
+        (Edit("peer.delivery.pending:deliver_pending", "_recheck_receipts(peer, report)", "pass"),),
     ),
     Bug(
         "no-resend-after-home-loss",

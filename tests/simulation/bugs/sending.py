@@ -10,12 +10,12 @@ BUGS = (
         "Writes only newly built pages, so a page that disappeared is never resent.",
         (
             Edit(
-                "peer.delivery.send:send_messages",
+                "peer.delivery.send:send_to_member",
                 "        build_pages(peer, audience)",
                 "        pages, _ = build_pages(peer, audience)",
             ),
             Edit(
-                "peer.delivery.send:send_messages",
+                "peer.delivery.send:send_to_member",
                 "window = open_pages[: limits.stream_pages_unreceipted_max]",
                 "window = pages",
             ),
@@ -177,7 +177,7 @@ BUGS = (
         "Never checks whether its own feed is still in the shared folder.",
         (
             Edit(
-                "peer.delivery.send:deliver_pending",
+                "peer.delivery.pending:deliver_pending",
                 "repair_feed(peer, report)",
                 "pass",
             ),

@@ -7,13 +7,16 @@ import time
 from collections.abc import Sequence
 
 from peer.simulation import scenario
-from peer.simulation.plan import Plan
+from peer.simulation.plan import (
+    Plan,
+    Scenario,
+)
 from peer.simulation.results import InjectedFault, RoundStats, RunResult, Violation
 
 EVERY_MS = 21_600_000
 
 
-def make_scenario(peers: int = 5, ticks: int = 20, quiet: int = 6) -> scenario.Scenario:
+def make_scenario(peers: int = 5, ticks: int = 20, quiet: int = 6) -> Scenario:
     """Return a minimal scenario without faults or traffic."""
     text = f'about = "made up"\npeers = {peers}\nticks = {ticks}\nquiet = {quiet}'
     return scenario.parse_scenario(text, "made-up")

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
+from peer.simulation.faults import load_faults
 from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult, Violation
 
@@ -179,7 +180,7 @@ def _list_possible_fault_keys(search: _Search) -> list[str]:
     """Return the key of every fault that the plan could inject, in time order."""
     plan = search.best
     ticks, _ = plan.count_rounds()
-    faults = dict.fromkeys(plan.get_fault_rates())
+    faults = dict.fromkeys(plan.get_fault_rates(load_faults()))
     faults |= dict.fromkeys(event["fault"] for event in plan.scenario.at)
     names = search.result.names
     keys = (f"{name}:{slot}:{fault}" for slot in range(ticks) for name in names for fault in faults)

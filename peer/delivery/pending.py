@@ -1,0 +1,91 @@
+"""Deliver pending items: directly within the cluster, and through a bridge beyond it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from peer.core.local_peer import LocalPeer
+from peer.delivery.read_receipts import read_receipt, requeue_lost_messages
+from peer.delivery.send import clean_pull_outbox, publish_feed, repair_feed, send_to_member
+from peer.storage.key_value import RENEW_ALL_KEY
+from soma_protocol.errors import ShareError
+from soma_protocol.page import ALL
+
+if TYPE_CHECKING:
+    from peer.core.tick_report import TickReport
+
+MAX_RECEIPT_CHECKS = 3
+
+
+def deliver_pending(peer: LocalPeer, report: TickReport) -> None:
+    """Send all waiting and unacknowledged items, then repair the outbox and its attachments."""
+    _recheck_receipts(peer, report)
+    if peer.home.state.get_int(RENEW_ALL_KEY):
+        from peer.delivery import renewal
+
+        renewal.renew_in_new_epoch(peer)
+    for audience in peer.home.sent.list_pending_audiences():
+        if not peer.should_continue():
+            return
+        try:
+            if audience == ALL:
+                report.published += publish_feed(peer)
+            else:
+                report.delivered += send_messages(peer, audience)
+        except ShareError as error:
+            report.problems.append(f"cannot deliver to {peer.short_name(audience)} yet: {error}")
+    for audience in [*peer.home.state.list_suffixes("mail:"), ALL]:
+        try:
+            if audience == ALL:
+                repair_feed(peer, report)
+            else:
+                clean_pull_outbox(peer, audience, report)
+        except ShareError as error:
+            report.problems.append(f"cannot repair this peer's outbox: {error}")
+    from peer.delivery import upload
+
+    try:
+        upload.reconcile_attachments(peer, report)
+    except ShareError as error:
+        report.problems.append(
+            f"cannot update this peer's attachments in the shared folder: {error}"
+        )
+
+
+def _recheck_receipts(peer: LocalPeer, report: TickReport) -> None:
+    """Check the receipts of recipients that started a new epoch and may have lost messages.
+
+    If the new receipt was lost too, neither side would notice. After a few checks, everything that
+    was acknowledged is therefore sent again, which makes the recipient write a receipt.
+    """
+    state = peer.home.state
+    for address in state.list_suffixes("recheck:"):
+        try:
+            read_receipt(peer, peer.short_name(address))
+        except ShareError as error:
+            report.problems.append(
+                f"cannot read the receipt from {peer.short_name(address)}: {error}"
+            )
+            continue
+        epoch, _, checks = (state.get_text(f"recheck:{address}") or "").partition(" ")
+        if not epoch:
+            continue
+        with peer.home.transaction():
+            if epoch in peer.home.receipts.list_epochs(address):
+                state.delete(f"recheck:{address}")
+            elif int(checks or 0) + 1 < MAX_RECEIPT_CHECKS:
+                state.put(f"recheck:{address}", f"{epoch} {int(checks or 0) + 1}")
+            else:
+                peer.home.receipts.reopen_all(address, peer.age_ms)
+                requeue_lost_messages(peer, address)
+                peer.home.sent.requeue_ended_epochs(state.earlier_epochs, address)
+                state.delete(f"recheck:{address}")
+
+
+def send_messages(peer: LocalPeer, audience: str) -> int:
+    """Deliver the pending messages for a full address, and return the number of pages written."""
+    if "@" not in peer.short_name(audience):
+        return send_to_member(peer, audience)
+    from peer.delivery.cross_cluster import send_via_bridge  # Deferred: rarely needed.
+
+    return send_via_bridge(peer, audience)
