@@ -160,7 +160,7 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.lifecycle.transitions:apply_cancellation",
-                "integration.withdraw_commits(peer, task)",
+                "merge_state.withdraw_commits(peer, task)",
                 "pass",
             ),
         ),
