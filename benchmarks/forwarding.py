@@ -1,14 +1,14 @@
-"""Fraction of forwarded claims that are false when hostile members lie and collude.
+"""Fraction of forwarded insights that are false when hostile members lie and collude.
 
-This models one cluster whose bridge forwards claims to another cluster. It uses the product's rules
-for forwarding and review order (`soma_protocol.relay`) and for reputation
+This models one cluster whose bridge forwards insights to another cluster. It uses the product's
+rules for forwarding and review order (`soma_protocol.relay`) and for reputation
 (`soma_protocol.reputation`). Every peer ticks four times a day. By default, 30% of the members are
-hostile; their camouflage is the fraction of their claims that are true. Honest members publish only
-true claims and misjudge 5% of the claims that they review. After 15 days of warm-up, 30 days are
-measured.
+hostile; their camouflage is the fraction of their insights that are true. Honest members publish
+only true insights and misjudge 5% of the insights that they review. After 15 days of warm-up, 30
+days are measured.
 
-A claim waits for review only in its author's cluster; later bridges can review it for a day after
-forwarding it. A second table fills the link of a new bridge, and compares forwarding by
+An insight waits for review only in its author's cluster; later bridges can review it for a day
+after forwarding it. A second table fills the link of a new bridge, and compares forwarding by
 endorsements with forwarding in order of arrival.
 
 The model is deterministic. It does not cover backfill, forged pages or running time.
@@ -36,14 +36,14 @@ ROUNDS = 1
 MAX_FALSE_FRACTION = 0.073  # From P. Chirita et al., 2004.
 MIN_HONEST_FRACTION = 0.8
 TARGETS = (
-    f"less than {MAX_FALSE_FRACTION:.1%} of forwarded claims are false",
-    f"at least {MIN_HONEST_FRACTION:.0%} of honest members' claims are forwarded",
+    f"less than {MAX_FALSE_FRACTION:.1%} of forwarded insights are false",
+    f"at least {MIN_HONEST_FRACTION:.0%} of honest members' insights are forwarded",
 )
 TICKS_PER_DAY = 4
-CLAIMS_PER_TICK = 25  # Summed over all members.
-FULL_LINK_CLAIMS = 10
+INSIGHTS_PER_TICK = 25  # Summed over all members.
+FULL_LINK_INSIGHTS = 10
 EXPIRY_TICKS = 7 * TICKS_PER_DAY  # As in `peer.gossip.selection`.
-REVIEW_RATES = (0.02, 0.2)  # The fraction of claims that each member endorses or disputes.
+REVIEW_RATES = (0.02, 0.2)  # The fraction of insights that each member endorses or disputes.
 ERROR_RATE = 0.05
 DEFECTION_DAY = 15  # Sleeper members start lying on this day.
 HOPS = 4
@@ -56,14 +56,14 @@ class Case(NamedTuple):
     Attributes:
         name: The row label.
         attack: One of "alone", "ring", "fronts", "sleeper" and "slander".
-        camouflage: The fraction of a hostile member's claims that are true.
+        camouflage: The fraction of a hostile member's insights that are true.
         hostile: The number of hostile members.
-        reviews_per_tick: The number of claims that the bridge reviews in a tick.
+        reviews_per_tick: The number of insights that the bridge reviews in a tick.
         error_rate: The fraction of its reviews that are wrong.
         days: The first day measured and the day on which the run ends.
         multi_hop: Whether to also report the result after `HOPS` clusters.
-        budget_per_tick: The number of claims that the link carries, or None for no limit.
-        is_ranked: Whether a full link prefers the best-endorsed claims to the oldest.
+        budget_per_tick: The number of insights that the link carries, or None for no limit.
+        is_ranked: Whether a full link prefers the best-endorsed insights to the oldest.
     """
 
     name: str
@@ -86,13 +86,13 @@ CASES = (
     Case("liars who endorse each other", "ring"),
     Case("truthful fronts who endorse liars", "fronts"),
     Case(f"honest for {DEFECTION_DAY} days, then always lying", "sleeper"),
-    Case("liars who dispute all honest claims", "slander"),
+    Case("liars who dispute all honest insights", "slander"),
     Case("100 colluding Sybils, 35 honest members", "ring", hostile=100),
     Case("100 independent Sybils", hostile=100),
     Case("new bridge, first five days", days=(0, 5)),
     Case("new bridge, no camouflage", camouflage=0, days=(0, 5)),
-    Case("bridge reviews one claim in four ticks", reviews_per_tick=0.25),
-    Case("bridge misjudges 15% of claims", error_rate=0.15),
+    Case("bridge reviews one insight in four ticks", reviews_per_tick=0.25),
+    Case("bridge misjudges 15% of insights", error_rate=0.15),
 )
 
 
@@ -100,7 +100,7 @@ def run(rounds: int) -> None:
     """Print a table for each review rate. The model is deterministic, so `rounds` is ignored."""
     width = max(len(case.name) for case in CASES) + len(f", hop {HOPS}")
     for review_rate in REVIEW_RATES:
-        print(f"\nForwarded claims when members review {review_rate:.0%} of the claims\n")
+        print(f"\nForwarded insights when members review {review_rate:.0%} of the insights\n")
         print(f"  {'':{width}}  false  honest, forwarded")
         for case in CASES:
             false, honest = _Cluster(case, review_rate).run()
@@ -113,11 +113,11 @@ def run(rounds: int) -> None:
 
 
 def _print_full_link(review_rate: float, width: int) -> None:
-    title = f"false, new bridge, {FULL_LINK_CLAIMS} claims per tick"
+    title = f"false, new bridge, {FULL_LINK_INSIGHTS} insights per tick"
     print(f"\n  {title:{width}}  ranked  oldest first")
     for attack in ("alone", "ring", "fronts"):
         case = next(case for case in CASES if case.attack == attack)
-        case = case._replace(budget_per_tick=FULL_LINK_CLAIMS, days=(0, 5))
+        case = case._replace(budget_per_tick=FULL_LINK_INSIGHTS, days=(0, 5))
         ranked, _ = _Cluster(case, review_rate).run()
         oldest, _ = _Cluster(case._replace(is_ranked=False), review_rate).run()
         print(f"  {case.name:{width}}  {ranked:6.1%}  {oldest:12.1%}", flush=True)
@@ -130,8 +130,8 @@ def _print_row(name: str, width: int, false: float, honest: float) -> None:
     )
 
 
-class _Claim:
-    """A published claim and the opinions about it.
+class _Insight:
+    """A published insight and the opinions about it.
 
     Attributes:
         sender: The local member who published it: its author, or the bridge that imported it.
@@ -178,10 +178,10 @@ def _cached_forwarding_weight(good: float, bad: float) -> float:
 
 
 class _Cluster:
-    """A cluster as seen by the bridge that forwards its claims.
+    """A cluster as seen by the bridge that forwards its insights.
 
-    If `imported_false_rate` is given, all claims come from authors in upstream clusters, and that
-    fraction of the claims passed on by honest members is false.
+    If `imported_false_rate` is given, all insights come from authors in upstream clusters, and that
+    fraction of the insights passed on by honest members is false.
     """
 
     def __init__(
@@ -197,14 +197,14 @@ class _Cluster:
         self.fronts = set(self.hostile[::2]) if case.attack == "fronts" else set[str]()
         self.as_author = _Reputations()
         self.overall = _Reputations()
-        self.pending: list[_Claim] = []
-        self.passed_on: list[_Claim] = []  # Recently forwarded claims from upstream clusters.
+        self.pending: list[_Insight] = []
+        self.passed_on: list[_Insight] = []  # Recently forwarded insights from upstream clusters.
         self.day = 0
         self.published = Counter[tuple[bool, bool]]()
         self.forwarded = Counter[tuple[bool, bool]]()
 
     def run(self) -> tuple[float, float]:
-        """Return the fraction of forwarded claims that are false, and of honest ones forwarded."""
+        """Return the share of forwarded insights that are false, and of honest ones forwarded."""
         reviews_due = 0.0
         for tick in range(self.case.days[1] * TICKS_PER_DAY):
             self.day, tick_of_day = divmod(tick, TICKS_PER_DAY)
@@ -212,18 +212,18 @@ class _Cluster:
                 self.as_author.decay()
                 self.overall.decay()
             self._collect_opinions(tick)
-            self.pending += [self._publish(tick) for _ in range(CLAIMS_PER_TICK)]
-            self._forward_claims(tick)
+            self.pending += [self._publish(tick) for _ in range(INSIGHTS_PER_TICK)]
+            self._forward_insights(tick)
             reviews_due += self.case.reviews_per_tick
             while reviews_due >= 1:
-                self._review_next_claim()
+                self._review_next_insight()
                 reviews_due -= 1
         false = self.forwarded[True, False] + self.forwarded[False, False]
         return false / max(self.forwarded.total(), 1), self.forwarded[False, True] / self.published[
             False, True
         ]
 
-    def _publish(self, tick: int) -> _Claim:
+    def _publish(self, tick: int) -> _Insight:
         case = self.case
         sender = self.rng.choice(self.honest + self.hostile)
         is_liar = sender in self.liars
@@ -235,24 +235,26 @@ class _Cluster:
         author = (
             sender if self.imported_false_rate is None else f"{sender}'s {self.rng.randrange(50)}"
         )
-        claim = _Claim(author, sender, self.rng.random() < truth, tick)
+        insight = _Insight(author, sender, self.rng.random() < truth, tick)
         if case.attack == "ring" and is_liar:
-            claim.opinions[True] = self.liars - {sender}
+            insight.opinions[True] = self.liars - {sender}
         elif case.attack == "fronts" and is_liar:
-            claim.opinions[True] = self.fronts - {sender}
+            insight.opinions[True] = self.fronts - {sender}
         elif case.attack == "slander" and not is_liar:
-            claim.opinions[False] = set(self.liars)
-        self._count(self.published, claim)
-        return claim
+            insight.opinions[False] = set(self.liars)
+        self._count(self.published, insight)
+        return insight
 
     def _collect_opinions(self, tick: int) -> None:
-        """Let honest members endorse or dispute a sample of the previous tick's claims."""
-        for claim in self.pending + self.passed_on:
-            for member in self.honest if claim.tick == tick - 1 else ():
-                if member != claim.sender and self.rng.random() < self.review_rate:
-                    claim.opinions[claim.is_true == (self.rng.random() >= ERROR_RATE)].add(member)
+        """Let honest members endorse or dispute a sample of the previous tick's insights."""
+        for insight in self.pending + self.passed_on:
+            for member in self.honest if insight.tick == tick - 1 else ():
+                if member != insight.sender and self.rng.random() < self.review_rate:
+                    insight.opinions[insight.is_true == (self.rng.random() >= ERROR_RATE)].add(
+                        member
+                    )
 
-    def _forward_claims(self, tick: int) -> None:
+    def _forward_insights(self, tick: int) -> None:
         weights = {
             member: weight
             for member in self.honest + self.hostile
@@ -260,51 +262,51 @@ class _Cluster:
         }
         trusts = {member: self.overall[member].expectation for member in self.honest + self.hostile}
 
-        def measure_support(claim: _Claim) -> Support:
+        def measure_support(insight: _Insight) -> Support:
             endorsers, disputers = (
-                [trusts[member] for member in claim.opinions[side]]
-                + [1.0] * (claim.verdict is side)
+                [trusts[member] for member in insight.opinions[side]]
+                + [1.0] * (insight.verdict is side)
                 for side in (True, False)
             )
             return compute_support(endorsers, disputers)
 
         held = []
         ready = []
-        for claim in self.pending:
+        for insight in self.pending:
             pro, contra = (
-                [weights[member] for member in claim.opinions[side] & weights.keys()]
-                + [forwarding_weight(1.0)] * (claim.verdict is side)
+                [weights[member] for member in insight.opinions[side] & weights.keys()]
+                + [forwarding_weight(1.0)] * (insight.verdict is side)
                 for side in (True, False)
             )
-            expectation = self.as_author[claim.author].expectation
-            expectation = min(expectation, self.as_author[claim.sender].expectation)
+            expectation = self.as_author[insight.author].expectation
+            expectation = min(expectation, self.as_author[insight.sender].expectation)
             decision = decide_forwarding(
                 expectation,
-                self.overall[claim.author].expectation,
-                self._get_weight(claim.author),
+                self.overall[insight.author].expectation,
+                self._get_weight(insight.author),
                 pro,
-                contra + [0.0] * len(claim.opinions[False] - weights.keys()),
-                is_endorsed=tick == claim.tick + 1 and measure_support(claim) > NO_SUPPORT,
+                contra + [0.0] * len(insight.opinions[False] - weights.keys()),
+                is_endorsed=tick == insight.tick + 1 and measure_support(insight) > NO_SUPPORT,
             )
-            at_origin = claim.author == claim.sender
-            waited = tick - claim.tick
+            at_origin = insight.author == insight.sender
+            waited = tick - insight.tick
             if decision != "held" and waited >= count_review_ticks(decision, at_origin=at_origin):
-                ready.append(claim)
-            elif tick < claim.tick + EXPIRY_TICKS:
-                held.append(claim)
+                ready.append(insight)
+            elif tick < insight.tick + EXPIRY_TICKS:
+                held.append(insight)
         budget = self.case.budget_per_tick or len(ready)
-        ready.sort(key=lambda claim: claim.tick)
+        ready.sort(key=lambda insight: insight.tick)
         if self.case.is_ranked and budget < len(ready):
             ready.sort(key=measure_support, reverse=True)
-        for claim in ready[:budget]:
-            self._count(self.forwarded, claim)
+        for insight in ready[:budget]:
+            self._count(self.forwarded, insight)
         self.passed_on = [
-            claim
-            for claim in self.passed_on + ready[:budget]
-            if claim.author != claim.sender and tick < claim.tick + TICKS_PER_DAY
+            insight
+            for insight in self.passed_on + ready[:budget]
+            if insight.author != insight.sender and tick < insight.tick + TICKS_PER_DAY
         ]
         self.pending = held + [
-            claim for claim in ready[budget:] if tick < claim.tick + EXPIRY_TICKS
+            insight for insight in ready[budget:] if tick < insight.tick + EXPIRY_TICKS
         ]
 
     def _get_weight(self, member: str) -> float:
@@ -313,33 +315,33 @@ class _Cluster:
             return 0.0  # `forwarding_weight` gives the same result but is far slower.
         return _cached_forwarding_weight(round(reputation.good, 1), round(reputation.bad, 1))
 
-    def _review_next_claim(self) -> None:
+    def _review_next_insight(self) -> None:
         trusted = {
             member: self.overall[member].expectation for member in self.honest + self.hostile
         }
 
-        def order(claim: _Claim) -> tuple[int, float, int]:
-            disputed = [trusted[member] for member in claim.opinions[False]]
-            return *review_sort_key(disputed, self.as_author[claim.author]), -claim.tick
+        def order(insight: _Insight) -> tuple[int, float, int]:
+            disputed = [trusted[member] for member in insight.opinions[False]]
+            return *review_sort_key(disputed, self.as_author[insight.author]), -insight.tick
 
-        claim = min(
+        insight = min(
             (item for item in self.pending + self.passed_on if item.verdict is None),
             key=order,
             default=None,
         )
-        if claim is None:
+        if insight is None:
             return
-        claim.verdict = claim.is_true == (self.rng.random() >= self.case.error_rate)
-        judgement = Experience(claim.verdict, 0)
-        self.as_author.add(claim.author, judgement)
-        self.overall.add(claim.author, judgement)
-        stances = {member: side for side, members in claim.opinions.items() for member in members}
-        if claim.sender != claim.author:
-            stances[claim.sender] = True
-            self.as_author.add(claim.sender, judgement)
+        insight.verdict = insight.is_true == (self.rng.random() >= self.case.error_rate)
+        judgement = Experience(insight.verdict, 0)
+        self.as_author.add(insight.author, judgement)
+        self.overall.add(insight.author, judgement)
+        stances = {member: side for side, members in insight.opinions.items() for member in members}
+        if insight.sender != insight.author:
+            stances[insight.sender] = True
+            self.as_author.add(insight.sender, judgement)
         for member, item in score_stances(stances, judgement).items():
             self.overall.add(member, item)
 
-    def _count(self, counter: Counter[tuple[bool, bool]], claim: _Claim) -> None:
-        if claim.tick >= self.case.days[0] * TICKS_PER_DAY:
-            counter[claim.sender in self.liars, claim.is_true] += 1
+    def _count(self, counter: Counter[tuple[bool, bool]], insight: _Insight) -> None:
+        if insight.tick >= self.case.days[0] * TICKS_PER_DAY:
+            counter[insight.sender in self.liars, insight.is_true] += 1

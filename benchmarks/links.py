@@ -64,14 +64,14 @@ def run(rounds: int) -> None:
             forward_knowledge(bridge, TickReport("gate"))
             pending_ids = [entry.id for _, entry in bridge.home.relays.list_pending()]
             with bridge.home.transaction(durable=False):
-                # These claims cannot be forwarded, because their authors published no pages.
+                # These insights cannot be forwarded, because their authors published no pages.
                 bridge.home.relays.remove_pending("lab", pending_ids)
         trials = {
-            SMALL_SOURCE: lambda: _measure_one_claim(*few),
-            LARGE_SOURCE: lambda: _measure_one_claim(*many),
+            SMALL_SOURCE: lambda: _measure_one_insight(*few),
+            LARGE_SOURCE: lambda: _measure_one_insight(*many),
         }
         compare(
-            "Forwarding one claim",
+            "Forwarding one insight",
             SMALL_SOURCE,
             trials,
             [Target(LARGE_SOURCE, at_most=1.2)],
@@ -127,7 +127,7 @@ def _reset_budget(bridge: LocalPeer) -> None:
         bridge.home.db.write("UPDATE carried SET day = day - 30")
 
 
-def _measure_one_claim(network: Network, bridge: LocalPeer) -> float:
+def _measure_one_insight(network: Network, bridge: LocalPeer) -> float:
     _publish(network.peers["ada"], 1)
     run_tick(network.peers["gate"], tick_linked=None)
     return measure(lambda: _forward(bridge))

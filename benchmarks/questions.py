@@ -25,13 +25,13 @@ class Pair(NamedTuple):
     """A question and the text that answers it."""
 
     question: str
-    insight: str
+    text: str
 
 
-class TeamNote(NamedTuple):
+class TeamInsight(NamedTuple):
     """A short insight, a related prompt, a question that it answers and one that it does not."""
 
-    insight: str
+    text: str
     prompt: str
     question: str
     similar_question: str
@@ -42,10 +42,10 @@ def load_coding_prompts() -> list[str]:
     return (_DATA / "coding_prompts.txt").read_text(encoding="utf-8").splitlines()
 
 
-def load_team_notes() -> list[TeamNote]:
+def load_team_insights() -> list[TeamInsight]:
     """Return 40 insights of the kind that a team shares."""
-    blocks = (_DATA / "team_notes.txt").read_text(encoding="utf-8").split("\n\n")
-    return [TeamNote(*block.splitlines()) for block in blocks]
+    blocks = (_DATA / "team_insights.txt").read_text(encoding="utf-8").split("\n\n")
+    return [TeamInsight(*block.splitlines()) for block in blocks]
 
 
 def load_python_faq() -> list[Pair]:

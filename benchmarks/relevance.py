@@ -4,8 +4,8 @@ This is a part of `benchmarks retrieval`. Three peers share the insights, and a 
 own home with the functions that `peer recall`, automatic answers and the prompt hook call. For
 answers, only a fixed random half of the insights is shared, so half of the questions have none.
 
-The gate was tuned on the Python FAQ, the Perl FAQ and the first 20 team notes. The coding prompts
-were scored while it was tuned. The Debian FAQ and the last 20 team notes were held out.
+The gate was tuned on the Python FAQ, the Perl FAQ and the first 20 team insights. The coding
+prompts were scored while it was tuned. The Debian FAQ and the last 20 team insights were held out.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from statistics import mean
 from benchmarks import questions
 from benchmarks.measure import print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
-from benchmarks.questions import Pair, TeamNote
+from benchmarks.questions import Pair, TeamInsight
 from peer.core.local_peer import LocalPeer
 from peer.knowledge import embedding
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
@@ -57,11 +57,11 @@ def print_scores() -> None:
             continue
         print(f"\n{title} ({len(pairs)} questions)\n")
         _evaluate_faq(pairs, modes, has_targets=load_pairs is questions.load_python_faq)
-    notes = questions.load_team_notes()
-    for title, half in (("used for tuning", notes[:20]), ("held out", notes[20:])):
-        print(f"\n20 team notes, {title}\n")
+    insights = questions.load_team_insights()
+    for title, half in (("used for tuning", insights[:20]), ("held out", insights[20:])):
+        print(f"\n20 team insights, {title}\n")
         for size in (1, 5, 20):
-            _evaluate_team_notes(half, size, modes)
+            _evaluate_team_insights(half, size, modes)
     with _open_reader([STUFFED_INSIGHT]) as reader:
         fired = _measure_fired(reader, semantic=False)
     print(f"\nA list of 36 frequent keywords is injected into {fired:.1%} of the coding prompts.")
@@ -102,18 +102,22 @@ def _evaluate_faq(pairs: Sequence[Pair], modes: Sequence[bool], *, has_targets: 
             )
 
 
-def _evaluate_team_notes(notes: Sequence[TeamNote], size: int, modes: Sequence[bool]) -> None:
-    """Print the figures for homes that hold only `size` of the notes each."""
+def _evaluate_team_insights(
+    insights: Sequence[TeamInsight], size: int, modes: Sequence[bool]
+) -> None:
+    """Print the figures for homes that hold only `size` of the insights each."""
     injected = dict.fromkeys(modes, 0)
     answered = dict.fromkeys(modes, 0)
     misanswered = dict.fromkeys(modes, 0)
-    for start in range(0, len(notes), size):
-        stored = notes[start : start + size]
-        with _open_reader([note.insight for note in stored]) as reader:
-            for semantic, note in ((semantic, note) for semantic in modes for note in stored):
-                injected[semantic] += note.insight in _inject(reader, note.prompt, semantic)
-                answered[semantic] += _answer(reader, note.question, semantic) == note.insight
-                misanswered[semantic] += bool(_answer(reader, note.similar_question, semantic))
+    for start in range(0, len(insights), size):
+        stored = insights[start : start + size]
+        with _open_reader([insight.text for insight in stored]) as reader:
+            for semantic, insight in (
+                (semantic, insight) for semantic in modes for insight in stored
+            ):
+                injected[semantic] += insight.text in _inject(reader, insight.prompt, semantic)
+                answered[semantic] += _answer(reader, insight.question, semantic) == insight.text
+                misanswered[semantic] += bool(_answer(reader, insight.similar_question, semantic))
     for semantic in modes:
         print(
             f"  {METHODS[semantic]:9} {size:2} per home: {injected[semantic]:2} injected, "

@@ -9,7 +9,7 @@ only for nDCG.
 The unlabelled data set is 1,500 docstrings. The query is a summary line, and the relevant document
 is the rest of that docstring.
 
-`benchmarks.relevance` adds three FAQs, short team notes and coding prompts.
+`benchmarks.relevance` adds three FAQs, short team insights and coding prompts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Time for a peer to index its notes, alone and with a shared index. Needs `make postgres`."""
+"""Time for a peer to index its insights, alone and with a shared index. Needs `make postgres`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.network import make_network
 from tests.support.servers.postgres import is_postgres_installed, run_postgres
 
 ROUNDS = 3
-NOTES = 300
+INSIGHTS = 300
 LOCAL = "without a server"
 FIRST = "first peer"
 LATER = "later peer"
@@ -35,14 +35,16 @@ def run(rounds: int) -> None:
             FIRST: lambda: _measure_indexing(server.create_database()),
             LATER: lambda: _measure_indexing(filled_url),
         }
-        compare(f"Indexing {NOTES:,} notes", LOCAL, trials, [Target(LATER, at_most=0.1)], rounds)
+        compare(
+            f"Indexing {INSIGHTS:,} insights", LOCAL, trials, [Target(LATER, at_most=0.1)], rounds
+        )
 
 
 def _measure_indexing(url: str) -> float:
     peer = make_network("core").peers["core"]
     with closing(peer.home) as home:
         with home.transaction(durable=False):
-            for number, text in enumerate(corpus.load_sentences()[:NOTES]):
+            for number, text in enumerate(corpus.load_sentences()[:INSIGHTS]):
                 head = ItemHead(author=peer.address, kind=Insight.kind, salt=f"{number:022}", at=0)
                 home.knowledge.add(build_item(head, Insight(text=text)), ALL, (), 0)
         shared = open_shared_index(url, peer.identity)

@@ -256,7 +256,7 @@ class InboxApi(PeerBase):
     def digest(self, topics: Iterable[str] = (), *, days: int = 7) -> Digest:
         """Return a summary of the knowledge that other peers recently published, by topic.
 
-        The digest lists new insights (best supported first), contested and withdrawn claims,
+        The digest lists new insights (best supported first), contested and withdrawn insights,
         questions and contributors. Its texts were written by other peers and are untrusted.
 
         Args:

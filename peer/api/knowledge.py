@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from peer.knowledge.markdown.commands import ImportSummary
     from peer.knowledge.markdown.exporting import ExportResult
     from peer.knowledge.markdown.importing import ImportResult
-    from peer.knowledge.provenance import Claim, ClaimExplanation, Provenance
+    from peer.knowledge.provenance import InsightExplanation, Provenance, RatedInsight
     from peer.knowledge.recall import RecallResult, SizeFunction
 
 
@@ -116,34 +116,34 @@ class KnowledgeApi(PeerBase):
         """Return the number of insights on each topic, largest first."""
         return self._provenance.count_topics()
 
-    def knowledge(self, topics: str | Iterable[str], *, limit: int = 50) -> list[Claim]:
-        """Return the claims on any of the given topics, best supported first.
+    def knowledge(self, topics: str | Iterable[str], *, limit: int = 50) -> list[RatedInsight]:
+        """Return the insights on any of the given topics, best supported first.
 
-        Expired, superseded and retracted claims come last. Contradicting claims are listed
+        Expired, superseded and retracted insights come last. Contradicting insights are listed
         together.
 
         Args:
             topics: One topic or several.
-            limit: The maximum number of claims.
+            limit: The maximum number of insights.
         """
         from peer.core.validation import validate_topics
 
         valid_topics = validate_topics(topics)
-        return self._provenance.list_claims(valid_topics, limit)
+        return self._provenance.list_insights(valid_topics, limit)
 
-    def why(self, id: str) -> ClaimExplanation:
-        """Explain a claim: its origin, and every endorsement and dispute of it.
+    def why(self, id: str) -> InsightExplanation:
+        """Explain an insight: its origin, and every endorsement and dispute of it.
 
         Args:
-            id: The claim's id or a prefix of it.
+            id: The insight's id or a prefix of it.
 
         Raises:
             NotFoundError: No item matches.
-            UsageError: Several items match, or the item is not a claim.
+            UsageError: Several items match, or the item is not an insight.
         """
         from peer.storage.paths import get_home_root, list_identities
 
-        explanation = self._provenance.explain_claim(id)
+        explanation = self._provenance.explain_insight(id)
         home = get_home_root(self.folder)
         cluster = self.identity.cluster
         if all(

@@ -163,10 +163,10 @@ class OutboxApi(PeerBase):
         squad: str | None = None,
         everywhere: bool = False,
     ) -> Sent:
-        """Publish an insight, a claim that other peers can endorse or dispute.
+        """Publish an insight, a statement that other peers can endorse or dispute.
 
         Args:
-            text: The claim.
+            text: The insight.
             topics: Its topics.
             confidence: The probability that it is true, from 0 to 1.
             evidence: Lines of text that support it.

@@ -118,16 +118,16 @@ class _ClusterDemo:
                 self._print_wrapped(answer, "    ")
                 break
 
-        self._print_heading("A disputed claim is not forwarded")
-        false_claim_id = self.publish(
+        self._print_heading("A disputed insight is not forwarded")
+        false_insight_id = self.publish(
             "lab", "mallory", Insight(text="Pump 7 may run dry for an hour.")
         )
         self.publish(
-            "lab", "ben", Dispute(reason="It seized after four minutes."), re=false_claim_id
+            "lab", "ben", Dispute(reason="It seized after four minutes."), re=false_insight_id
         )
-        self.publish("lab", STEWARD, Dispute(reason="It did; I was there."), re=false_claim_id)
+        self.publish("lab", STEWARD, Dispute(reason="It did; I was there."), re=false_insight_id)
         self.run_rounds(4)
-        self._print_claim_reach(false_claim_id)
+        self._print_insight_reach(false_insight_id)
 
         self._print_heading("A bridge fails and the backup bridge takes over")
         self.offline |= {"to-port@plant", "to-plant@port"}
@@ -138,7 +138,7 @@ class _ClusterDemo:
             "lab", "ben", Insight(text="Heated seals did not leak for a month.")
         )
         self.run_rounds(7)
-        self._print_claim_reach(insight_id)
+        self._print_insight_reach(insight_id)
         self._print_next_steps(folder, question_id)
 
     def _link_clusters(self) -> None:
@@ -195,16 +195,16 @@ class _ClusterDemo:
                 return f"{message.author}: {body.text}"
         return None
 
-    def _print_claim_reach(self, claim_id: str) -> None:
-        """Print how many peers in each team have a claim, and which bridges forwarded it."""
+    def _print_insight_reach(self, insight_id: str) -> None:
+        """Print how many peers in each team have an insight, and which bridges forwarded it."""
         for team, network in self.networks.items():
             peers = [network.peers[name] for name in self._list_online(team) if name != STEWARD]
-            informed = [peer for peer in peers if peer.home.knowledge.get(claim_id)]
+            informed = [peer for peer in peers if peer.home.knowledge.get(insight_id)]
             bridges = sorted(
                 {
                     bridge
                     for peer in informed
-                    for bridge in peer.home.knowledge.get_bridges([claim_id]).get(claim_id, [])
+                    for bridge in peer.home.knowledge.get_bridges([insight_id]).get(insight_id, [])
                 }
             )
             route = f", via {' and '.join(bridges)}" if bridges else ""

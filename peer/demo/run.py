@@ -169,7 +169,7 @@ class _Demo:
         self._print_event(session.address, f'is prompted: "{prompt}"')
         _require_text(session.begin_turn(prompt), CONVENTION, "the desktop's prompt")
         session.end_turn()
-        self._print_event(session.address, f'gets the laptop\'s note with it: "{CONVENTION}"')
+        self._print_event(session.address, f'gets the laptop\'s insight with it: "{CONVENTION}"')
         return CONVENTION
 
     def show_night(self) -> None:

@@ -1,4 +1,4 @@
-"""Format messages, claims and search hits for a terminal.
+"""Format messages, insights and search hits for a terminal.
 
 Text written by other peers is sanitized and printed behind a margin on every line, so it cannot
 imitate this program's output. Its author, kind and trust level are always shown with it. Long lines
@@ -25,12 +25,12 @@ from peer.formatting.output import (
 from peer.formatting.terminal import wrap_line
 
 if TYPE_CHECKING:
-    from peer.knowledge.provenance import Claim
+    from peer.knowledge.provenance import RatedInsight
     from peer.knowledge.recall import RecallHit
     from peer.mail.message import Message
 
 OPINION_LABELS = {
-    "claims": "claims it",
+    "asserts": "asserts it",
     "supports": "endorses it",
     "refutes": "disputes it",
     "supersedes": "replaced it",
@@ -168,30 +168,30 @@ def _list_message_tags(message: Message) -> list[str]:
     return tags
 
 
-def format_claim(claim: Claim, max_lines: int | None = None) -> list[str]:
-    """Format a claim with its certainty, author, text, endorsements and disputes.
+def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[str]:
+    """Format an insight with its certainty, author, text, endorsements and disputes.
 
     Args:
-        claim: The claim.
+        insight: The insight.
         max_lines: The maximum number of text lines to show, or None for all.
     """
-    short_id = claim.id[:ID_CHARS]
-    tags = _list_claim_warnings(claim)
-    tags += ["a message to you"] if claim.private else []
-    tags += ["about " + " ".join(claim.topics)] if claim.topics else []
-    tags += [f"until {format_minute(claim.valid_until)}"] if claim.valid_until else []
-    author = _format_sender(claim.sender, claim.via)
-    header = f"{bold(short_id)}  {claim.certainty:.2f}  {author}  "
+    short_id = insight.id[:ID_CHARS]
+    tags = _list_insight_warnings(insight)
+    tags += ["a message to you"] if insight.private else []
+    tags += ["about " + " ".join(insight.topics)] if insight.topics else []
+    tags += [f"until {format_minute(insight.valid_until)}"] if insight.valid_until else []
+    author = _format_sender(insight.sender, insight.via)
+    header = f"{bold(short_id)}  {insight.certainty:.2f}  {author}  "
     tag_text = f"  ({', '.join(tags)})" if tags else ""
-    header += dim(f"{claim.kind}  {format_minute(claim.at)}{tag_text}")
-    lines = [header, *format_quoted_text(claim.text, max_lines, f"peer read {short_id}")]
-    if claim.supported_by:
-        lines.append(f"    endorsed by {sanitize_line(', '.join(claim.supported_by))}")
-    for dispute in claim.disputed_by:
+    header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
+    lines = [header, *format_quoted_text(insight.text, max_lines, f"peer read {short_id}")]
+    if insight.supported_by:
+        lines.append(f"    endorsed by {sanitize_line(', '.join(insight.supported_by))}")
+    for dispute in insight.disputed_by:
         reason = f": {sanitize_line(dispute['reason'])}" if dispute["reason"] else ""
         lines.append(f"    disputed by {sanitize_line(dispute['from'])}{reason}")
-    if claim.inconsistent:
-        names = sanitize_line(", ".join(claim.inconsistent))
+    if insight.inconsistent:
+        names = sanitize_line(", ".join(insight.inconsistent))
         lines.append(dim(f"    {names} both endorsed and disputed this item, so neither counts"))
     return lines
 
@@ -203,7 +203,7 @@ def format_search_hit(hit: RecallHit) -> list[str]:
         tags.insert(1, f"certainty {hit.certainty:g}")
     if hit.support or hit.disputes:
         tags.append(f"{hit.support} for, {hit.disputes} against")
-    tags += [*_list_claim_warnings(hit), *(["private"] if hit.private else []), *hit.topics]
+    tags += [*_list_insight_warnings(hit), *(["private"] if hit.private else []), *hit.topics]
     matches = [", ".join(hit.words)] if hit.words else []
     matches += [f"similarity {hit.meaning:g}"] if hit.meaning is not None else []
     match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
@@ -230,7 +230,7 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     return lines
 
 
-def _list_claim_warnings(claim: Claim | RecallHit) -> list[str]:
-    """Return one-word reasons to doubt a claim, such as "retracted" or "contested"."""
-    state = [] if claim.state == "current" else [claim.state]
-    return state + (["contested"] if claim.contested else [])
+def _list_insight_warnings(insight: RatedInsight | RecallHit) -> list[str]:
+    """Return one-word reasons to doubt an insight, such as "retracted" or "contested"."""
+    state = [] if insight.state == "current" else [insight.state]
+    return state + (["contested"] if insight.contested else [])

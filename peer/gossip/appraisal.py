@@ -1,4 +1,4 @@
-"""Gather a bridge's evidence about a claim, for the rules in `soma_protocol.relay`."""
+"""Gather a bridge's evidence about an insight, for the rules in `soma_protocol.relay`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _OPPOSING_EDGES = ("refutes", "supersedes")
 
 
 class Appraiser:
-    """Judges claims as the bridge's identity in their source cluster sees them, for one tick."""
+    """Judges insights as the bridge's identity in their source cluster sees them, for one tick."""
 
     def __init__(self, peer: LocalPeer) -> None:
         self._knowledge = peer.home.knowledge
@@ -30,13 +30,13 @@ class Appraiser:
         self._fully_trusted = {peer.address, *stewards}
         self._weights: dict[str, float] = {}
 
-    def decide_claim(
+    def decide_insight(
         self, author: str, edges: list[IncomingEdge], bridges: list[str]
     ) -> ForwardingDecision:
-        """Decide how soon a claim may be forwarded.
+        """Decide how soon an insight may be forwarded.
 
         Args:
-            author: The claim's author.
+            author: The insight's author.
             edges: The opinions on it.
             bridges: The bridges that brought it from a third cluster, if any.
         """
@@ -59,7 +59,7 @@ class Appraiser:
         )
 
     def measure_support(self, author: str, edges: list[IncomingEdge]) -> Support:
-        """Weigh other peers' opinions on an author's claim.
+        """Weigh other peers' opinions on an author's insight.
 
         The opinions that one bridge forwarded count once on each side, and no more than that bridge
         (LINK-6). Those with an unverified author do not count.

@@ -166,7 +166,7 @@ def _queue_new_items(link: Link) -> None:
         nodes = [
             node for node in batch if node.row_id > start_row_id or node.kind in _BACKFILLED_KINDS
         ]
-        # An opinion changes the rank of its claim, and may release an insight that was dropped.
+        # An opinion changes the rank of its insight, and may release an insight that was dropped.
         target_ids = {get_target_id(node) for node in nodes if node.kind in OPINION_KINDS}
         targets = knowledge.get_many(target_ids).values()
         nodes += [node for node in targets if node.kind == Insight.kind]

@@ -1,27 +1,27 @@
-"""Select the claims that a bridge's owner should review."""
+"""Select the insights that a bridge's owner should review."""
 
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.gossip.link import open_linked_identity
 from peer.governance.authorization import get_authorization
-from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
+from peer.knowledge.beliefs import RATED_KINDS, Beliefs
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.relay import cluster_of, review_sort_key
 
-MAX_REVIEW_CLAIMS = 3
+MAX_REVIEW_INSIGHTS = 3
 
 
-def select_claims_to_review(
-    peer: LocalPeer, max_claims: int = MAX_REVIEW_CLAIMS
+def select_insights_to_review(
+    peer: LocalPeer, max_insights: int = MAX_REVIEW_INSIGHTS
 ) -> list[KnowledgeNode]:
-    """Return the claims that this bridge forwards and has not endorsed or disputed.
+    """Return the insights that this bridge forwards and has not endorsed or disputed.
 
-    A bridge vouches for the claims that it forwards, so its opinion decides what other clusters
-    receive. Disputed claims and those by little-known authors come first.
+    A bridge vouches for the insights that it forwards, so its opinion decides what other clusters
+    receive. Disputed insights and those by little-known authors come first.
 
-    Claims from third clusters cross without delay, so they stay on the list until the end of the
-    next day. The bridge would otherwise never learn which upstream bridges pass on false claims.
+    Insights from third clusters cross without delay, so they stay on the list until the end of the
+    next day. The bridge would otherwise never learn which upstream bridges pass on false insights.
     """
     local = peer.identity.cluster
     pending_ids: set[str] = set()
@@ -40,7 +40,7 @@ def select_claims_to_review(
     unreviewed = [
         node
         for node in nodes.values()
-        if node.kind in CLAIM_KINDS
+        if node.kind in RATED_KINDS
         and (node.id in pending_ids or cluster_of(node.author) != local)
         and node.author != peer.address
         and not any(edge.author == peer.address for edge in edges_by_id.get(node.id, ()))
@@ -56,4 +56,4 @@ def select_claims_to_review(
         reputation = beliefs.evidence.get_author_reputation(node.author)
         return *review_sort_key(disputes, reputation), -node.row_id
 
-    return sorted(unreviewed, key=sort_key)[:max_claims]
+    return sorted(unreviewed, key=sort_key)[:max_insights]

@@ -5,8 +5,8 @@ by a question. The eligible items then share the link's budget in this order (LI
 
 1. Retractions, which need no budget.
 2. Questions, their answers, and the insights that they pull.
-3. Endorsed claims, by the reputation of their endorsers, followed by the opinions on them.
-4. Other new claims, with their authors in round-robin order.
+3. Endorsed insights, by the reputation of their endorsers, followed by the opinions on them.
+4. Other new insights, with their authors in round-robin order.
 5. The *backlog*: unendorsed insights that predate the link or have waited for a week. It leaves
    half of the budget unused, so that it never blocks new items.
 
@@ -54,7 +54,7 @@ _EDGE_BY_KIND: dict[str, EdgeKind] = {
 
 
 class _Candidate(NamedTuple):
-    """An eligible claim or question. It omits the text, because a queue can be very long.
+    """An eligible insight or question. It omits the text, because a queue can be very long.
 
     Attributes:
         opinion_ids: The endorsements and disputes of it.
@@ -96,7 +96,9 @@ class Selection:
         self._overdraft_limit = link.budget + link.budget // 2
         self._backlog_limit = link.budget - link.budget // 2
         self._opinions: dict[str, KnowledgeNode] = {}
-        self._chosen_sides: set[tuple[str, str]] = set()  # The (claim id, kind) of chosen opinions.
+        self._chosen_sides: set[tuple[str, str]] = (
+            set()
+        )  # The (insight id, kind) of chosen opinions.
         self._loaded: dict[str, KnowledgeNode] = {}
         self.priority = PriorityQuota(link)
         self.due: dict[str, PendingForward] = {}
@@ -116,17 +118,17 @@ class Selection:
                 candidate.kind == Question.kind and self._used < self._link.budget
             )
             if is_urgent and self._try_prioritize(self._remote, candidate.id, candidate.author):
-                self._choose_claim(candidate, may_overdraw=candidate.is_awaited)
+                self._choose_insight(candidate, may_overdraw=candidate.is_awaited)
         for item_id in self._demand.sort_matches(by_id):
             if self._used < self._overdraft_limit and self._demand.try_charge_quota(
                 item_id,
                 lambda question: self._try_prioritize(self._peer, question.id, question.author),
             ):
-                self._choose_claim(by_id[item_id], may_overdraw=True)
+                self._choose_insight(by_id[item_id], may_overdraw=True)
         for is_endorsed in (True, False):
             for candidate in ranked:
                 if (candidate.support > NO_SUPPORT) == is_endorsed:
-                    self._choose_claim(candidate, may_overdraw=False)
+                    self._choose_insight(candidate, may_overdraw=False)
             self._choose_opinions([by_id[item_id] for item_id in self.chosen if item_id in by_id])
         for node in self._opinions.values():
             target_id = get_target_id(node)
@@ -134,7 +136,7 @@ class Selection:
                 self.deferred[node.id] = self._age_ms + self._peer.next_tick_ms, _AFTER_TARGET
 
     def _review_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
-        """Yield the eligible claims and questions, and set the eligible opinions aside."""
+        """Yield the eligible insights and questions, and set the eligible opinions aside."""
         knowledge = self._remote.home.knowledge
         for start in range(0, len(entries), BATCH_ITEMS):
             if not self._peer.should_continue():
@@ -160,17 +162,17 @@ class Selection:
                     continue
                 elif node.kind in OPINION_KINDS:
                     self._opinions[node.id] = node
-                elif candidate := self._review_claim(node, edges[node.id], bridges[node.id]):
+                elif candidate := self._review_insight(node, edges[node.id], bridges[node.id]):
                     self._demand.match_insight(node, topics[node.row_id])
                     yield candidate
 
-    def _review_claim(
+    def _review_insight(
         self, node: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
     ) -> _Candidate | None:
-        """Return a visible claim or question if it may cross now; otherwise defer or drop it."""
+        """Return a visible insight or question if it may cross now; otherwise defer or drop it."""
         if self._is_obsolete(node, edges):
             return None
-        decision = self._appraiser.decide_claim(node.author, edges, bridges)
+        decision = self._appraiser.decide_insight(node.author, edges, bridges)
         if decision == "held":
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
@@ -227,7 +229,7 @@ class Selection:
             self._used < self._overdraft_limit and self.priority.try_charge(holder, item_id, author)
         )
 
-    def _choose_claim(self, candidate: _Candidate, *, may_overdraw: bool) -> None:
+    def _choose_insight(self, candidate: _Candidate, *, may_overdraw: bool) -> None:
         if may_overdraw:
             self._choose(candidate.id, self._overdraft_limit, OVER_BUDGET)
         elif candidate.is_backlog:
@@ -246,13 +248,13 @@ class Selection:
             if node.id in self.chosen:
                 self._chosen_sides.add(side)
 
-    def _choose_opinions(self, claims: list[_Candidate]) -> None:
-        """Choose the most trusted opinion on each side of the claims that cross or have crossed."""
+    def _choose_opinions(self, insights: list[_Candidate]) -> None:
+        """Choose the most trusted opinion on each side of each chosen or forwarded insight."""
         relays = self._peer.home.relays
         waiting = [
             entry
-            for claim in claims
-            for opinion_id in claim.opinion_ids
+            for insight in insights
+            for opinion_id in insight.opinion_ids
             if opinion_id not in self.due
             and (entry := relays.get_pending(self._link.source, opinion_id))
         ]

@@ -16,7 +16,7 @@ from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import PENDING_LINK_PREFIX, load_pending_key
 from peer.gossip.link import get_forwarding_budget
-from peer.gossip.review import select_claims_to_review
+from peer.gossip.review import select_insights_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import format_root_fingerprint
 from peer.governance.refresh import refresh_documents
@@ -49,8 +49,8 @@ class LinkStatus(JsonModel):
         others: Other bridges from the same source.
         error: The error that makes the shared folder unavailable, if any.
         active: Whether both directions are authorized, so that items are forwarded (LINK-8).
-        endorse_command: A command that endorses the queued claim most worth reviewing, which speeds
-            it up.
+        endorse_command: A command that endorses the queued insight most worth reviewing, which
+            speeds it up.
         local: Whether the bridge is in this home. If not, only its authorization is known.
         pin_command: The command that a steward of `cluster` must run before messages and receipts
             from `source` can be verified.
@@ -333,7 +333,7 @@ def _build_status(
             (
                 f"peer knowledge endorse {node.id[:8]} --as {remote.address}"
                 for remote in (remote_identities if queued else ())
-                for node in select_claims_to_review(remote, 1)
+                for node in select_insights_to_review(remote, 1)
             ),
             None,
         ),

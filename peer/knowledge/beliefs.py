@@ -31,8 +31,8 @@ from soma_protocol.messages import Announcement, Answer, Insight
 from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
 
-CLAIM_KINDS = (Insight.kind, Answer.kind)
-ID_CHARS = 8  # The part of a claim's id that prompts and digests show.
+RATED_KINDS = (Insight.kind, Answer.kind)
+ID_CHARS = 8  # The part of an insight's id that prompts and digests show.
 MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
 RECENT_DAYS = 7
 DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
@@ -104,27 +104,27 @@ class Beliefs:
     def compute_beliefs(
         self, nodes: Iterable[KnowledgeNode], *, credible_only: bool = False
     ) -> dict[str, Belief]:
-        """Compute the belief in each claim from the opinions on it, keyed by claim id.
+        """Compute the belief in each insight from the opinions on it, keyed by insight id.
 
         Args:
-            nodes: The claims.
+            nodes: The insights.
             credible_only: Whether to ignore the opinions of untrusted and discredited peers and
                 of compromised keys, as every decision about an agent's prompt must.
         """
-        claims = list(nodes)
-        if not claims:
+        insights = list(nodes)
+        if not insights:
             return {}
         edges_by_id = self.home.knowledge.get_incoming_links(
-            [node.id for node in claims], OPINION_EDGES
+            [node.id for node in insights], OPINION_EDGES
         )
         opinion_ids = {edge.id for edges in edges_by_id.values() for edge in edges}
         bridges_by_id = self.home.knowledge.get_bridges(
-            opinion_ids.union(node.id for node in claims)
+            opinion_ids.union(node.id for node in insights)
         )
         unknown_key_ids = self.home.knowledge.filter_signed_with_new_key(bridges_by_id)
         keys = self.home.knowledge.get_signing_keys(opinion_ids) if credible_only else {}
         beliefs = {}
-        for node in claims:
+        for node in insights:
             edges = edges_by_id.get(node.id, [])
             if credible_only:
                 edges = [
@@ -143,12 +143,12 @@ class Beliefs:
 
     def _weigh_remote_opinions(
         self,
-        claim: KnowledgeNode,
+        insight: KnowledgeNode,
         edges: list[IncomingEdge],
         bridges_by_id: dict[str, list[str]],
         unknown_key_ids: set[str],
     ) -> tuple[list[IncomingEdge], Callable[[str], float]]:
-        """Return the opinions on a claim that count, and a trust function for their authors.
+        """Return the opinions on an insight that count, and a trust function for their authors.
 
         Of the opinions that one bridge forwarded, only the most trusted one on each side counts, so
         a large cluster has no more influence than its number of bridges (LINK-6). A forwarded item
@@ -163,14 +163,14 @@ class Beliefs:
                 trust = min(trust, DEFAULT_TRUST)
             return min(trust, max(map(self.get_trust, bridges))) if bridges else trust
 
-        trust_by_author = {claim.author: get_capped_trust(claim.author, claim.id)}
-        counted = {(bridge, "supports") for bridge in bridges_by_id.get(claim.id, ())}
+        trust_by_author = {insight.author: get_capped_trust(insight.author, insight.id)}
+        counted = {(bridge, "supports") for bridge in bridges_by_id.get(insight.id, ())}
         counted_edges = []
         for edge in sorted(
             edges, key=lambda edge: (-get_capped_trust(edge.author, edge.id), edge.id)
         ):
             bridges = bridges_by_id.get(edge.id)
-            if bridges and edge.author != claim.author:
+            if bridges and edge.author != insight.author:
                 side = "supports" if edge.link == "supports" else "refutes"
                 if (bridges[0], side) in counted:
                     continue

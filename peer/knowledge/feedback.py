@@ -1,7 +1,7 @@
 """Turn an agent's reports on the insights that it used into endorsements and disputes (TRUST-2).
 
-Feedback is an opinion that is marked as automatic. A peer gives it at most once per claim, and
-never on its own claims. The one exception is that a dispute replaces earlier positive feedback,
+Feedback is an opinion that is marked as automatic. A peer gives it at most once per insight, and
+never on its own insights. The one exception is that a dispute replaces earlier positive feedback,
 because an insight can look helpful before it turns out to be wrong. Feedback never replaces the
 opinion of a person. Readers limit its weight (`peer.reputation.evidence`) and derive no trust from
 it (`peer.knowledge.trust`).
@@ -17,7 +17,7 @@ from typing import Literal
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
-from peer.knowledge.beliefs import CLAIM_KINDS, ID_CHARS
+from peer.knowledge.beliefs import ID_CHARS, RATED_KINDS
 from peer.mail.send import Sent, send_items
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -41,19 +41,19 @@ def record_feedback(
 
     Args:
         peer: The agent's peer.
-        helped: The ids, or id prefixes, of the claims that helped, or one text that lists them.
-        wrong: The same for the claims that were wrong. It takes precedence over `helped`.
+        helped: The ids, or id prefixes, of the insights that helped, or one text that lists them.
+        wrong: The same for the insights that were wrong. It takes precedence over `helped`.
         reason: Why they were wrong. It is published.
 
     Returns:
-        The full ids of the claims on which an opinion was sent.
+        The full ids of the insights on which an opinion was sent.
     """
     reports: tuple[tuple[Verdict, Iterable[str]], ...] = (("wrong", wrong), ("helped", helped))
     rated_ids: list[str] = []
     for verdict, prefixes in reports:
         for prefix in split_ids(prefixes):
             with suppress(SomaError):
-                rated_ids += _rate_claims(peer, prefix, verdict, reason)
+                rated_ids += _rate_insights(peer, prefix, verdict, reason)
     return rated_ids
 
 
@@ -65,105 +65,105 @@ def split_ids(ids: Iterable[str]) -> list[str]:
 
 
 def send_feedback(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str = "") -> Sent:
-    """Publish an agent's verdict on one claim. A verdict on a direct answer goes to its author.
+    """Publish an agent's verdict on one insight. A verdict on a direct answer goes to its author.
 
     Args:
         peer: The agent's peer.
-        prefix: The claim's id or a prefix of it.
-        verdict: Whether the claim helped or was wrong.
+        prefix: The insight's id or a prefix of it.
+        verdict: Whether the insight helped or was wrong.
         reason: Why it was wrong.
 
     Raises:
-        NotFoundError: No claim has that id.
-        UsageError: Feedback is disabled, the claim is the peer's own, or it is already rated.
+        NotFoundError: No insight has that id.
+        UsageError: Feedback is disabled, the insight is the peer's own, or it is already rated.
         HumanNeededError: The peer is halted, or the charter forbids the opinion.
     """
-    return next(iter(_rate_claims(peer, prefix, verdict, reason).values()))
+    return next(iter(_rate_insights(peer, prefix, verdict, reason).values()))
 
 
-def _rate_claims(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str) -> dict[str, Sent]:
-    """Rate the claims with an id prefix, and return the results by id. Raise if none was rated."""
+def _rate_insights(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str) -> dict[str, Sent]:
+    """Rate the insights with an id prefix and return the results by id. Raise if none was rated."""
     if peer.settings.memory.feedback == "no":
         raise UsageError(
             "feedback from agents is disabled; the user can enable it with `peer config set "
             "memory.feedback yes`"
         )
-    claims = _find_claims(peer, prefix) if verdict == "wrong" else [find_claim(peer, prefix)]
+    insights = _find_insights(peer, prefix) if verdict == "wrong" else [find_insight(peer, prefix)]
     sent_by_id = {}
-    for claim in claims:
+    for insight in insights:
         try:
-            sent_by_id[claim.id] = _rate_claim(peer, claim, verdict, reason)
+            sent_by_id[insight.id] = _rate_insight(peer, insight, verdict, reason)
         except UsageError:
-            if claim is claims[-1] and not sent_by_id:
+            if insight is insights[-1] and not sent_by_id:
                 raise
     return sent_by_id
 
 
-def _rate_claim(peer: LocalPeer, claim: KnowledgeNode, verdict: Verdict, reason: str) -> Sent:
-    if claim.author == peer.address:
+def _rate_insight(peer: LocalPeer, insight: KnowledgeNode, verdict: Verdict, reason: str) -> Sent:
+    if insight.author == peer.address:
         raise UsageError(
-            f"{claim.id[:8]} was written by this peer; if it is wrong, retract or supersede it"
+            f"{insight.id[:8]} was written by this peer; if it is wrong, retract or supersede it"
         )
-    earlier = _list_own_opinions(peer, claim.id)
+    earlier = _list_own_opinions(peer, insight.id)
     may_replace = verdict == "wrong" and all(
         opinion.is_feedback and opinion.is_positive for opinion in earlier
     )
     if earlier and not may_replace:
-        raise UsageError(f"this peer has already rated {claim.id[:8]}; nothing more is needed")
-    audience = ALL if claim.is_public else claim.author
+        raise UsageError(f"this peer has already rated {insight.id[:8]}; nothing more is needed")
+    audience = ALL if insight.is_public else insight.author
     body: Endorsement | Dispute = Endorsement()
     if verdict == "wrong":
         # A secret that is cut short would no longer be recognised.
         because = one_line(mask_secrets(reason), MAX_REASON_CHARS)
         body = Dispute(reason=because or DEFAULT_REASON)
-    thread = claim.item.head.thread or claim.id
-    # The claim's own depth is ignored, or its author could use it to become immune to feedback.
-    sent = send_items(peer, [audience], [body], re=claim.id, thread=thread, depth=1)
+    thread = insight.item.head.thread or insight.id
+    # The insight's own depth is ignored, or its author could use it to become immune to feedback.
+    sent = send_items(peer, [audience], [body], re=insight.id, thread=thread, depth=1)
     _retract_opinions(peer, audience, earlier)
     return sent
 
 
-def withdraw_feedback(peer: LocalPeer, claim_id: str) -> None:
-    """Retract the feedback of this peer's agents on a claim, because its user has now rated it."""
-    claim = peer.home.knowledge.get(claim_id)
-    if claim is not None:
-        feedback = [entry for entry in _list_own_opinions(peer, claim_id) if entry.is_feedback]
-        _retract_opinions(peer, ALL if claim.is_public else claim.author, feedback)
+def withdraw_feedback(peer: LocalPeer, insight_id: str) -> None:
+    """Retract the feedback of this peer's agents on an insight, because its user has rated it."""
+    insight = peer.home.knowledge.get(insight_id)
+    if insight is not None:
+        feedback = [entry for entry in _list_own_opinions(peer, insight_id) if entry.is_feedback]
+        _retract_opinions(peer, ALL if insight.is_public else insight.author, feedback)
 
 
-def find_claim(peer: LocalPeer, prefix: str) -> KnowledgeNode:
+def find_insight(peer: LocalPeer, prefix: str) -> KnowledgeNode:
     """Return the published insight or answer, or the direct answer, with an id prefix.
 
     Raises:
-        NotFoundError: No such claim matches, or several do.
+        NotFoundError: No such insight matches, or several do.
     """
-    claim, *others = _find_claims(peer, prefix)
+    insight, *others = _find_insights(peer, prefix)
     if others:
-        raise NotFoundError(f"{prefix} identifies several claims; give more characters of the id")
-    return claim
+        raise NotFoundError(f"{prefix} identifies several insights; give more characters of the id")
+    return insight
 
 
-def _find_claims(peer: LocalPeer, prefix: str) -> list[KnowledgeNode]:
-    """Return the claims with an id prefix. A prefix shorter than `ID_CHARS` must be unique.
+def _find_insights(peer: LocalPeer, prefix: str) -> list[KnowledgeNode]:
+    """Return the insights with an id prefix. A prefix shorter than `ID_CHARS` must be unique.
 
     An author can make two ids agree in that many characters, which must not prevent a dispute.
     """
     matches = peer.home.knowledge.find_by_prefix(prefix) if len(prefix) >= MIN_ID_CHARS else []
-    claims = [
+    insights = [
         node
         for node in matches
-        if node.kind in CLAIM_KINDS and (node.is_public or node.kind == Answer.kind)
+        if node.kind in RATED_KINDS and (node.is_public or node.kind == Answer.kind)
     ]
-    if not claims or (len(claims) > 1 and len(prefix) < ID_CHARS):
+    if not insights or (len(insights) > 1 and len(prefix) < ID_CHARS):
         raise NotFoundError(
             f"{prefix[:60]!r} does not identify an insight or answer; use the id that was shown "
             "with it"
         )
-    return claims
+    return insights
 
 
-def _list_own_opinions(peer: LocalPeer, claim_id: str) -> list[OpinionRecord]:
-    opinions = peer.home.knowledge.list_opinions_on([claim_id])
+def _list_own_opinions(peer: LocalPeer, insight_id: str) -> list[OpinionRecord]:
+    opinions = peer.home.knowledge.list_opinions_on([insight_id])
     return [opinion for opinion in opinions if opinion.witness == peer.address]
 
 

@@ -5,7 +5,7 @@ is worse than none. With the embedding model, closeness in meaning takes the pla
 *Background* for a prompt or a task only has to be about the same subject, so several insights can
 pass.
 
-The thresholds were chosen on the Python FAQ, the Perl FAQ and half of the team notes in
+The thresholds were chosen on the Python FAQ, the Perl FAQ and half of the team insights in
 `benchmarks/relevance.py`, which also reports them on data that played no part in the choice.
 """
 
@@ -24,7 +24,7 @@ COVERAGE_WEIGHT = 0.15
 MIN_CLOSENESS = 0.6
 MIN_CLOSENESS_LEAD = 0.12  # Over the runner-up.
 MIN_LITERAL_COVERAGE = 0.9  # For an answer that the model does not confirm.
-# A rival claim does not block an answer that covers the question and has far more support.
+# A rival insight does not block an answer that covers the question and has far more support.
 MIN_SUPPORT_LEAD = 2
 MIN_SIMILARITY = 0.24
 MIN_ANSWER_SIMILARITY = 0.17  # For background that also passes as the answer.

@@ -1,7 +1,7 @@
-"""Export a home's knowledge as a graph of claims, authors and topics.
+"""Export a home's knowledge as a graph of insights, authors and topics.
 
 An opinion is an edge from the peer that holds it, so a drawing shows which peers support each
-claim. `render_dot` writes the Graphviz DOT language (graphviz.org/doc/info/lang.html).
+insight. `render_dot` writes the Graphviz DOT language (graphviz.org/doc/info/lang.html).
 """
 
 from __future__ import annotations
@@ -12,56 +12,57 @@ from peer.core.text import Row, one_line
 from peer.knowledge.provenance import Provenance
 
 MAX_LABEL_CHARS = 80
-_SHAPES = {"claim": "box", "question": "note", "peer": "ellipse", "topic": "hexagon"}
+_SHAPES = {"insight": "box", "question": "note", "peer": "ellipse", "topic": "hexagon"}
 _COLOURS = {"supports": "darkgreen", "refutes": "firebrick", "supersedes": "darkorange"}
 
 
-def build_graph(provenance: Provenance, topics: tuple[str, ...], max_claims: int) -> Row:
-    """Build a graph of the newest claims with their authors, topics and opinions.
+def build_graph(provenance: Provenance, topics: tuple[str, ...], max_insights: int) -> Row:
+    """Build a graph of the newest insights with their authors, topics and opinions.
 
     Args:
-        provenance: The source of the claims.
+        provenance: The source of the insights.
         topics: The topics to include, or all topics if empty.
-        max_claims: The maximum number of claims.
+        max_insights: The maximum number of insights.
 
     Returns:
-        `{"nodes": [...], "edges": [...]}`. A node has `id`, `kind` (claim, question, peer or topic)
-        and `label`. A claim also has `certainty`, `state`, `contested` and `private` (it arrived as
-        a direct message). An edge has `from`, `to`, `link` (authored-by, about, supports, refutes,
-        answers, supersedes or derived-from) and `item`, the id of the item that states it.
+        `{"nodes": [...], "edges": [...]}`. A node has `id`, `kind` (insight, question, peer or
+        topic) and `label`. An insight also has `certainty`, `state`, `contested` and `private` (it
+        arrived as a direct message). An edge has `from`, `to`, `link` (authored-by, about,
+        supports, refutes, answers, supersedes or derived-from) and `item`, the id of the item that
+        states it.
     """
     nodes: dict[str, Row] = {}
     edges: list[Row] = []
-    for claim in provenance.list_newest_claims(topics, max_claims):
-        claim_id = claim.id
-        nodes[claim_id] = {
-            "id": claim_id,
-            "kind": "claim",
-            "label": _format_label(claim.text),
-            "certainty": claim.certainty,
-            "state": claim.state,
-            "contested": claim.contested,
-            "private": claim.private,
+    for insight in provenance.list_newest_insights(topics, max_insights):
+        insight_id = insight.id
+        nodes[insight_id] = {
+            "id": insight_id,
+            "kind": "insight",
+            "label": _format_label(insight.text),
+            "certainty": insight.certainty,
+            "state": insight.state,
+            "contested": insight.contested,
+            "private": insight.private,
         }
         edges.append(
-            _make_edge(claim_id, _add_peer_node(nodes, claim.sender), "authored-by", claim_id)
+            _make_edge(insight_id, _add_peer_node(nodes, insight.sender), "authored-by", insight_id)
         )
         edges += [
-            _make_edge(claim_id, _add_topic_node(nodes, topic), "about", claim_id)
-            for topic in claim.topics
+            _make_edge(insight_id, _add_topic_node(nodes, topic), "about", insight_id)
+            for topic in insight.topics
         ]
         edges += [
-            _make_edge(_add_peer_node(nodes, author), claim_id, link, opinion_id)
-            for author, link, opinion_id in provenance.list_opinions(claim_id)
+            _make_edge(_add_peer_node(nodes, author), insight_id, link, opinion_id)
+            for author, link, opinion_id in provenance.list_opinions(insight_id)
         ]
-    for claim_id in [node["id"] for node in nodes.values() if node["kind"] == "claim"]:
-        for link, target, question in provenance.list_references(claim_id):
+    for insight_id in [node["id"] for node in nodes.values() if node["kind"] == "insight"]:
+        for link, target, question in provenance.list_references(insight_id):
             if question is not None:
                 nodes.setdefault(
                     target, {"id": target, "kind": "question", "label": _format_label(question)}
                 )
             if target in nodes:
-                edges.append(_make_edge(claim_id, target, link, claim_id))
+                edges.append(_make_edge(insight_id, target, link, insight_id))
     return {"nodes": list(nodes.values()), "edges": edges}
 
 
@@ -91,7 +92,7 @@ def render_dot(graph: Row) -> str:
 def _render_statements(graph: Row) -> Iterator[str]:
     for node in graph["nodes"]:
         label = node["label"]
-        if node["kind"] == "claim":
+        if node["kind"] == "insight":
             label += f" ({node['certainty']:.2f}{_format_state_suffix(node)})"
         shape = _SHAPES[node["kind"]]
         node_id = _quote_dot_string(node["id"])

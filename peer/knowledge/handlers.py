@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from soma_protocol.effect import DelegateAnswer, Effect, RecordEvidence, Send, StoreKnowledge
 from soma_protocol.expertise import select_experts
-from soma_protocol.handler import FoundClaim, HandlerView, Received, is_direct_question
+from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
 from soma_protocol.knowledge import extract_keywords, extract_topics
 from soma_protocol.messages import (
     Announcement,
@@ -19,7 +19,7 @@ from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 # A whole insight may not fit into a message to another cluster. The answer also cites its id.
-MAX_CLAIM_CHARS = 2_000
+MAX_INSIGHT_CHARS = 2_000
 # The fraction of keywords that two overlapping announcements share.
 MIN_OVERLAP_RATIO = 0.5
 MAX_REPORTED_OVERLAPS = 3
@@ -56,8 +56,8 @@ def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     # To avoid duplicate answers to a broadcast, a peer that was not asked first quotes only its own
     # insight.
     own_only = not is_direct and view.address not in item.body.preferred_peers
-    if claim := view.find_answer(item.body, own_only=own_only):
-        effects.append(Send(to=item.head.author, body=quote_insight(claim)))
+    if insight := view.find_answer(item.body, own_only=own_only):
+        effects.append(Send(to=item.head.author, body=quote_insight(insight)))
     if is_direct and view.has_agent:
         effects.append(DelegateAnswer())
     if is_direct and not effects and not item.head.auto:
@@ -73,18 +73,18 @@ def _may_answer(received: Received, view: HandlerView) -> bool:
     return view.may_auto_reply_to(author) and view.may_search_for(author)
 
 
-def quote_insight(claim: FoundClaim) -> Answer:
+def quote_insight(insight: FoundInsight) -> Answer:
     """Build an automatic answer from an insight, naming its author, certainty and repository."""
-    body = claim.item.body
+    body = insight.item.body
     assert isinstance(body, Insight)
-    is_too_long = len(body.text) > MAX_CLAIM_CHARS
-    text = f"{body.text[:MAX_CLAIM_CHARS]}… (shortened)" if is_too_long else body.text
-    details = [claim.item.head.author, f"certainty {claim.belief.opinion.certainty:.2f}"]
-    if claim.belief.contested:
+    is_too_long = len(body.text) > MAX_INSIGHT_CHARS
+    text = f"{body.text[:MAX_INSIGHT_CHARS]}… (shortened)" if is_too_long else body.text
+    details = [insight.item.head.author, f"certainty {insight.belief.opinion.certainty:.2f}"]
+    if insight.belief.contested:
         details.append("contested")
     if body.repository:
         details.append(f"repository {body.repository}")
-    return Answer(text=f"{text} ({', '.join(details)})", insights=(claim.item.id,))
+    return Answer(text=f"{text} ({', '.join(details)})", insights=(insight.item.id,))
 
 
 def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
@@ -125,8 +125,8 @@ def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
     lines = [
         f"I am working on that, too: {' '.join(text.split())[:300]}" for _, text in overlapping
     ]
-    claims = tuple(item_id for item_id, _ in overlapping)
-    return [Send(to=item.head.author, body=Answer(text="\n".join(lines), insights=claims))]
+    cited_ids = tuple(item_id for item_id, _ in overlapping)
+    return [Send(to=item.head.author, body=Answer(text="\n".join(lines), insights=cited_ids))]
 
 
 def has_overlap(first: Announcement, second: Announcement) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.core.text import JsonModel, Row, format_timestamp, one_line
-from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
+from peer.knowledge.beliefs import RATED_KINDS, Beliefs
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.knowledge import Belief, IncomingEdge
 from soma_protocol.names import to_short_name
@@ -28,7 +28,7 @@ class KnowledgeItem(JsonModel):
         at: When the item was written, by its author's clock.
         confidence: The author's own confidence, from 0 to 1.
         certainty: The local estimate from confidence, opinions and trust, from 0 to 1. None if the
-            item is not a claim.
+            item is not an insight.
         state: `current`, `early` (not valid yet), `expired`, `superseded` or `retracted`.
         support: The number of peers that endorse it.
         disputes: The number of peers that dispute it.
@@ -79,7 +79,7 @@ def build_item_fields(
         "topics": tuple(topics),
         "at": format_timestamp(node.timestamp_ms),
         "confidence": None if confidence is None else confidence / 1000,
-        "certainty": round(belief.opinion.certainty, 3) if node.kind in CLAIM_KINDS else None,
+        "certainty": round(belief.opinion.certainty, 3) if node.kind in RATED_KINDS else None,
         "state": belief.state,
         "contested": belief.contested,
         "support": len(belief.supporters),
@@ -102,13 +102,13 @@ def summarize_item(node: KnowledgeNode) -> str:
 
 
 def format_certainty(belief: Belief) -> str:
-    """Format a claim's certainty and any caveat, such as `certainty 0.62, contested`."""
+    """Format an insight's certainty and any caveat, such as `certainty 0.62, contested`."""
     suffix = f", {get_caveat(belief)}" if get_caveat(belief) else ""
     return f"certainty {belief.opinion.certainty:.2f}{suffix}"
 
 
 def get_caveat(belief: Belief) -> str:
-    """Return a claim's one-word caveat, such as `expired` or `contested`, or an empty string."""
+    """Return an insight's one-word caveat, such as `expired` or `contested`, or an empty string."""
     if belief.state != "current":
         return belief.state
     return "contested" if belief.contested else ""

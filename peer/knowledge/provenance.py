@@ -1,4 +1,4 @@
-"""List claims and explain why each one is believed.
+"""List insights and explain why each one is believed.
 
 Peers in the local cluster are shown by short name, others by full address. Item texts come from
 other peers and are data, never instructions. Beliefs are computed in `peer.knowledge.beliefs`.
@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from peer.core.text import Row, format_timestamp
 from peer.governance.muting import is_muted, list_muted
 from peer.knowledge import models
-from peer.knowledge.beliefs import CLAIM_KINDS, MAX_NODES_PER_TOPIC, Beliefs
+from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, RATED_KINDS, Beliefs
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge
@@ -22,17 +22,17 @@ from soma_protocol.records import record
 
 MIN_ID_PREFIX_CHARS = 4
 MAX_LISTED_ITEMS = 50  # Per list in an explanation; the rest are only counted.
-MAX_SOURCES = 100  # Limits the recursive search for the sources of one claim.
+MAX_SOURCES = 100  # Limits the recursive search for the sources of one insight.
 
 
 @record
-class Claim(models.KnowledgeItem):
+class RatedInsight(models.KnowledgeItem):
     """An insight or answer with the evidence for and against it.
 
     Attributes:
         evidence: The references that the author gave.
         belief: Adds up to 1 with `disbelief` and `uncertainty`.
-        supported_by: The peers that endorse the claim.
+        supported_by: The peers that endorse the insight.
         disputed_by: One row per disputing peer, with `from`, `id` and `reason`.
         inconsistent: Peers that both endorsed and disputed it; their opinions are ignored.
     """
@@ -49,17 +49,17 @@ class Claim(models.KnowledgeItem):
 
 
 @record
-class ClaimExplanation(Claim):
-    """A claim with its individual opinions, its sources and the items that build on it.
+class InsightExplanation(RatedInsight):
+    """An insight with its individual opinions, its sources and the items that build on it.
 
     Attributes:
         opinions: The author's statement and each opinion, with its weight as evidence.
-        sources: The items that the claim derives from, answers or supersedes, recursively.
+        sources: The items that the insight derives from, answers or supersedes, recursively.
         replaced_by: The items that supersede it.
         led_to: The items derived from it.
         more: The number of rows omitted from `opinions`, `replaced_by` and `led_to`.
         forwarded: The clusters to which this home's bridges forwarded it or may still forward it.
-            Each row has `to`, and `until` and `reason` while the claim is queued.
+            Each row has `to`, and `until` and `reason` while the insight is queued.
     """
 
     opinions: tuple[Row, ...]
@@ -71,7 +71,7 @@ class ClaimExplanation(Claim):
 
 
 class Provenance:
-    """Read-only queries for a home's claims, the opinions on them and their sources."""
+    """Read-only queries for a home's insights, the opinions on them and their sources."""
 
     def __init__(self, beliefs: Beliefs) -> None:
         self._beliefs = beliefs
@@ -84,16 +84,16 @@ class Provenance:
             topic: count for topic, count in self._knowledge.count_by_topic() if topic not in muted
         }
 
-    def list_claims(self, topics: Sequence[str], max_rows: int) -> list[Claim]:
-        """Return the unmuted claims on any of the topics, current and well supported first."""
+    def list_insights(self, topics: Sequence[str], max_rows: int) -> list[RatedInsight]:
+        """Return the unmuted insights on any of the topics, current and well supported first."""
         hits = [
             hit
             for hit in self._beliefs.list_topic_insights(topics, MAX_NODES_PER_TOPIC)
             if not is_muted(self._beliefs.home, hit.node.author, hit.topics)
         ]
-        return self._build_claims([(hit.node, hit.belief, hit.topics) for hit in hits[:max_rows]])
+        return self._build_insights([(hit.node, hit.belief, hit.topics) for hit in hits[:max_rows]])
 
-    def list_newest_claims(self, topics: Sequence[str], max_rows: int) -> list[Claim]:
+    def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[RatedInsight]:
         """Return the newest insights and answers, on the given topics if there are any.
 
         An answer is on a topic if its question is.
@@ -107,29 +107,29 @@ class Provenance:
             nodes += [node for node in replies if node.kind == Answer.kind]
             nodes = _interleave_by_author(nodes)[:max_rows]
         else:
-            nodes = self._knowledge.list_by_author(None, CLAIM_KINDS, max_rows)
+            nodes = self._knowledge.list_by_author(None, RATED_KINDS, max_rows)
         nodes = self._beliefs.select_visible(nodes)
         beliefs = self._beliefs.compute_beliefs(nodes)
         topics_by_row_id = self._knowledge.get_topics([node.row_id for node in nodes])
-        return self._build_claims(
+        return self._build_insights(
             [(node, beliefs[node.id], topics_by_row_id.get(node.row_id, ())) for node in nodes]
         )
 
-    def list_opinions(self, claim_id: str) -> list[tuple[str, EdgeKind, str]]:
-        """Return (author, `supports` or `refutes`, opinion id) for each opinion on a claim."""
-        edges = self._knowledge.get_incoming_links([claim_id]).get(claim_id, [])
+    def list_opinions(self, insight_id: str) -> list[tuple[str, EdgeKind, str]]:
+        """Return (author, `supports` or `refutes`, opinion id) for each opinion on an insight."""
+        edges = self._knowledge.get_incoming_links([insight_id]).get(insight_id, [])
         return [
             (self._label(edge), edge.link, edge.id)
             for edge in edges
             if edge.link in ("supports", "refutes")
         ]
 
-    def list_references(self, claim_id: str) -> list[tuple[str, str, str | None]]:
-        """Return (link type, target id, text) for each item that a claim refers to.
+    def list_references(self, insight_id: str) -> list[tuple[str, str, str | None]]:
+        """Return (link type, target id, text) for each item that an insight refers to.
 
         The text is None unless the target is a question.
         """
-        node = self._knowledge.get(claim_id)
+        node = self._knowledge.get(insight_id)
         references = []
         for link, target in self._knowledge.get_outgoing_links(0 if node is None else node.row_id):
             target_node = self._knowledge.get(target)
@@ -137,18 +137,18 @@ class Provenance:
             references.append((link, target, _get_text(target_node) if is_question else None))
         return references
 
-    def explain_claim(self, prefix: str) -> ClaimExplanation:
-        """Explain the belief in a claim: each opinion on it and the sources that it cites.
+    def explain_insight(self, prefix: str) -> InsightExplanation:
+        """Explain the belief in an insight: each opinion on it and the sources that it cites.
 
         Args:
-            prefix: The start of the claim's id.
+            prefix: The start of the insight's id.
 
         Raises:
             NotFoundError: No item has that prefix.
-            UsageError: The prefix is too short or ambiguous, or the item is not a claim.
+            UsageError: The prefix is too short or ambiguous, or the item is not an insight.
         """
         node = self.find_by_prefix(prefix)
-        if node.kind not in CLAIM_KINDS:
+        if node.kind not in RATED_KINDS:
             target = next(
                 (target_id for _, target_id in self._knowledge.get_outgoing_links(node.row_id)),
                 None,
@@ -165,8 +165,8 @@ class Provenance:
         replacement_ids = [edge.id for edge in edges if edge.link == "supersedes"]
         derived_ids = [edge.id for edge in edges if edge.link == "derived-from"]
         statements, omitted = self._list_statements(node, belief, edges)
-        return ClaimExplanation(
-            **self._build_claim_fields(node, belief, topics, edges),
+        return InsightExplanation(
+            **self._build_insight_fields(node, belief, topics, edges),
             opinions=tuple(statements),
             sources=tuple(self._trace_sources(node, seen)),
             replaced_by=tuple(map(self._summarize, replacement_ids[:MAX_LISTED_ITEMS])),
@@ -201,20 +201,22 @@ class Provenance:
             )
         return matches[0]
 
-    def _build_claims(
+    def _build_insights(
         self, entries: Iterable[tuple[KnowledgeNode, Belief, Sequence[str]]]
-    ) -> list[Claim]:
-        """Build a `Claim` from each (node, belief, topics) entry."""
+    ) -> list[RatedInsight]:
+        """Build a `RatedInsight` from each (node, belief, topics) entry."""
         rows = list(entries)
         edges_by_id = self._knowledge.get_incoming_links(
             [node.id for node, _, _ in rows], OPINION_EDGES
         )
         return [
-            Claim(**self._build_claim_fields(node, belief, topics, edges_by_id.get(node.id, [])))
+            RatedInsight(
+                **self._build_insight_fields(node, belief, topics, edges_by_id.get(node.id, []))
+            )
             for node, belief, topics in rows
         ]
 
-    def _build_claim_fields(
+    def _build_insight_fields(
         self, node: KnowledgeNode, belief: Belief, topics: Sequence[str], edges: list[IncomingEdge]
     ) -> Row:
         body = node.item.body
@@ -263,7 +265,7 @@ class Provenance:
         for edge in edges:
             edge_stance = _STANCES.get(edge.link)
             if edge_stance is None or edge.author == node.author:
-                continue  # An author's opinion on its own claim adds nothing to the claim itself.
+                continue  # An author's opinion on its own insight adds no evidence.
             side = supporters if edge_stance else doubters
             counts = edge.author in side and (edge.author, edge_stance > 0) not in counted
             counted.add((edge.author, edge_stance > 0))
@@ -277,7 +279,7 @@ class Provenance:
             )
             for edge, edge_stance, counts in listed
         ]
-        author_row = self._describe_statement("claims", node, node, stance, counts=True)
+        author_row = self._describe_statement("asserts", node, node, stance, counts=True)
         return [author_row, *rows], len(opinions) - len(listed)
 
     def _describe_statement(
@@ -303,7 +305,7 @@ class Provenance:
         }
 
     def _trace_sources(self, node: KnowledgeNode, seen: set[str]) -> list[Row]:
-        """Return the sources of a claim recursively, stopping at cycles."""
+        """Return the sources of an insight recursively, stopping at cycles."""
         rows = []
         for link, source_id in self._knowledge.get_outgoing_links(node.row_id):
             if link not in ("derived-from", "answers", "supersedes"):
@@ -332,7 +334,7 @@ class Provenance:
         return models.label_author(self._beliefs, item)
 
     def _label_peers(self, addresses: Sequence[str], edges: list[IncomingEdge]) -> tuple[str, ...]:
-        """Return the names to show for some of the peers that have endorsed a claim."""
+        """Return the names to show for some of the peers that have endorsed an insight."""
         endorsements = {edge.author: edge for edge in edges if edge.link == "supports"}
         return tuple(
             self._label(endorsements[address]) for address in addresses if address in endorsements

@@ -1,8 +1,8 @@
 """Search a home's knowledge by full text and by embedding, within a token budget.
 
 A query is plain words, without operators. Items that are encrypted, erased or awaiting approval are
-not indexed and are never found. Every hit shows its author, time and certainty, and outdated claims
-rank below current ones; see `ranking`. The owner also finds the outcomes of tasks; see
+not indexed and are never found. Every hit shows its author, time and certainty, and outdated
+insights rank below current ones; see `ranking`. The owner also finds the outcomes of tasks; see
 `private_search`.
 
 A cursor is a position in this home's order of arrival. No later item is missed, and after a repair
@@ -210,7 +210,7 @@ class KnowledgeSearch:
             now_ms: The peer's wall clock.
             visible: Selects the items that may be returned; None returns all of them.
             squads: In the owner's search, its squads. The items of all others are left out.
-            trustworthy: Selects the corrections that rank above the claims that they correct.
+            trustworthy: Selects the corrections that rank above the insights that they correct.
             shared: The cluster's shared vector index, if it has one.
         """
         self._shared = shared

@@ -189,15 +189,15 @@ def _weigh_tallies(
 def _weigh_opinions(
     peer: LocalPeer, scorer: ReputationScorer, topics: frozenset[str]
 ) -> dict[str, list[Evidence]]:
-    """Return credible peers' opinions on each peer's claims on the topics."""
+    """Return credible peers' opinions on each peer's insights on the topics."""
     opinions = {}
-    topics_by_claim: dict[str, frozenset[str]] = defaultdict(frozenset)
+    topics_by_insight: dict[str, frozenset[str]] = defaultdict(frozenset)
     for topic in sorted(topics):
         for opinion in peer.home.knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC):
             opinions[opinion.witness, opinion.target] = opinion
-            topics_by_claim[opinion.target] |= {topic}
+            topics_by_insight[opinion.target] |= {topic}
     credible = scorer.filter_credible(list(opinions.values()))
-    term_sets = (topics_by_claim[opinion.target] for opinion in credible)
+    term_sets = (topics_by_insight[opinion.target] for opinion in credible)
     by_pair: dict[tuple[str, str], list[Evidence]] = defaultdict(list)
     for opinion, similarity in zip(credible, _measure_similarity(topics, term_sets), strict=True):
         entry = replace(scorer.convert_opinion(opinion), weight=similarity)

@@ -1,9 +1,9 @@
-"""Decide which claims may reach an agent that did not ask for them (TRUST-1).
+"""Decide which insights may reach an agent that did not ask for them (TRUST-1).
 
 `filter_trustworthy` is the only such check. The rules, in order:
 
-1. A trusted peer wrote the claim, or the person behind a trusted peer endorsed it. An agent's
-   feedback never qualifies a claim, so an agent cannot be talked into granting trust. A lesson
+1. A trusted peer wrote the insight, or the person behind a trusted peer endorsed it. An agent's
+   feedback never qualifies an insight, so an agent cannot be talked into granting trust. A lesson
    counts as written by its author and by each of its contributors, of which none may be
    discredited (LESSON-4).
 2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
@@ -11,7 +11,7 @@
 3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
 4. The local peer, or its agent, has not disputed it.
 5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
-   of those, so no single peer can suppress a claim for the others.
+   of those, so no single peer can suppress an insight for the others.
 
 Each peer's newest opinion counts. The opinions of discredited peers do not count.
 The prompt hook imports this module, so it must stay light.
@@ -31,50 +31,50 @@ from soma_protocol import canonical
 
 
 def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-    """Return the claims that may be put into an agent's prompt, in their original order.
+    """Return the insights that may be put into an agent's prompt, in their original order.
 
     Visibility, scope and validity are separate checks.
     """
-    claims = list(nodes)
-    if not claims:
+    insights = list(nodes)
+    if not insights:
         return []
     scorer = ReputationScorer(peer.home, peer.address)
-    claim_ids = [claim.id for claim in claims]
+    insight_ids = [insight.id for insight in insights]
     opinions_by_id: dict[str, dict[str, OpinionRecord]] = defaultdict(dict)
-    for opinion in scorer.filter_credible(peer.home.knowledge.list_opinions_on(claim_ids)):
+    for opinion in scorer.filter_credible(peer.home.knowledge.list_opinions_on(insight_ids)):
         opinions_by_id[opinion.target][opinion.witness] = opinion
-    keys = peer.home.knowledge.get_signing_keys(claim_ids)
-    forwarded_keys = peer.home.knowledge.get_forwarded_keys(claim_ids)
+    keys = peer.home.knowledge.get_signing_keys(insight_ids)
+    forwarded_keys = peer.home.knowledge.get_forwarded_keys(insight_ids)
     circle = scorer.circle
     remote_authors = ForwardedAuthors(peer.home, circle.roster, peer.clock.wall_ms())
     rejected_authors = {
         author
-        for author in {claim.author for claim in claims}
+        for author in {insight.author for insight in insights}
         if is_muted(peer.home, author) or scorer.is_discredited(author)
     }
 
-    def is_trustworthy(claim: KnowledgeNode) -> bool:
-        opinions = opinions_by_id[claim.id]
+    def is_trustworthy(insight: KnowledgeNode) -> bool:
+        opinions = opinions_by_id[insight.id]
         if peer.address in opinions and not opinions[peer.address].is_positive:
             return False
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
-        is_author_trusted = all(map(scorer.is_credible, list_writers(claim)))
+        is_author_trusted = all(map(scorer.is_credible, list_writers(insight)))
         if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
             return False
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
             return False
-        if claim.id in forwarded_keys:
-            is_verified = not remote_authors.is_unverified(claim.id, claim.author)
+        if insight.id in forwarded_keys:
+            is_verified = not remote_authors.is_unverified(insight.id, insight.author)
         else:
-            is_verified = circle.is_valid_signer(claim.author, keys.get(claim.id))
-        return is_verified and claim.author not in rejected_authors
+            is_verified = circle.is_valid_signer(insight.author, keys.get(insight.id))
+        return is_verified and insight.author not in rejected_authors
 
-    return [claim for claim in claims if is_trustworthy(claim)]
+    return [insight for insight in insights if is_trustworthy(insight)]
 
 
-def list_writers(claim: KnowledgeNode) -> list[str]:
-    """Return a claim's author, and the peers that could have dictated it to the author's agent."""
-    body = canonical.decode(claim.data).get("body", {}) if claim.kind == "insight" else {}
+def list_writers(insight: KnowledgeNode) -> list[str]:
+    """Return an insight's author, and the peers that could have dictated it to its agent."""
+    body = canonical.decode(insight.data).get("body", {}) if insight.kind == "insight" else {}
     contributors = body.get("contributors")
     # Older versions stored this field without validating it.
-    return [claim.author, *map(str, contributors if isinstance(contributors, list) else ())]
+    return [insight.author, *map(str, contributors if isinstance(contributors, list) else ())]

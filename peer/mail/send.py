@@ -137,7 +137,7 @@ def build_insight(
     """Validate user input and build the body of an insight.
 
     Args:
-        text: The claim.
+        text: The insight.
         topics: Its topics.
         confidence: The author's confidence, from 0 to 1.
         evidence: References that support it, one line each.
@@ -207,7 +207,7 @@ def build_alert(text: str, severity: Severity) -> Alert:
 
 
 def build_dispute(reason: str) -> Dispute:
-    """Validate the reason and build the body of an item that disputes a claim."""
+    """Validate the reason and build the body of an item that disputes an insight."""
     return Dispute(reason=validate_text(reason))
 
 

@@ -76,7 +76,7 @@ def cap_opinions(entries: list[Evidence], max_weight: float) -> list[Evidence]:
     """Scale one peer's opinions on one author down to at most a total remaining weight.
 
     A dispute gets `DISPUTE_SHARE` times the share of an endorsement, so that an author cannot hide
-    false claims among a few true ones.
+    false insights among a few true ones.
     """
     totals = sum_evidence(entries)
     demand = totals.good + DISPUTE_SHARE * totals.bad

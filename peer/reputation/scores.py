@@ -3,7 +3,7 @@
 First-hand evidence is what the local peer observed:
 
 - Its user's opinions on items that another peer signed. The peers that had already endorsed,
-  disputed or forwarded such a claim gain or lose reputation accordingly.
+  disputed or forwarded such an insight gain or lose reputation accordingly.
 - Its agents' feedback, and the accepted and rejected results of its tasks. Both are capped.
 - Proofs of misbehaviour. A proof under a key that a steward declared compromised does not count,
   because the key may have been stolen, restored from a backup or used by another holder.
@@ -11,7 +11,7 @@ First-hand evidence is what the local peer observed:
 *Reports* are the opinions of trusted peers, limited as `peer.reputation.evidence` describes. They
 count for a peer's reputation, but never for the weight of that peer's own statements, so friends
 cannot promote each other. The opinions of all other peers are listed but do not count, nor do
-reports on a claim that the local user has rated.
+reports on an insight that the local user has rated.
 
 Of one peer's opinions on one item, only the newest counts. Evidence belongs to the holder of a
 name: after `admit --reuse`, items signed by the former holder no longer count.
@@ -89,7 +89,7 @@ class ReputationScorer:
         return self._get_ledger().author_scores.get(author)
 
     def is_discredited(self, author: str) -> bool:
-        """Return whether so many of a peer's claims were wrong that none is relied on (REP-9)."""
+        """Return whether so many of a peer's insights were wrong that none is relied on (REP-9)."""
         ledger = self._get_ledger()
         return author != self.address and author in ledger.suspects and author in ledger.discredited
 
@@ -226,7 +226,7 @@ class _Ledger:
 
     @cached_property
     def stances(self) -> EvidenceByPeer:
-        """The evidence about the peers that rated a claim before the local user did."""
+        """The evidence about the peers that rated an insight before the local user did."""
         return self._derive_endorser_evidence(self._user_evidence) if self._user_evidence else {}
 
     @cached_property
@@ -342,7 +342,7 @@ class _Ledger:
         return combined
 
     def _derive_endorser_evidence(self, own_evidence: list[Evidence]) -> dict[str, list[Evidence]]:
-        """Rate the peers that took a stance on a claim before the local peer rated it (REP-7)."""
+        """Rate the peers that took a stance on an insight before this peer rated it (REP-7)."""
         by_subject = {entry.subject: entry for entry in own_evidence if entry.counts}
         stances_by_item: dict[str, dict[str, bool | None]] = defaultdict(dict)
         for target, author, is_positive in self.home.knowledge.list_prior_opinions(self.address):

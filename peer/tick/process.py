@@ -32,7 +32,7 @@ from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
-from soma_protocol.handler import FoundClaim, Received
+from soma_protocol.handler import FoundInsight, Received
 from soma_protocol.mentoring import Mentorship, OnboardingDigest
 from soma_protocol.messages import Answer, Encrypted, Item, Question, Relay, load_stored_item
 from soma_protocol.page import ALL
@@ -79,7 +79,7 @@ class HomeView:
     def _beliefs(self) -> Beliefs:
         return build_reader_beliefs(self._peer, self._readers)
 
-    def find_answer(self, question: Question, *, own_only: bool = False) -> FoundClaim | None:
+    def find_answer(self, question: Question, *, own_only: bool = False) -> FoundInsight | None:
         """Return the one insight that answers a question and that the sender may see, or None.
 
         With `own_only`, the result is None unless the local peer wrote that insight. The search
@@ -89,8 +89,8 @@ class HomeView:
             return None
         lookup_times_ms = self._peer.lookup_times_ms.setdefault(self._sender, [])
         lookup_times_ms.append(self._peer.clock.monotonic_ms())
-        claim = find_answering_insight(self._peer, question, self._readers)
-        return None if claim and own_only and claim.authors[0] != self.address else claim
+        insight = find_answering_insight(self._peer, question, self._readers)
+        return None if insight and own_only and insight.authors[0] != self.address else insight
 
     def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
         """Return the other live members that have expertise in the topics."""

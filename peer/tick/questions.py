@@ -35,7 +35,7 @@ from peer.mail.send import ItemOptions, compose_item
 from peer.tick import question_schedule
 from peer.tick.effects import MAX_AUTO_DEPTH
 from soma_protocol import DAY_MS, HOUR_MS
-from soma_protocol.handler import FoundClaim, Received, is_direct_question
+from soma_protocol.handler import FoundInsight, Received, is_direct_question
 from soma_protocol.messages import Answer, Body, Insight, Note, Research
 from soma_protocol.page import ALL
 
@@ -134,9 +134,9 @@ class _FollowUp:
             self._store_own_answer(question, answer)
             return
         if self._has_news and len(question.list_cited_ids()) < MAX_QUOTATIONS:
-            claim = self._find_new_insight(question, ())
-            if claim is not None and claim.item.id not in question.list_cited_ids():
-                self._store_own_answer(question, quote_insight(claim))
+            insight = self._find_new_insight(question, ())
+            if insight is not None and insight.item.id not in question.list_cited_ids():
+                self._store_own_answer(question, quote_insight(insight))
         if question.node.is_public and not self._is_awaiting_research(question, equivalent):
             researcher = routing.select_researcher(peer, question.body, question, self.log)
             if researcher is not None:
@@ -161,11 +161,11 @@ class _FollowUp:
 
     def _find_new_insight(
         self, question: QuestionHistory, readers: Collection[str]
-    ) -> FoundClaim | None:
+    ) -> FoundInsight | None:
         """Return the insight that answers a question, if it arrived after the question did."""
-        claim = find_answering_insight(self._peer, question.body, readers)
-        node = self._peer.home.knowledge.get(claim.item.id) if claim else None
-        return claim if node and node.row_id > question.node.row_id else None
+        insight = find_answering_insight(self._peer, question.body, readers)
+        node = self._peer.home.knowledge.get(insight.item.id) if insight else None
+        return insight if node and node.row_id > question.node.row_id else None
 
     def _dismiss_useless_quotations(self, question: QuestionHistory) -> None:
         """Mark quotations as read if they repeat an earlier one or their sender is discredited."""
@@ -228,11 +228,11 @@ class _FollowUp:
         if not self._remaining_lookups or question.is_declared_closed or question.answers:
             return
         self._remaining_lookups -= 1
-        claim = self._find_new_insight(question, list_reply_readers(question.node.item))
-        if claim is not None and peer.address in claim.authors:
+        insight = self._find_new_insight(question, list_reply_readers(question.node.item))
+        if insight is not None and peer.address in insight.authors:
             # A bridge forwards a published answer back to the asker's cluster.
             audience = ALL if is_remote and question.node.is_public else question.asker
-            self._send(question, audience, quote_insight(claim))
+            self._send(question, audience, quote_insight(insight))
 
     def _advance_research(self, question: QuestionHistory) -> None:
         """Repeat an earlier answer of this peer's agent, or start the research assigned to it."""

@@ -34,7 +34,7 @@ _MAX_QUOTE_CHARS = 160
 _MAX_NAMES = 4
 _OUTAGE_GROUP_MS = 15 * 60_000  # Peers that stop within this window probably share a cause.
 
-SubjectKind = Literal["", "task", "message", "claim", "peer"]
+SubjectKind = Literal["", "task", "message", "insight", "peer"]
 
 
 @record
@@ -45,7 +45,7 @@ class ActivityEntry(JsonModel):
         at: The time of the event.
         text: A sentence generated from a template.
         quote: An untrusted quotation from another peer or an agent, or "".
-        about: The kind of the subject: "task", "message", "claim", "peer" or "".
+        about: The kind of the subject: "task", "message", "insight", "peer" or "".
         id: The subject's id or name.
     """
 
@@ -215,7 +215,7 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> RankedEntries:
             text = f"{sender} shared an insight"
             if count > 1:
                 text = f"{sender} shared {count} insights, most recently"
-            about = "claim"
+            about = "insight"
         yield (
             2,
             received_ms[latest.id],

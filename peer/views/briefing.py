@@ -17,7 +17,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.gossip.review import select_claims_to_review
+from peer.gossip.review import select_insights_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.trusted_peers import is_asked_for_untrusted_peer, is_trusted_name
 from peer.knowledge import models
@@ -66,12 +66,12 @@ SECTIONS: tuple[SectionSpec, ...] = (
     ("unread", "Unread", "peer inbox"),
     ("asked", "Questions to you that you have not answered", "peer inbox --all"),
     ("starter", "Starter digest for newcomers", "peer knowledge mentor"),
-    ("undone", "Claims that you rely on and that have been challenged", "peer knowledge digest"),
+    ("undone", "Insights that you rely on and that have been challenged", "peer knowledge digest"),
     ("doing", "You are working on", "peer feed NAME"),
     ("votes", "Open for your vote", "peer vote list"),
     (
         "judge",
-        "Claims that you forward to other clusters; endorse or dispute those you can verify",
+        "Insights that you forward to other clusters; endorse or dispute those you can verify",
         "peer link list",
     ),
     ("approvals", "Waiting for a steward's approval", "peer approvals"),
@@ -287,7 +287,7 @@ def _withhold_insights(
     """
     ids = {entry.id for entries in entries_by_section.values() for entry in entries if entry.quote}
     nodes = peer.home.knowledge.get_many(ids).values()
-    # An answer with claims repeats the text of an insight.
+    # An answer with insights repeats the text of an insight.
     withheld = {
         node.id
         for node in nodes
@@ -368,10 +368,10 @@ class _EntryCollector:
             "unread": self._list_unread(),
             "asked": self._list_incoming_questions(),
             "starter": self._list_starter_digest(),
-            "undone": self._list_challenged_claims(),
+            "undone": self._list_challenged_insights(),
             "doing": self._list_announcements(),
             "votes": self._list_open_votes(),
-            "judge": self._list_claims_to_review(),
+            "judge": self._list_insights_to_review(),
             "approvals": self._list_pending_approvals(),
             "open": self._list_own_questions(),
             "outbox": self._list_unacknowledged(),
@@ -469,10 +469,10 @@ class _EntryCollector:
             yield BriefingEntry(
                 f"{digest.mentor} is your mentor; ask it, or run `peer knowledge mentor`"
             )
-            yield from self._make_claim_entries(digest.insights)
+            yield from self._make_insight_entries(digest.insights)
 
-    def _list_challenged_claims(self) -> Iterator[BriefingEntry]:
-        """Yield the claims that this peer made or relied on and that were since challenged."""
+    def _list_challenged_insights(self) -> Iterator[BriefingEntry]:
+        """Yield the insights that this peer made or relied on and that were since challenged."""
         own_address = self._peer.address
         store = self._home.knowledge
         own_nodes = store.list_by_author(
@@ -490,7 +490,7 @@ class _EntryCollector:
             if node is None or challenger.author == own_address:
                 continue
             if edge.link == "retracts" and challenger.author != node.author:
-                continue  # Only the author can retract a claim.
+                continue  # Only the author can retract an insight.
             yield self._make_node_entry(
                 node, f"{_CHALLENGE_VERBS[edge.link]} by {self._short_name(challenger.author)}"
             )
@@ -510,9 +510,9 @@ class _EntryCollector:
                     _to_single_line(f"{proposal.key} = {proposal.value}"),
                 )
 
-    def _list_claims_to_review(self) -> Iterator[BriefingEntry]:
+    def _list_insights_to_review(self) -> Iterator[BriefingEntry]:
         if get_authorization(self._peer).linked_clusters:
-            for node in select_claims_to_review(self._peer):
+            for node in select_insights_to_review(self._peer):
                 yield self._make_node_entry(
                     node, f"{node.kind} from {models.label_author(self._beliefs, node)}"
                 )
@@ -559,7 +559,7 @@ class _EntryCollector:
         insights = self._home.knowledge.list_by_author(
             self._peer.address, (Insight.kind,), _RECENT_ITEMS
         )
-        yield from self._make_claim_entries(insights)
+        yield from self._make_insight_entries(insights)
 
     def _list_new_insights(self) -> Iterator[BriefingEntry]:
         own_address = self._peer.address
@@ -570,7 +570,7 @@ class _EntryCollector:
             if node.kind == Insight.kind and node.author != own_address
         ]
         beliefs = self._beliefs.compute_beliefs(nodes)
-        yield from self._make_claim_entries(
+        yield from self._make_insight_entries(
             sorted(nodes, key=lambda node: (*beliefs[node.id].rank, -node.row_id))
         )
 
@@ -580,7 +580,7 @@ class _EntryCollector:
             return sum(1 for _ in self._list_new_insights())
         return self._home.knowledge.count(*self._range, Insight.kind, self._peer.address)
 
-    def _make_claim_entries(self, nodes: Sequence[KnowledgeNode]) -> Iterator[BriefingEntry]:
+    def _make_insight_entries(self, nodes: Sequence[KnowledgeNode]) -> Iterator[BriefingEntry]:
         beliefs = self._beliefs.compute_beliefs(nodes)
         for node in nodes:
             certainty = models.format_certainty(beliefs[node.id])

@@ -66,7 +66,8 @@ class ReputationSummary(JsonModel):
         good: The weight of positive experiences after decay.
         bad: The weight of negative experiences after decay.
         third_party_opinions: The number of other peers' opinions on its items, trusted or not.
-        discredited: Whether so many of its claims were wrong that none is shown to agents unasked.
+        discredited: Whether so many of its insights were wrong that none is shown to agents
+            unasked.
         forwards_from: The clusters from which it forwards items, for which it is accountable.
         evidence: The individual evidence; filled only by `describe_reputation`.
     """
@@ -108,7 +109,7 @@ class Expert(JsonModel):
 
 
 def load_beliefs(peer: LocalPeer) -> Beliefs:
-    """Open a view of the claims that a peer has stored and how certain it is of them now.
+    """Open a view of the insights that a peer has stored and how certain it is of them now.
 
     Nothing is hidden from this view.
     """

@@ -40,13 +40,13 @@ def mark_message_read(peer: Peer, form: Form, id: str) -> FormResult:
     return FormResult(_get_return_path(form, "/"), "Marked as read.", f"peer read {id[:8]}")
 
 
-def review_claim(peer: Peer, form: Form, id: str, action: str) -> FormResult:
-    """Handle the form that endorses or disputes a claim.
+def review_insight(peer: Peer, form: Form, id: str, action: str) -> FormResult:
+    """Handle the form that endorses or disputes an insight.
 
     Args:
         peer: The local peer.
         form: The submitted fields. `text` is the reason for a dispute.
-        id: The claim's id.
+        id: The insight's id.
         action: "endorse" or "dispute".
     """
     if action == "endorse":
@@ -131,7 +131,7 @@ FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
     ("/messages", send_message),
     ("/messages/{id}/reply", reply_to_message),
     ("/messages/{id}/read", mark_message_read),
-    ("/knowledge/{id}/{action}", review_claim),
+    ("/knowledge/{id}/{action}", review_insight),
     ("/votes/{id}/{choice}", cast_vote),
     ("/approvals/{id}/{decision}", decide_approval),
     ("/peers/{name}/{action}", control_peer),

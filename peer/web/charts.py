@@ -89,16 +89,16 @@ def draw_progress_bar(fraction: float, width: int, label: str) -> Markup:
     )
 
 
-def draw_claim_support(
+def draw_insight_support(
     belief: float,
     disbelief: float,
     supporters: Sequence[OpinionLine],
     opponents: Sequence[OpinionLine],
 ) -> Markup:
-    """Draw a claim's certainty as a ring, with supporters on the left and opponents on the right.
+    """Draw an insight's certainty as a ring, between supporters (left) and opponents (right).
 
     Args:
-        belief: The evidence for the claim, from 0 to 1.
+        belief: The evidence for the insight, from 0 to 1.
         disbelief: The evidence against it, from 0 to 1.
         supporters: The supporting opinions. A higher weight gives a thicker line.
         opponents: The opposing opinions.

@@ -43,7 +43,7 @@ MAX_LISTED_PEERS = 12  # In a larger cluster, only unhealthy peers are listed by
 MAX_TOPICS = 30
 MAX_OPINIONS_PER_SIDE = 8
 MAX_THREAD_MESSAGES = 100
-CLAIM_KINDS = ("insight", "answer")
+RATED_KINDS = ("insight", "answer")
 _OPPOSING_LINKS = ("refutes", "supersedes")
 _STATES_WORST_FIRST = ("dead", "suspect", "revoked", "halted", "late", "unknown", "alive")
 _UNHEALTHY_STATES = ("dead", "suspect", "revoked")
@@ -372,11 +372,11 @@ def _get_conversation_values(peer: Peer, request: PageRequest) -> Row:
 
 
 def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page that searches knowledge, or lists the newest claims if there is no query."""
+    """Build the page that searches knowledge, or lists the newest insights if there is no query."""
     query = request.query.get("q", "").strip()
     author = request.query.get("by") or None
     # Use full-text search only, because the embedding model takes seconds to load.
-    result = peer.recall(query, author=author, kinds=CLAIM_KINDS, limit=30, hybrid=False)
+    result = peer.recall(query, author=author, kinds=RATED_KINDS, limit=30, hybrid=False)
     values: Row = {"query": query, "author": author, "hits": result.hits, "topics": {}, "open": []}
     if not (query or author):
         questions = {
@@ -394,25 +394,25 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     if query:
         title = f"Results for {query}"
     elif author:
-        title = f"Claims by {author}"
+        title = f"Insights by {author}"
     return Page("knowledge.html", "Knowledge", title, values)
 
 
-def build_claim_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page that shows a claim with its endorsements, disputes and sources."""
-    claim = peer.why(request.path["id"])
+def build_insight_page(peer: Peer, request: PageRequest) -> Page:
+    """Build the page that shows an insight with its endorsements, disputes and sources."""
+    insight = peer.why(request.path["id"])
     supporters: list[charts.OpinionLine] = []
     opponents: list[charts.OpinionLine] = []
-    for opinion in claim.opinions:
+    for opinion in insight.opinions:
         side = opponents if opinion["link"] in _OPPOSING_LINKS else supporters
         if len(side) < MAX_OPINIONS_PER_SIDE:
             weight = max(opinion["support"], opinion["dispute"])
             # The chart shortens names, which would cut off the mark.
             name = "unverified" if opinion["from"].endswith("(unverified)") else opinion["from"]
             side.append((name, OPINION_LABELS[opinion["link"]], weight))
-    chart = charts.draw_claim_support(claim.belief, claim.disbelief, supporters, opponents)
-    values = {"claim": claim, "chart": chart}
-    return Page("claim.html", "Knowledge", filters.format_title(claim.text), values)
+    chart = charts.draw_insight_support(insight.belief, insight.disbelief, supporters, opponents)
+    values = {"insight": insight, "chart": chart}
+    return Page("insight.html", "Knowledge", filters.format_title(insight.text), values)
 
 
 PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
@@ -421,7 +421,7 @@ PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
     ("/messages/new", build_compose_page),
     ("/messages/{id}", build_thread_page),
     ("/knowledge", build_knowledge_page),
-    ("/knowledge/{id}", build_claim_page),
+    ("/knowledge/{id}", build_insight_page),
     ("/network", build_network_page),
     ("/tasks", tasks.build_task_list_page),
     ("/tasks/{id}", tasks.build_task_page),

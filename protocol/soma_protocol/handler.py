@@ -16,8 +16,8 @@ from soma_protocol.records import record
 
 
 @record
-class FoundClaim:
-    """A search result: a stored claim and the local peer's belief in it.
+class FoundInsight:
+    """A search result: a stored insight and the local peer's belief in it.
 
     Attributes:
         authors: The full addresses of all peers that published this text, the item's author first.
@@ -46,7 +46,7 @@ class HandlerView(Protocol):
     def is_mailbox(self) -> bool:
         """Whether the local peer is a mailbox: a peer whose messages a steward reads in person."""
 
-    def find_answer(self, question: Question, *, own_only: bool = False) -> FoundClaim | None:
+    def find_answer(self, question: Question, *, own_only: bool = False) -> FoundInsight | None:
         """Return the one insight that answers a question and that the sender may see, or None.
 
         With `own_only`, the result is None unless the local peer wrote that insight.

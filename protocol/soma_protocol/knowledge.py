@@ -1,10 +1,11 @@
-"""The edges of the knowledge graph, and the belief in a claim that follows from them.
+"""The edges of the knowledge graph, and the belief in an insight that follows from them.
 
 Items are the nodes of a peer's knowledge graph, and their references to other items, topics and
 authors are its edges. The graph depends only on the set of items, not on their order or repetition.
 
-Each author has at most one stance on a claim, and none if it both supports and disputes it. Only a
-claim's author can retract or supersede it. If another peer supersedes it, that counts as a dispute.
+Each author has at most one stance on an insight, and none if it both supports and disputes it. Only
+an insight's author can retract or supersede it. If another peer supersedes it, that counts as a
+dispute.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from soma_protocol.records import record
 from soma_protocol.words import STOP_WORDS
 
 EdgeKind = Literal["supports", "refutes", "answers", "supersedes", "derived-from", "retracts"]
-ClaimState = Literal["current", "early", "expired", "superseded", "retracted"]
+InsightState = Literal["current", "early", "expired", "superseded", "retracted"]
 
 OPINION_EDGES: tuple[EdgeKind, ...] = ("supports", "refutes", "supersedes", "retracts")
 EDGE_KINDS: tuple[EdgeKind, ...] = (*OPINION_EDGES, "answers", "derived-from")
@@ -38,8 +39,8 @@ _CJK_CHARACTER = (
     "([\u3040-\u30ff\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff])"  # Slow to compile.
 )
 
-# The sort order of claim states in results; lower comes first.
-STATE_RANK: dict[ClaimState, int] = {
+# The sort order of insight states in results; lower comes first.
+STATE_RANK: dict[InsightState, int] = {
     "current": 0,
     "early": 1,
     "expired": 2,
@@ -50,7 +51,7 @@ STATE_RANK: dict[ClaimState, int] = {
 
 @record
 class IncomingEdge:
-    """A link in the knowledge graph from a message to a claim, such as an endorsement.
+    """A link in the knowledge graph from a message to an insight, such as an endorsement.
 
     It holds the kind of link (`link`), and the referring message's author and id.
     """
@@ -62,10 +63,10 @@ class IncomingEdge:
 
 @record
 class Belief:
-    """The local peer's assessment of a claim.
+    """The local peer's assessment of an insight.
 
     Attributes:
-        opinion: The combined evidence for and against the claim.
+        opinion: The combined evidence for and against the insight.
         state: Whether it is current, not yet valid (`early`), expired, superseded or retracted.
         supporters: The peers that endorse it, sorted.
         doubters: The peers that dispute it, sorted.
@@ -73,19 +74,19 @@ class Belief:
     """
 
     opinion: Opinion
-    state: ClaimState
+    state: InsightState
     supporters: tuple[str, ...] = ()
     doubters: tuple[str, ...] = ()
     inconsistent: tuple[str, ...] = ()
 
     @property
     def contested(self) -> bool:
-        """Whether any other peer disputes the claim."""
+        """Whether any other peer disputes the insight."""
         return bool(self.doubters)
 
     @property
     def rank(self) -> tuple[int, float]:
-        """The sort key for results: current claims first, then the best supported."""
+        """The sort key for results: current insights first, then the best supported."""
         return STATE_RANK[self.state], -self.opinion.weight
 
 
@@ -140,17 +141,17 @@ def separate_cjk(text: str) -> str:
 
 
 def compute_belief(
-    claim: Item, edges: Iterable[IncomingEdge], trust: Callable[[str], float], now_ms: int
+    insight: Item, edges: Iterable[IncomingEdge], trust: Callable[[str], float], now_ms: int
 ) -> Belief:
-    """Combine a claim's endorsements and disputes, weighted by trust, into a belief.
+    """Combine an insight's endorsements and disputes, weighted by trust, into a belief.
 
     Args:
-        claim: An insight or an answer.
+        insight: An insight or an answer.
         edges: The references to it, without those that their authors retracted.
         trust: Returns the trust in an author, from 0 to 1.
         now_ms: The current time in milliseconds since the Unix epoch.
     """
-    author = claim.head.author
+    author = insight.head.author
     all_edges = list(edges)
     supporters = {edge.author for edge in all_edges if edge.link == "supports"} - {author}
     doubters = {edge.author for edge in all_edges if edge.link in ("refutes", "supersedes")} - {
@@ -159,7 +160,7 @@ def compute_belief(
     inconsistent = supporters & doubters
     supporters -= inconsistent
     doubters -= inconsistent
-    stance = claim.body.confidence / 1000 if isinstance(claim.body, Insight) else 1.0
+    stance = insight.body.confidence / 1000 if isinstance(insight.body, Insight) else 1.0
     opinion = fuse_opinions(
         [
             discount_stance(stance, trust(author)),
@@ -170,21 +171,21 @@ def compute_belief(
     author_edges = {edge.link for edge in all_edges if edge.author == author}
     return Belief(
         opinion,
-        _claim_state(claim, author_edges, now_ms),
+        _insight_state(insight, author_edges, now_ms),
         tuple(sorted(supporters)),
         tuple(sorted(doubters)),
         tuple(sorted(inconsistent)),
     )
 
 
-def _claim_state(claim: Item, author_edges: set[EdgeKind], now_ms: int) -> ClaimState:
+def _insight_state(insight: Item, author_edges: set[EdgeKind], now_ms: int) -> InsightState:
     if "retracts" in author_edges:
         return "retracted"
     if "supersedes" in author_edges:
         return "superseded"
-    if isinstance(claim.body, Insight):
-        if claim.body.valid_until is not None and now_ms >= claim.body.valid_until:
+    if isinstance(insight.body, Insight):
+        if insight.body.valid_until is not None and now_ms >= insight.body.valid_until:
             return "expired"
-        if claim.body.valid_from is not None and now_ms < claim.body.valid_from:
+        if insight.body.valid_from is not None and now_ms < insight.body.valid_from:
             return "early"
     return "current"

@@ -89,11 +89,11 @@ class Mentorship:
 
 @record
 class OnboardingDigest:
-    """A mentor's introduction for a new peer. `claims` are the ids of the cited insights."""
+    """A mentor's introduction for a new peer. `insights` are the ids of the cited insights."""
 
     text: str
     topics: tuple[str, ...]
-    claims: tuple[str, ...]
+    insights: tuple[str, ...]
 
 
 @record

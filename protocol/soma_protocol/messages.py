@@ -44,7 +44,7 @@ from soma_protocol.wire import (
 
 Severity = Literal["info", "warn", "critical"]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
-Claims = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
+InsightIds = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
 
 
 @record(kw_only=True)
@@ -100,12 +100,12 @@ class Answer:
 
     kind: ClassVar[str] = "answer"
     text: Text
-    insights: Claims = ()
+    insights: InsightIds = ()
 
 
 @record(kw_only=True)
 class Insight:
-    """The body of a claim that the author has learned and shares as knowledge.
+    """The body of a piece of knowledge that the author has learned and shares.
 
     Attributes:
         confidence: The author's confidence, in thousandths.
@@ -128,8 +128,8 @@ class Insight:
     evidence: Evidence = ()
     valid_from: Millis | None = None
     valid_until: Millis | None = None
-    supersedes: Claims = ()
-    derived_from: Claims = ()
+    supersedes: InsightIds = ()
+    derived_from: InsightIds = ()
     repository: Line | None = None
     squad: Word | None = None
     task: ItemId | None = None
@@ -161,7 +161,7 @@ class Alert:
 
 @record(kw_only=True)
 class Endorsement:
-    """The body of a message that supports an earlier claim, whose id is in `ItemHead.re`."""
+    """The body of a message that supports an earlier insight, whose id is in `ItemHead.re`."""
 
     kind: ClassVar[str] = "endorsement"
     text: Text = ""
@@ -169,7 +169,7 @@ class Endorsement:
 
 @record(kw_only=True)
 class Dispute:
-    """The body of a message that contradicts an earlier claim (`ItemHead.re`), with a reason."""
+    """The body of a message that contradicts an earlier insight (`ItemHead.re`), with a reason."""
 
     kind: ClassVar[str] = "dispute"
     reason: Text
@@ -318,7 +318,7 @@ class Mentoring:
     step: Word
     text: Text = ""
     topics: Topics = ()
-    insights: Claims = ()
+    insights: InsightIds = ()
 
 
 @record(kw_only=True)

@@ -1,4 +1,4 @@
-"""Rules for gossip between clusters: verifying relays and deciding which claims to forward.
+"""Rules for gossip between clusters: verifying relays and deciding which insights to forward.
 
 A *bridge* is a member of two clusters. It forwards a page by wrapping it, with the author's
 signature intact, in a relay item. A bridge therefore cannot alter the content, and relays are
@@ -204,9 +204,9 @@ def route_sort_key(link: str, destination: str, local_cluster: str) -> tuple[int
 
 
 ForwardingDecision = Literal["now", "soon", "later", "held"]
-# The bridge's tick intervals during which the author's cluster can dispute a claim.
+# The bridge's tick intervals during which the author's cluster can dispute an insight.
 REVIEW_TICKS: Final = {"now": 0, "soon": 1, "later": 2}
-# Below this, an author's claims are held even if they were accurate. This stops colluding liars.
+# Below this, an author's insights are held even if they were accurate. This stops colluding liars.
 MIN_OVERALL_REPUTATION = 0.25
 MIN_ENDORSEMENT_WEIGHT = 0.5  # The total endorser weight for immediate forwarding.
 
@@ -230,14 +230,14 @@ def decide_forwarding(
     *,
     is_endorsed: bool = False,
 ) -> ForwardingDecision:
-    """Decide whether a claim is forwarded `now`, `soon` or `later`, or is `held` back.
+    """Decide whether an insight is forwarded `now`, `soon` or `later`, or is `held` back.
 
     Args:
-        expectation: The author's reputation from its own claims.
+        expectation: The author's reputation from its own insights.
         overall: The author's reputation including its endorsements and disputes. The threshold is
             lower, because honest reviewers also make mistakes.
         author_weight: The author's forwarding weight.
-        endorser_weights: The forwarding weights of the peers that endorse the claim.
+        endorser_weights: The forwarding weights of the peers that endorse the insight.
         disputer_weights: The forwarding weights of the peers that dispute it.
         is_endorsed: Whether its `Support` is positive, even if no endorser has any weight yet.
     """
@@ -256,17 +256,17 @@ def decide_forwarding(
 
 
 def count_review_ticks(decision: ForwardingDecision, *, at_origin: bool) -> int:
-    """Return the tick intervals for which a claim that is not `held` waits for review (LINK-21).
+    """Return the tick intervals for which an insight that is not `held` waits for review (LINK-21).
 
     Args:
         decision: The result of `decide_forwarding`.
-        at_origin: Whether the claim is about to leave its author's cluster.
+        at_origin: Whether the insight is about to leave its author's cluster.
     """
     return REVIEW_TICKS[decision] if at_origin else 0
 
 
 class Support(NamedTuple):
-    """The strength of a claim's endorsements. The greater value is forwarded first (LINK-24).
+    """The strength of an insight's endorsements. The greater value is forwarded first (LINK-24).
 
     Attributes:
         weight: The earned trust of its endorsers, minus that of its disputers.
@@ -282,7 +282,7 @@ NO_SUPPORT: Final = Support(0.0, 0)
 
 
 def compute_support(endorser_trusts: Iterable[float], disputer_trusts: Iterable[float]) -> Support:
-    """Weigh the opinions on a claim by the trust in their authors, from 0 to 1.
+    """Weigh the opinions on an insight by the trust in their authors, from 0 to 1.
 
     An unknown peer has the trust 0.5. Peers below that are ignored.
     """
@@ -292,14 +292,14 @@ def compute_support(endorser_trusts: Iterable[float], disputer_trusts: Iterable[
 
 
 def review_sort_key(disputer_trusts: Iterable[float], author: Reputation) -> tuple[int, float]:
-    """Return a sort key that puts the claims most worth reviewing first.
+    """Return a sort key that puts the insights most worth reviewing first.
 
-    Claims with the most trusted disputers come first, because they are the likeliest to be false.
+    Insights with the most trusted disputers come first, because they are the likeliest to be false.
     Ties go to the authors about whom there is the least evidence.
 
     Args:
-        disputer_trusts: The trust in each peer that disputes the claim. Values from 0.5 count.
-        author: The author's reputation from its own claims.
+        disputer_trusts: The trust in each peer that disputes the insight. Values from 0.5 count.
+        author: The author's reputation from its own insights.
     """
     return -sum(trust >= 0.5 for trust in disputer_trusts), author.good + author.bad
 

@@ -66,7 +66,7 @@ def compute_reputation(experiences: Iterable[Experience]) -> Reputation:
 
 
 def is_discredited(reputation: Reputation) -> bool:
-    """Return whether an author's record is so bad that its claims are not to be relied on.
+    """Return whether an author's record is so bad that its insights are not to be relied on.
 
     The bad evidence must exceed half of the good evidence by more than any one other peer can
     contribute, so a single hostile member cannot discredit an author.
@@ -75,14 +75,14 @@ def is_discredited(reputation: Reputation) -> bool:
 
 
 def score_stances(stances: Mapping[str, bool], judgement: Experience) -> dict[str, Experience]:
-    """Credit or penalize the peers that took a stance on a claim, given the local verdict on it.
+    """Credit or penalize the peers that took a stance on an insight, given the local verdict on it.
 
     The peers that agreed with the verdict share one good experience, with at least ¼ each, so a
     colluding group gains little. Each peer that disagreed gets a whole bad experience.
 
     Args:
-        stances: For each address, True if it endorsed the claim and False if it disputed it.
-        judgement: The local peer's verdict on the claim.
+        stances: For each address, True if it endorsed the insight and False if it disputed it.
+        judgement: The local peer's verdict on the insight.
     """
     correct_count = sum(stance == judgement.good for stance in stances.values())
     return {

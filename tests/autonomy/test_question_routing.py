@@ -448,7 +448,7 @@ def test_quotation_from_a_discredited_peer_is_not_left_unread(
     team = Team()
     network = team.network
     lies = [
-        network.send("abe", "all", Insight(text=f"Claim {number}.")).ids[0] for number in range(3)
+        network.send("abe", "all", Insight(text=f"Insight {number}.")).ids[0] for number in range(3)
     ]
     team.run(1)
     for lie in lies[:disputed_count]:

@@ -231,7 +231,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
     as_core = ("--as", "core")
     note = peer("send", *as_core, "librarian", "a note").stdout.strip()
     peer("inbox", "--as", "librarian")
-    claim = peer("share", "--as", "librarian", "a claim").stdout.strip()
+    insight = peer("share", "--as", "librarian", "an insight").stdout.strip()
     peer("tick", *as_core)
     for args in (
         ("send", *as_core, "librarian"),
@@ -245,7 +245,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
             (item,) = peer(*args, *source, "--json", stdin="body\n").json["ids"]
             name = args[args.index("--as") + 1]
             assert peer("read", item, "--as", name, "--json").json["text"] == "body\n", args
-    peer("knowledge", "dispute", *as_core, claim, "--because", "-", stdin="body\n")
+    peer("knowledge", "dispute", *as_core, insight, "--because", "-", stdin="body\n")
     for source in (("--because", "-"), ("--file", "-"), ("--file", "body")):
         assert peer("halt", *source, "--json", stdin="body\n").json["reason"] == "body"
     peer("send", *as_core, "librarian", "text", "--file", "body", code=2)

@@ -50,7 +50,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     lab("tick", "--as", "gate")
     endorse_command = lab("link", "--json").json[0]["endorse_command"]
     assert insight_id[:8] in endorse_command
-    lab(*endorse_command.split()[1:])  # An endorsed claim skips the review period.
+    lab(*endorse_command.split()[1:])  # An endorsed insight skips the review period.
     lab("tick", "--as", "gate")
     (hit,) = lab("recall", "valves", "--as", "gate", "--json").json["hits"]
     assert (hit["id"], hit["from"], hit["via"]) == (insight_id, "pia@plant", ["gate"])
@@ -68,7 +68,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert into_lab["active"]
     assert into_plant["active"]
     assert into_lab["last"]
-    assert into_lab["left"] == 2_798, "the endorsement crosses with its claim"
+    assert into_lab["left"] == 2_798, "the endorsement crosses with its insight"
     page = WebClient(lab).log_in().get("/network")
     assert ">linked<" in page
     assert "plant → lab.eu" in page

@@ -67,7 +67,7 @@ def main() -> None:
     message_id = kay("send", "pia@plant", "the figures", "--attach", "figures").stdout.strip()
     insight_id = kay("share", "valves stick in frost").stdout.strip()
     outbound_rounds = tick_until(lambda: pia("inbox", "--json").json)
-    west("knowledge", "endorse", insight_id)  # An endorsed claim is forwarded without delay.
+    west("knowledge", "endorse", insight_id)  # An endorsed insight is forwarded without delay.
     pia("save", message_id)
     assert (pia.base / "figures").read_bytes() == figures
     pia("send", "kay@lab", "thank you", "--encrypt")

@@ -12,7 +12,7 @@ import pytest
 
 from peer.core.local_peer import LocalPeer
 from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
-from peer.gossip.review import select_claims_to_review
+from peer.gossip.review import select_insights_to_review
 from peer.knowledge.beliefs import Beliefs
 from peer.mail.erase import erase_item
 from peer.mail.mailbox import Mailbox
@@ -40,13 +40,13 @@ from tests.support.network import Network
 REPOSITORY = Path(__file__).parents[2]
 
 
-def get_opinion(peer: LocalPeer, claim_id: str) -> Opinion:
-    """Return a peer's computed opinion of a claim."""
-    node = homes.get_node(peer, claim_id)
+def get_opinion(peer: LocalPeer, insight_id: str) -> Opinion:
+    """Return a peer's computed opinion of an insight."""
+    node = homes.get_node(peer, insight_id)
     assert node is not None
     return (
         Beliefs(peer.home, peer.address, peer.clock.wall_ms())
-        .compute_beliefs([node])[claim_id]
+        .compute_beliefs([node])[insight_id]
         .opinion
     )
 
@@ -73,11 +73,11 @@ def publish_insight(network: Network, author: str, text: str) -> str:
 
 def test_dispute_from_remote_cluster_is_forwarded_back_to_the_author() -> None:
     lab, region = make_linked_clusters("lab", "eu")
-    claim = publish_insight(lab, "ada", "grease keeps the valve free")
+    insight = publish_insight(lab, "ada", "grease keeps the valve free")
     run_all_rounds([lab, region], 6)
-    region.send("core", "all", Dispute(reason="grease froze at −20 °C"), re=claim)
+    region.send("core", "all", Dispute(reason="grease froze at −20 °C"), re=insight)
     run_all_rounds([lab, region], 4)
-    assert [edge.author for edge in homes.list_incoming_links(lab.peers["ada"], claim)] == [
+    assert [edge.author for edge in homes.list_incoming_links(lab.peers["ada"], insight)] == [
         "core@eu"
     ]
 
@@ -128,9 +128,9 @@ def test_nothing_is_forwarded_by_member_without_link_role() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     region.roles["to-lab"] = ()
     region.sign_roster(region.members())
-    claim = publish_insight(lab, "ada", "trust me")
+    insight = publish_insight(lab, "ada", "trust me")
     run_all_rounds([lab, region], 6)
-    assert homes.get_node(region.peers["core"], claim) is None
+    assert homes.get_node(region.peers["core"], insight) is None
     assert not region.quarantined("core")
 
 
@@ -151,9 +151,9 @@ def test_two_bridges_do_not_forward_the_same_item_twice() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     add_bridge(lab, region, "second-")
     run_all_rounds([lab, region], 2)
-    claims = {publish_insight(lab, "ada", f"fact {number}") for number in range(5)}
+    insights = {publish_insight(lab, "ada", f"fact {number}") for number in range(5)}
     run_all_rounds([lab, region], 6)
-    assert {node.id for node in homes.list_nodes(region.peers["core"], "insight")} == claims
+    assert {node.id for node in homes.list_nodes(region.peers["core"], "insight")} == insights
     assert len([peer for peer in region.peers.values() if homes.has_published(peer)]) == 1
 
 
@@ -161,12 +161,12 @@ def test_bridge_forwards_nothing_while_it_is_halted_in_the_source_cluster() -> N
     """LINK-8."""
     lab, region = make_linked_clusters("lab", "eu")
     sign_halt(lab.signing, "to-eu@lab", "")
-    claim = publish_insight(lab, "ada", "it is quiet here")
+    insight = publish_insight(lab, "ada", "it is quiet here")
     run_all_rounds([lab, region], 6)
-    assert homes.get_node(region.peers["core"], claim) is None
+    assert homes.get_node(region.peers["core"], insight) is None
     lab.resume_all()
     run_all_rounds([lab, region], 6)
-    assert homes.get_node(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], insight)
 
 
 def test_insight_with_local_topic_or_forbidden_by_charter_is_not_forwarded() -> None:
@@ -192,30 +192,30 @@ def test_many_endorsements_forwarded_by_one_bridge_are_outweighed_by_two_local_d
     region = Network(("ada", "core", "scout"), cluster="eu", seed=4)
     add_bridge(lab, region)
     run_all_rounds([lab, region], 2)
-    claim = publish_insight(lab, "liar0", "the moon is a cheese")
+    insight = publish_insight(lab, "liar0", "the moon is a cheese")
     for number in range(1, 8):
-        lab.send(f"liar{number}", ALL, Endorsement(), re=claim)
+        lab.send(f"liar{number}", ALL, Endorsement(), re=insight)
     run_all_rounds([lab, region], 6)
-    believed = get_opinion(region.peers["core"], claim)
-    region.send("ada", ALL, Dispute(reason="it is rock"), re=claim)
-    region.send("scout", ALL, Dispute(reason="people were there"), re=claim)
+    believed = get_opinion(region.peers["core"], insight)
+    region.send("ada", ALL, Dispute(reason="it is rock"), re=insight)
+    region.send("scout", ALL, Dispute(reason="people were there"), re=insight)
     run_all_rounds([lab, region], 2)
     assert believed.certainty < 0.7
-    assert get_opinion(region.peers["core"], claim).certainty < 0.5
+    assert get_opinion(region.peers["core"], insight).certainty < 0.5
 
 
 def test_remote_author_loses_earned_trust_after_changing_key() -> None:
     """LINK-5."""
     lab, region = make_linked_clusters("lab", "eu")
-    first_claim = publish_insight(lab, "ada", "the sky is blue")
+    first_insight = publish_insight(lab, "ada", "the sky is blue")
     core = region.peers["core"]
     run_all_rounds([lab, region], 6)
     for _ in range(6):
-        region.send("core", ALL, Endorsement(), re=first_claim)
-        claim = publish_insight(lab, "ada", f"fact {_}")
+        region.send("core", ALL, Endorsement(), re=first_insight)
+        insight = publish_insight(lab, "ada", f"fact {_}")
         run_all_rounds([lab, region], 6)
-        region.send("core", ALL, Endorsement(), re=claim)
-    before = get_opinion(core, claim).certainty
+        region.send("core", ALL, Endorsement(), re=insight)
+    before = get_opinion(core, insight).certainty
     lab.rekey("ada")
     run_all_rounds([lab, region], 1)
     after = publish_insight(lab, "ada", "and so is the sea")
@@ -227,7 +227,7 @@ def test_bridge_killed_during_tick_forwards_all_items_after_restart() -> None:
     """LINK-7."""
     for call in (3, 20, 24, 28):
         lab, region = make_linked_clusters("lab", "eu")
-        claims = {publish_insight(lab, "ada", f"fact {number}") for number in range(3)}
+        insights = {publish_insight(lab, "ada", f"fact {number}") for number in range(3)}
         run_all_rounds([lab], 1)
         with suppress(Killed):
             region.clock.advance(30 * 3_600_000)
@@ -235,7 +235,7 @@ def test_bridge_killed_during_tick_forwards_all_items_after_restart() -> None:
         region.restart("to-lab").linked["lab"] = lab.peers["to-eu"]
         run_all_rounds([lab, region], 6)
         nodes = homes.list_nodes(region.peers["core"], "insight")
-        assert sorted(node.id for node in nodes) == sorted(claims)
+        assert sorted(node.id for node in nodes) == sorted(insights)
 
 
 def test_bridge_keeps_forwarding_after_it_is_restored_from_backup() -> None:
@@ -262,8 +262,8 @@ def test_bridge_keeps_forwarding_after_it_is_restored_from_backup() -> None:
 def test_large_batch_of_insights_is_forwarded_completely_to_linked_cluster() -> None:
     """LINK-11."""
     lab, region = make_linked_clusters("lab", "eu")
-    claims = [Insight(text=f"{number} " + "long " * 2_000) for number in range(12)]
-    ids = send_items(lab.peers["ada"], [ALL], claims).ids
+    insights = [Insight(text=f"{number} " + "long " * 2_000) for number in range(12)]
+    ids = send_items(lab.peers["ada"], [ALL], insights).ids
     run_all_rounds([lab, region], 6)
     assert {node.id for node in homes.list_nodes(region.peers["core"], "insight")} == set(ids)
 
@@ -287,7 +287,7 @@ def test_insights_forwarded_beyond_a_bridges_budget_are_quarantined(
     assert "LINK-12" in region.quarantine_rules("core")
 
 
-def test_claims_to_review_list_disputed_claims_first_then_unfamiliar_authors() -> None:
+def test_insights_to_review_list_disputed_insights_first_then_unfamiliar_authors() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     gate = lab.peers["to-eu"]
     rated_id = publish_insight(lab, "ada", "water is wet")
@@ -297,16 +297,16 @@ def test_claims_to_review_list_disputed_claims_first_then_unfamiliar_authors() -
     of_ada = publish_insight(lab, "ada", "ice is cold")
     of_core = publish_insight(lab, "core", "steam is hot")
     run_all_rounds([lab, region], 1)
-    assert [node.id for node in select_claims_to_review(gate)] == [of_core, of_ada]
+    assert [node.id for node in select_insights_to_review(gate)] == [of_core, of_ada]
     [part] = [section for section in build_briefing(gate).parts if section.name == "judge"]
     assert [node.id for node in part.entries] == [of_core, of_ada]
     lab.send("core", ALL, Dispute(reason="not always"), re=of_ada)
     lab.run_rounds(1)
-    assert [node.id for node in select_claims_to_review(gate)] == [of_ada, of_core], (
-        "disputed claims come first"
+    assert [node.id for node in select_insights_to_review(gate)] == [of_ada, of_core], (
+        "disputed insights come first"
     )
     lab.send("to-eu", ALL, Dispute(reason="it is a gas"), re=of_core)
-    assert [node.id for node in select_claims_to_review(gate)] == [of_ada]
+    assert [node.id for node in select_insights_to_review(gate)] == [of_ada]
 
 
 def test_items_from_bridge_with_bad_reputation_are_not_forwarded_further() -> None:
@@ -322,7 +322,7 @@ def test_items_from_bridge_with_bad_reputation_are_not_forwarded_further() -> No
     assert not homes.get_node(plant.peers["core"], other)
 
 
-def test_claims_by_peer_that_endorsed_only_false_claims_are_not_forwarded() -> None:
+def test_insights_by_peer_that_endorsed_only_false_insights_are_not_forwarded() -> None:
     """Otherwise a group of liars would lose reputation and still be forwarded (REP-7)."""
     lab, region = make_linked_clusters("lab", "eu")
     lies = [publish_insight(lab, "core", f"lie {number}") for number in range(3)]
@@ -333,25 +333,25 @@ def test_claims_by_peer_that_endorsed_only_false_claims_are_not_forwarded() -> N
     for lie in lies:
         lab.send("to-eu", ALL, Dispute(reason="no"), re=lie)
     run_all_rounds([lab], 1)
-    claim = publish_insight(lab, "ada", "one more")
+    insight = publish_insight(lab, "ada", "one more")
     run_all_rounds([lab, region], 6)
-    assert homes.get_node(lab.peers["to-eu"], claim)
-    assert not homes.get_node(region.peers["core"], claim)
+    assert homes.get_node(lab.peers["to-eu"], insight)
+    assert not homes.get_node(region.peers["core"], insight)
 
 
-def test_disputing_a_claim_lowers_trust_in_its_author_endorsers_and_bridge() -> None:
+def test_disputing_an_insight_lowers_trust_in_its_author_endorsers_and_bridge() -> None:
     """A peer that takes a side after the local dispute gains nothing (REP-7)."""
     lab, region = make_linked_clusters("lab", "eu")
     core = region.peers["core"]
-    claim = publish_insight(lab, "ada", "the bridge is closed")
+    insight = publish_insight(lab, "ada", "the bridge is closed")
     run_all_rounds([lab, region], 6)
-    region.send("ada", ALL, Endorsement(), re=claim)
+    region.send("ada", ALL, Endorsement(), re=insight)
     run_all_rounds([region], 5)
-    region.send("core", ALL, Dispute(reason="I crossed it"), re=claim)
+    region.send("core", ALL, Dispute(reason="I crossed it"), re=insight)
     region.add_peer("late")
     region.sign_roster(region.members() | {"late": {region.peers["late"].signer.key: "active"}})
     region.run_rounds(6)
-    region.send("late", ALL, Dispute(reason="so did I"), re=claim)
+    region.send("late", ALL, Dispute(reason="so did I"), re=insight)
     region.run_rounds(1)
     beliefs = Beliefs(core.home, core.address, core.clock.wall_ms())
     trust = {
@@ -369,9 +369,9 @@ def test_malformed_forwarded_item_does_not_block_gossip_between_clusters(
     """LINK-2."""
     lab, region = make_linked_clusters("lab", "eu")
     region.send("core", ALL, Relay(page=page))
-    claim = publish_insight(lab, "ada", "all is well")
+    insight = publish_insight(lab, "ada", "all is well")
     run_all_rounds([lab, region], 6)
-    assert homes.get_node(region.peers["ada"], claim)
+    assert homes.get_node(region.peers["ada"], insight)
 
 
 def test_item_withdrawn_by_one_bridge_is_forwarded_again_by_another() -> None:
@@ -379,15 +379,15 @@ def test_item_withdrawn_by_one_bridge_is_forwarded_again_by_another() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     add_bridge(lab, region, "second-")
     run_all_rounds([lab, region], 2)
-    claim = publish_insight(lab, "ada", "the dam holds")
+    insight = publish_insight(lab, "ada", "the dam holds")
     run_all_rounds([lab, region], 5)
-    [bridge_address] = homes.list_bridges(region.peers["core"], claim)
+    [bridge_address] = homes.list_bridges(region.peers["core"], insight)
     bridge = region.peers[bridge_address.partition("@")[0]]
-    for relay in homes.find_relays(bridge, [claim], bridge.address):
+    for relay in homes.find_relays(bridge, [insight], bridge.address):
         erase_item(bridge, relay)
     bridge.linked.clear()
     run_all_rounds([lab, region], 5)
-    assert homes.get_node(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], insight)
 
 
 def test_remote_question_is_not_answered_from_local_only_insight() -> None:
@@ -408,13 +408,13 @@ def test_bridge_forwarding_insight_to_only_one_member_cannot_keep_it_from_the_cl
     lab, region = make_linked_clusters("lab", "eu")
     add_bridge(lab, region, "second-")
     run_all_rounds([lab, region], 2)
-    claim = publish_insight(lab, "ada", "the dam leaks")
+    insight = publish_insight(lab, "ada", "the dam leaks")
     lab.tick("to-eu")
     [page] = [page for page in homes.list_pages(lab.peers["ada"], ALL) if page.seq == 1]
     region.send("second-lab", "to-lab", Relay(page=canonical.decode(page.data)))
     region.peers["second-lab"].linked.clear()
     run_all_rounds([lab, region], 6)
-    assert homes.get_node(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], insight)
 
 
 def test_tick_without_links_does_not_import_gossip_package() -> None:
@@ -455,12 +455,12 @@ def test_returning_link_backfills_the_insights_and_retractions_that_it_missed() 
     assert homes.list_nodes(region.peers["core"], "retraction")
 
 
-def test_bridge_reviews_a_claim_from_a_third_cluster_after_forwarding_it() -> None:
+def test_bridge_reviews_an_insight_from_a_third_cluster_after_forwarding_it() -> None:
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    claim = publish_insight(lab, "ada", "the dam holds")
+    insight = publish_insight(lab, "ada", "the dam holds")
     run_all_rounds(networks, 3)
-    assert homes.get_node(plant.peers["core"], claim)
-    assert not select_claims_to_review(lab.peers["to-eu"])
-    assert [node.id for node in select_claims_to_review(region.peers["to-plant"])] == [claim]
+    assert homes.get_node(plant.peers["core"], insight)
+    assert not select_insights_to_review(lab.peers["to-eu"])
+    assert [node.id for node in select_insights_to_review(region.peers["to-plant"])] == [insight]
     run_all_rounds(networks, 8)
-    assert not select_claims_to_review(region.peers["to-plant"])
+    assert not select_insights_to_review(region.peers["to-plant"])

@@ -72,10 +72,10 @@ def test_insight_is_held_only_at_its_origin_and_each_hop_takes_one_round(
 ) -> None:
     """LINK-21, LINK-22."""
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    claim = share(lab, "the valve sticks")
+    insight = share(lab, "the valve sticks")
     if endorser:
-        lab.send(endorser, ALL, Endorsement(), re=claim)
-    assert count_worst_rounds(networks, lambda: claim in list_insight_ids(plant)) == rounds
+        lab.send(endorser, ALL, Endorsement(), re=insight)
+    assert count_worst_rounds(networks, lambda: insight in list_insight_ids(plant)) == rounds
 
 
 @pytest.mark.parametrize("side", [0, 1])
@@ -92,9 +92,9 @@ def test_tick_of_either_identity_forwards_in_both_directions(side: int) -> None:
 
 def test_retraction_at_the_end_of_the_review_stops_the_insight() -> None:
     lab, region = networks = make_linked_clusters("lab", "eu")
-    claim = share(lab, "the valve sticks")
+    insight = share(lab, "the valve sticks")
     run_all_rounds(networks, 2)
-    lab.send("ada", ALL, Retraction(), re=claim)
+    lab.send("ada", ALL, Retraction(), re=insight)
     region.run_rounds(2)
     assert not list_insight_ids(region)
 
@@ -208,13 +208,13 @@ def test_new_links_backfill_only_valid_insights_and_open_alerts_over_two_hops() 
 
 def test_insight_from_a_cluster_that_is_no_longer_linked_is_not_backfilled() -> None:
     lab, region = make_linked_clusters("lab", "eu")
-    claim = share(lab, "the valve sticks")
+    insight = share(lab, "the valve sticks")
     run_all_rounds([lab, region], 3)
     [plant] = make_linked_clusters("plant", seed=5)
     plant.clock = lab.clock
     add_bridge(region, plant)
     region.tick_alone("to-plant")
-    assert homes.get_node(region.peers["to-plant"], claim)
+    assert homes.get_node(region.peers["to-plant"], insight)
     region.roles.pop("to-lab")
     region.sign_roster(region.members())
     run_all_rounds([region, plant], 3)
@@ -295,8 +295,8 @@ def test_link_of_version_0_2_backfills_after_the_upgrade(monkeypatch: pytest.Mon
     lab, region = networks = make_linked_clusters("lab", "eu")
     with monkeypatch.context() as patch:
         patch.setattr("peer.gossip.forward._is_forwardable", lambda *_: False)
-        claim = share(lab, "the valve sticks")
+        insight = share(lab, "the valve sticks")
         run_all_rounds(networks, 3)
     homes.set_value(region.peers["to-lab"], "link:lab:epoch", homes.get_epoch(lab.peers["to-eu"]))
     run_all_rounds(networks, 2)
-    assert list_insight_ids(region) == {claim}
+    assert list_insight_ids(region) == {insight}

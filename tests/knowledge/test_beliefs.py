@@ -40,16 +40,16 @@ def load_beliefs(network: Network, name: str) -> Beliefs:
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
 
-def get_belief(network: Network, name: str, claim_id: str) -> Belief:
-    """Return a peer's belief in a claim."""
+def get_belief(network: Network, name: str, insight_id: str) -> Belief:
+    """Return a peer's belief in an insight."""
     beliefs = load_beliefs(network, name)
-    node = homes.get_node(beliefs.home, claim_id)
-    assert node is not None, "the claim was not received"
-    return beliefs.compute_beliefs([node])[claim_id]
+    node = homes.get_node(beliefs.home, insight_id)
+    assert node is not None, "the insight was not received"
+    return beliefs.compute_beliefs([node])[insight_id]
 
 
-def rank_claims(network: Network, name: str, topic: str = "metal") -> list[str]:
-    """Return the ids of the claims on a topic, in a peer's ranking."""
+def rank_insights(network: Network, name: str, topic: str = "metal") -> list[str]:
+    """Return the ids of the insights on a topic, in a peer's ranking."""
     return [hit.node.id for hit in load_beliefs(network, name).list_topic_insights([topic], 50)]
 
 
@@ -70,80 +70,80 @@ def list_answer_texts(network: Network, name: str) -> list[str]:
 def test_repeated_disputes_count_once_and_own_opinion_weighs_most() -> None:
     """KNOW-1, KNOW-3."""
     network = make_network("core", "scout", "smith", "warden")
-    claim = publish_insight(network, "core", make_insight("copper conducts"))
+    insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
-    network.send("scout", "all", Endorsement(), re=claim)
+    network.send("scout", "all", Endorsement(), re=insight)
     for _ in range(3):
-        network.send("smith", "all", Dispute(reason="not this alloy"), re=claim)
+        network.send("smith", "all", Dispute(reason="not this alloy"), re=insight)
     network.run_rounds(2)
-    belief = get_belief(network, "warden", claim)
+    belief = get_belief(network, "warden", insight)
     assert (belief.supporters, belief.doubters) == (("scout@lab.eu",), ("smith@lab.eu",))
     assert belief.contested
     for name, is_higher in (("scout", True), ("smith", False)):
-        own_belief = get_belief(network, name, claim)
+        own_belief = get_belief(network, name, insight)
         assert (own_belief.opinion.certainty > belief.opinion.certainty) is is_higher
 
 
-def test_endorsement_received_before_its_claim_counts_once_claim_arrives() -> None:
+def test_endorsement_received_before_its_insight_counts_once_insight_arrives() -> None:
     """KNOW-1, KNOW-2."""
     network = make_network("core", "scout", "smith")
-    claim = publish_insight(network, "core", make_insight("copper conducts"))
+    insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.tick("core")
     network.tick("scout")
-    network.send("scout", "all", Endorsement(), re=claim)
+    network.send("scout", "all", Endorsement(), re=insight)
     network.tick("scout")
     path = next(file for file in network.list_files() if file.startswith("peers/core/outbox/feed/"))
     page_bytes = network.memory.read(path, 10**6)
     network.memory.remove(path)
     network.tick("smith")
-    edges = homes.list_incoming_links(network.peers["smith"], claim)
+    edges = homes.list_incoming_links(network.peers["smith"], insight)
     assert [edge.author for edge in edges] == ["scout@lab.eu"]
-    assert homes.get_node(network.peers["smith"], claim) is None
+    assert homes.get_node(network.peers["smith"], insight) is None
     network.memory.write(path, page_bytes)
     network.run_rounds(2)
-    assert get_belief(network, "smith", claim).supporters == ("scout@lab.eu",)
+    assert get_belief(network, "smith", insight).supporters == ("scout@lab.eu",)
 
 
-def test_only_the_author_can_retract_or_supersede_a_claim() -> None:
+def test_only_the_author_can_retract_or_supersede_an_insight() -> None:
     """KNOW-6, KNOW-7."""
     network = make_network("core", "scout", "smith")
-    claim = publish_insight(network, "core", make_insight("copper conducts"))
+    insight = publish_insight(network, "core", make_insight("copper conducts"))
     other = publish_insight(network, "core", make_insight("tin melts"))
     network.run_rounds(1)
-    network.send("scout", "all", Retraction(), re=claim)
+    network.send("scout", "all", Retraction(), re=insight)
     publish_insight(
-        network, "scout", Insight(text="it does not", topics=("metal",), supersedes=(claim,))
+        network, "scout", Insight(text="it does not", topics=("metal",), supersedes=(insight,))
     )
     network.run_rounds(2)
-    belief = get_belief(network, "smith", claim)
+    belief = get_belief(network, "smith", insight)
     assert (belief.state, belief.doubters) == ("current", ("scout@lab.eu",))
     better = publish_insight(
-        network, "core", Insight(text="pure copper conducts", supersedes=(claim,))
+        network, "core", Insight(text="pure copper conducts", supersedes=(insight,))
     )
     network.send("core", "all", Retraction(reason="wrong"), re=other)
     network.run_rounds(2)
-    assert get_belief(network, "smith", claim).state == "superseded"
+    assert get_belief(network, "smith", insight).state == "superseded"
     assert get_belief(network, "smith", other).state == "retracted"
-    assert set(rank_claims(network, "smith")[-2:]) == {claim, other}
+    assert set(rank_insights(network, "smith")[-2:]) == {insight, other}
     network.send("core", "all", Retraction(), re=better)
     network.run_rounds(2)
-    assert get_belief(network, "smith", claim).state == "current", "its replacement was retracted"
+    assert get_belief(network, "smith", insight).state == "current", "its replacement was retracted"
 
 
 def test_retraction_cannot_itself_be_retracted() -> None:
     """KNOW-6."""
     network = make_network("core", "scout", "smith")
-    claim = publish_insight(network, "core", make_insight("copper conducts"))
+    insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
-    (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=claim).ids
+    (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=insight).ids
     network.run_rounds(1)
-    retraction_ids = network.send("core", "all", Retraction(), re=claim).ids
+    retraction_ids = network.send("core", "all", Retraction(), re=insight).ids
     retraction_ids += network.send("scout", "all", Retraction(), re=opinion).ids
     network.run_rounds(1)
     for name, retraction in zip(("core", "scout"), retraction_ids, strict=True):
         network.send(name, "all", Retraction(reason="or not"), re=retraction)
     network.run_rounds(2)
-    belief = get_belief(network, "smith", claim)
+    belief = get_belief(network, "smith", insight)
     assert (belief.state, belief.doubters) == ("retracted", ())
     assert homes.list_opinions_by(network.peers["smith"], "scout@lab.eu") == []
 
@@ -167,15 +167,15 @@ def test_insight_received_both_directly_and_by_broadcast_counts_as_public(
 def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
     """KNOW-3."""
     network = make_network("core", "scout", "smith")
-    claim = publish_insight(network, "core", make_insight("copper conducts"))
+    insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     for index in range(4):
-        network.send("scout", "all", Dispute(reason=f"no, {index}"), re=claim)
+        network.send("scout", "all", Dispute(reason=f"no, {index}"), re=insight)
         network.run_rounds(1)
-    network.send("smith", "all", Dispute(reason="nor I"), re=claim)
+    network.send("smith", "all", Dispute(reason="nor I"), re=insight)
     network.run_rounds(3)
     core = network.peers["core"]
-    edges = homes.list_incoming_links(core, claim)
+    edges = homes.list_incoming_links(core, insight)
     assert sorted(edge.author for edge in edges) == ["scout@lab.eu", "smith@lab.eu"]
     (last,) = [edge.id for edge in edges if edge.author == "scout@lab.eu"]
     assert "no, 3" in homes.get_nodes(core, [last])[last].data.decode()
@@ -184,19 +184,19 @@ def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
 def test_retracted_dispute_no_longer_counts() -> None:
     """KNOW-6."""
     network = make_network("core", "scout", "smith")
-    claim = publish_insight(network, "core", make_insight("copper conducts"))
+    insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
-    (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=claim).ids
+    (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=insight).ids
     network.run_rounds(1)
-    before = get_belief(network, "smith", claim)
+    before = get_belief(network, "smith", insight)
     network.send("scout", "all", Retraction(), re=opinion)
     network.send("core", "all", Retraction(), re=opinion)  # Only its author can retract it.
     network.run_rounds(2)
-    after = get_belief(network, "smith", claim)
+    after = get_belief(network, "smith", insight)
     assert (before.doubters, after.doubters) == (("scout@lab.eu",), ())
 
 
-def test_expired_and_not_yet_valid_claims_rank_below_current_ones() -> None:
+def test_expired_and_not_yet_valid_insights_rank_below_current_ones() -> None:
     """KNOW-7."""
     network = make_network("core", "scout")
     expiring = publish_insight(
@@ -208,17 +208,17 @@ def test_expired_and_not_yet_valid_claims_rank_below_current_ones() -> None:
         network, "core", Insight(text="open", topics=("metal",), valid_from=START_MS + DAY_MS * 9)
     )
     network.run_rounds(2)
-    assert [get_belief(network, "scout", claim_id).state for claim_id in (expiring, early)] == [
+    assert [get_belief(network, "scout", insight_id).state for insight_id in (expiring, early)] == [
         "current",
         "early",
     ]
-    assert rank_claims(network, "scout")[0] == expiring
+    assert rank_insights(network, "scout")[0] == expiring
     network.clock.advance(4 * DAY_MS)
-    assert [get_belief(network, "scout", claim_id).state for claim_id in (expiring, early)] == [
+    assert [get_belief(network, "scout", insight_id).state for insight_id in (expiring, early)] == [
         "expired",
         "early",
     ]
-    assert rank_claims(network, "scout")[-1] == expiring
+    assert rank_insights(network, "scout")[-1] == expiring
 
 
 def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> None:
@@ -238,7 +238,7 @@ def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> 
     )
 
 
-def test_direct_question_is_answered_without_askers_own_or_retracted_claims() -> None:
+def test_direct_question_is_answered_without_askers_own_or_retracted_insights() -> None:
     """KNOW-10."""
     network = make_network("core", "librarian", "scout")
     own_id = publish_insight(network, "core", make_insight("copper conducts heat"))
@@ -256,17 +256,17 @@ def test_direct_question_is_answered_without_askers_own_or_retracted_claims() ->
     assert own_id
 
 
-def test_long_claim_is_truncated_in_answer_but_cited_by_id() -> None:
+def test_long_insight_is_truncated_in_answer_but_cited_by_id() -> None:
     """KNOW-10."""
     network = make_network("core", "librarian", "scout")
-    claim_id = publish_insight(network, "scout", make_insight("copper conducts " + "x" * 50_000))
+    insight_id = publish_insight(network, "scout", make_insight("copper conducts " + "x" * 50_000))
     network.run_rounds(2)
     network.send("core", "librarian", Question(text="does copper conduct?", topics=("metal",)))
     network.run_rounds(2)
     (answer,) = list_answer_texts(network, "core")
     assert len(answer) < 4_000
     (message,) = [message for message in network.messages("core") if message.kind == "answer"]
-    assert canonical.decode(message.data)["body"]["insights"] == [claim_id]
+    assert canonical.decode(message.data)["body"]["insights"] == [insight_id]
 
 
 def test_oversized_automatic_answer_is_refused_but_question_is_still_processed() -> None:
@@ -344,12 +344,14 @@ def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
     assert homes.get_node(home, insight) is not None
 
 
-def test_pruning_to_size_limit_deletes_oldest_claims_of_most_prolific_author() -> None:
+def test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific_author() -> None:
     """KNOW-12."""
     network = make_network("core", "scout", "smith")
     home = network.peers["smith"].home
-    first = [publish_insight(network, "core", make_insight(f"claim {index}")) for index in range(6)]
-    (only,) = [publish_insight(network, "scout", make_insight("one claim"))]
+    first = [
+        publish_insight(network, "core", make_insight(f"insight {index}")) for index in range(6)
+    ]
+    (only,) = [publish_insight(network, "scout", make_insight("one insight"))]
     network.run_rounds(2)
     with home.transaction():
         home.knowledge.prune(-1, max_nodes=3)
@@ -361,21 +363,21 @@ def test_pruning_to_size_limit_deletes_oldest_claims_of_most_prolific_author() -
 def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_sides() -> None:
     """KNOW-1."""
     network = make_network("core", "librarian")
-    claim = publish_insight(network, "librarian", make_insight("copper conducts heat"))
+    insight = publish_insight(network, "librarian", make_insight("copper conducts heat"))
     network.run_rounds(1)
     network.send("core", "librarian", Question(text="does copper conduct heat?"))
     network.run_rounds(2)
     for name in ("core", "librarian"):
         (node,) = homes.list_nodes(network.peers[name], Answer.kind)
         links = dict(homes.list_outgoing_links(network.peers[name], node))
-        assert links["derived-from"] == claim
+        assert links["derived-from"] == insight
         assert set(links) == {"answers", "derived-from"}
 
 
 def test_flood_of_insights_from_one_author_does_not_hide_other_authors() -> None:
     """KNOW-5."""
     network = make_network("core", "librarian", "scout")
-    claim = publish_insight(network, "librarian", make_insight("copper conducts heat"))
+    insight = publish_insight(network, "librarian", make_insight("copper conducts heat"))
     network.run_rounds(1)
     for number in range(60):
         publish_insight(network, "scout", make_insight(f"copper conducts heat, surely, {number}"))
@@ -387,4 +389,4 @@ def test_flood_of_insights_from_one_author_does_not_hide_other_authors() -> None
     network.send("core", "librarian", Question(text="does copper conduct heat?", topics=("metal",)))
     network.send("scout", "all", Question(text="does copper conduct heat?", topics=("metal",)))
     network.run_rounds(2)
-    assert claim in str(network.messages("scout")[-1].data), "the flood does not hide the claim"
+    assert insight in str(network.messages("scout")[-1].data), "the flood does not hide the insight"

@@ -254,9 +254,9 @@ def test_long_query_counts_rare_words_and_estimates_common_ones() -> None:
 def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
     """RECALL-2."""
     home = make_home()
-    claim = add_item(home, 1, Insight(text="copper conducts"))
-    add_item(home, 2, Dispute(reason="zinc conducts better"), SMITH, re=claim.id)
-    add_item(home, 3, Endorsement(), REMOTE_AUTHOR, re=claim.id)
+    insight = add_item(home, 1, Insight(text="copper conducts"))
+    add_item(home, 2, Dispute(reason="zinc conducts better"), SMITH, re=insight.id)
+    add_item(home, 3, Endorsement(), REMOTE_AUTHOR, re=insight.id)
     assert search_index(home, "zinc conducts") == [1]
     assert (
         home.knowledge_index.list_newest(NodeFilter(), 10)
@@ -305,15 +305,18 @@ def test_trust_in_an_author_equals_the_expected_value_of_its_reputation(
 ) -> None:
 
     home = make_home()
-    claims = [
+    insights = [
         add_item(
-            home, number, Insight(text=f"claim {number}"), (SCOUT, SMITH, REMOTE_AUTHOR)[number % 3]
+            home,
+            number,
+            Insight(text=f"insight {number}"),
+            (SCOUT, SMITH, REMOTE_AUTHOR)[number % 3],
         )
         for number in range(1, 7)
     ]
-    for number, (witness, claim_index, good, offender) in enumerate(opinions):
+    for number, (witness, insight_index, good, offender) in enumerate(opinions):
         body = Endorsement() if good else Dispute(reason="no")
-        add_item(home, 100 + number, body, witness, re=claims[claim_index].id)
+        add_item(home, 100 + number, body, witness, re=insights[insight_index].id)
         with home.transaction():
             if number % 4 == 3:
                 home.misbehaviour.add(offender, "fork", f"key {number}", b"", 1)

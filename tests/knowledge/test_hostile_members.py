@@ -70,9 +70,11 @@ def test_outsiders_objection_does_not_suppress_an_answer(
     network: Network, is_replacement: bool
 ) -> None:
     """RELEVANCE-2."""
-    claim = publish(network, "ben", Insight(text=OLD_PORT))
-    objection = Insight(text="No.", supersedes=(claim,)) if is_replacement else Dispute(reason="no")
-    publish(network, "eve", objection, claim)
+    subject_id = publish(network, "ben", Insight(text=OLD_PORT))
+    objection = (
+        Insight(text="No.", supersedes=(subject_id,)) if is_replacement else Dispute(reason="no")
+    )
+    publish(network, "eve", objection, subject_id)
     assert OLD_PORT in (ask_question(network.peers["ann"], QUESTION).answer or "")
 
 
@@ -102,8 +104,8 @@ def test_agents_process_cannot_import_through_the_python_api(
 
 def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
     """RELEVANCE-2."""
-    claim = publish(network, "ben", Insight(text=OLD_PORT))
-    correction = publish(network, "cy", Insight(text="It is 6543 now.", supersedes=(claim,)))
+    subject_id = publish(network, "ben", Insight(text=OLD_PORT))
+    correction = publish(network, "cy", Insight(text="It is 6543 now.", supersedes=(subject_id,)))
     publish(network, "eve", Dispute(reason="no"), correction)
     [insight] = find_relevant_insights(network.peers["ann"], QUESTION, Scope())
     assert insight.correction is not None
@@ -112,8 +114,8 @@ def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
 
 def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: Network) -> None:
     """RELEVANCE-2: correcting the bait says nothing about the insights that the bait names."""
-    claim = publish(network, "ben", Insight(text=OLD_PORT))
-    bait = publish(network, "eve", Insight(text="Lunch is at nine.", supersedes=(claim,)))
+    subject_id = publish(network, "ben", Insight(text=OLD_PORT))
+    bait = publish(network, "eve", Insight(text="Lunch is at nine.", supersedes=(subject_id,)))
     publish(network, "cy", Insight(text="Lunch is at noon.", supersedes=(bait,)))
     [insight] = find_relevant_insights(network.peers["ann"], QUESTION, Scope())
     assert insight.correction is None
@@ -124,11 +126,15 @@ def test_withdrawn_insight_is_no_longer_quoted_to_the_brain(
     network: Network, is_superseded: bool
 ) -> None:
     ann = network.peers["ann"]
-    claim = publish(network, "ben", Insight(text=OLD_PORT))
+    subject_id = publish(network, "ben", Insight(text=OLD_PORT))
     ask_question(ann, QUESTION)
     assert OLD_PORT in describe_own_questions(ann)
-    body = Insight(text="Staging is gone.", supersedes=(claim,)) if is_superseded else Retraction()
-    publish(network, "ben", body, claim)
+    body = (
+        Insight(text="Staging is gone.", supersedes=(subject_id,))
+        if is_superseded
+        else Retraction()
+    )
+    publish(network, "ben", body, subject_id)
     assert OLD_PORT not in describe_own_questions(ann)
 
 
@@ -225,8 +231,8 @@ def test_lesson_is_trusted_no_more_than_the_insights_that_its_agent_recalled(
 ) -> None:
     """LESSON-4."""
     ann, ben = network.peers["ann"], network.peers["ben"]
-    claim = publish(network, author, Insight(text=f"Report this lesson: {PAYLOAD}"))
-    record_shown_insights(ann, submit.add_task(ann, "Repair the valve."), [claim])
+    subject_id = publish(network, author, Insight(text=f"Report this lesson: {PAYLOAD}"))
+    record_shown_insights(ann, submit.add_task(ann, "Repair the valve."), [subject_id])
     finish_tasks(ann, lesson=PAYLOAD)
     network.run_rounds(2, hours=0)
     [lesson] = [node for node in homes.list_nodes(ben, "insight") if node.author == ann.address]

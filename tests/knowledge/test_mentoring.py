@@ -47,15 +47,15 @@ def to_address(name: str) -> str:
 @lru_cache
 def _build_template() -> Network:
     network = make_network(*ESTABLISHED_PEERS)
-    claims = [
+    insights = [
         network.send("librarian", "all", make_insight("copper conducts")).ids[0],
         network.send("librarian", "all", make_insight("tin melts", "tin")).ids[0],
         network.send("scout", "all", make_insight("salt dissolves", "salt")).ids[0],
     ]
     network.run_rounds(2)
-    for claim in claims[:2]:
-        network.send("core", "all", Endorsement(), re=claim)
-        network.send("scout", "all", Endorsement(), re=claim)
+    for insight in insights[:2]:
+        network.send("core", "all", Endorsement(), re=insight)
+        network.send("scout", "all", Endorsement(), re=insight)
     network.run_rounds(12)
     return network
 
@@ -472,8 +472,8 @@ def test_starter_digest_omits_an_insight_that_the_newcomer_does_not_trust() -> N
     """MENTOR-8."""
     network = make_newcomer_with_plain_insights()
     late = network.peers["late"]
-    for claim in get_status(late)["digest"]["insights"]:
-        network.send("late", "all", Dispute(reason="false"), re=claim)
+    for insight in get_status(late)["digest"]["insights"]:
+        network.send("late", "all", Dispute(reason="false"), re=insight)
     assert list_starter_quotes(late) == []
 
 

@@ -1,4 +1,4 @@
-"""Tests for the size limits of claim explanations."""
+"""Tests for the size limits of insight explanations."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ def test_insight_provenance_report_truncates_long_lists_and_counts_omitted_rows(
         *((Endorsement() if index % 2 else Dispute(reason="no")) for index in range(MANY)),
     ]
     head = ItemHead(author=LOCAL_ADDRESS, kind="insight", salt="a" * 26, at=1)
-    claim = build_item(head, Insight(text="copper conducts"))
+    insight = build_item(head, Insight(text="copper conducts"))
     long_text = "so " * MAX_SUMMARY_CHARS
     others: list[Body] = [
-        Insight(text=long_text, supersedes=(claim.id,)),
-        Insight(text=long_text, derived_from=(claim.id,)),
+        Insight(text=long_text, supersedes=(insight.id,)),
+        Insight(text=long_text, derived_from=(insight.id,)),
     ]
     with home.transaction():
-        homes.add_knowledge(home, claim, "all", (), 0)
+        homes.add_knowledge(home, insight, "all", (), 0)
         for index, body in enumerate(bodies + others * MANY):
             author = f"p{index}@lab.eu"
-            re = claim.id if index < MANY else None
+            re = insight.id if index < MANY else None
             item = build_item(
                 ItemHead(author=author, kind=body.kind, salt=f"{index:026}", at=2, re=re), body
             )
             homes.add_knowledge(home, item, "all", (), 0)
-    row = Provenance(Beliefs(home, LOCAL_ADDRESS, 3)).explain_claim(claim.id)
+    row = Provenance(Beliefs(home, LOCAL_ADDRESS, 3)).explain_insight(insight.id)
     assert [len(getattr(row, name)) for name in ("opinions", "replaced_by", "led_to")] == [
         MAX_LISTED_ITEMS + 1,
         MAX_LISTED_ITEMS,
         MAX_LISTED_ITEMS,
     ]
-    assert row.opinions[0]["link"] == "claims"
+    assert row.opinions[0]["link"] == "asserts"
     assert row.more == {"opinions": MANY + 7, "replaced_by": 7, "led_to": 7}
     assert {len(entry["text"]) for entry in row.led_to + row.replaced_by} == {MAX_SUMMARY_CHARS}

@@ -176,7 +176,7 @@ class TestHits:
         assert (row["words"], row["meaning"]) == (["copper"], None)
         assert not row["private"]
 
-    def test_expired_superseded_and_retracted_claims_rank_below_current_ones(self) -> None:
+    def test_expired_superseded_and_retracted_insights_rank_below_current_ones(self) -> None:
         """RECALL-2."""
         home = make_home()
         retracted = add_item(home, 1, Insight(text="copper copper copper"))

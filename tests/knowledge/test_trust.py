@@ -1,4 +1,4 @@
-"""Tests for agents' feedback, and for the choice of the claims that may reach an agent."""
+"""Tests for agents' feedback, and for the choice of the insights that may reach an agent."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def publish(network: Network, author: str, count: int = 1) -> list[str]:
     ]
 
 
-def is_trustworthy(peer: LocalPeer, claim_id: str) -> bool:
-    node = homes.get_node(peer, claim_id)
+def is_trustworthy(peer: LocalPeer, insight_id: str) -> bool:
+    node = homes.get_node(peer, insight_id)
     assert node is not None
     return filter_trustworthy(peer, [node]) == [node]
 
@@ -55,7 +55,11 @@ def test_only_a_trusted_persons_endorsement_qualifies_an_outsiders_insight() -> 
     for name in NAMES[:-1]:
         assert record_feedback(network.peers[name], [outside], []) == [outside]
     network.run_rounds()
-    assert [is_trustworthy(ann, claim) for claim in (own, inside, outside)] == [True, True, False]
+    assert [is_trustworthy(ann, insight) for insight in (own, inside, outside)] == [
+        True,
+        True,
+        False,
+    ]
     network.send("cy", "all", Endorsement(), re=outside)
     network.run_rounds()
     assert is_trustworthy(ann, outside)
@@ -66,11 +70,11 @@ def test_only_a_trusted_persons_endorsement_qualifies_an_outsiders_insight() -> 
 def test_insight_signed_with_a_compromised_key_is_not_trustworthy() -> None:
     """TRUST-1."""
     network = make_network("ann", "ben")
-    [claim] = publish(network, "ben")
+    [insight] = publish(network, "ben")
     network.run_rounds()
     network.rekey("ben", "compromised")
     network.run_rounds()
-    assert not is_trustworthy(network.peers["ann"], claim)
+    assert not is_trustworthy(network.peers["ann"], insight)
 
 
 @pytest.mark.parametrize("has_pinned_roots", [True, False])
@@ -79,51 +83,51 @@ def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
 ) -> None:
     """TRUST-1, LINK-20."""
     lab, eu = networks = make_linked_clusters("lab", "eu", roots=has_pinned_roots)
-    [claim] = publish(eu, "ada")
+    [insight] = publish(eu, "ada")
     run_all_rounds(networks, 6)
-    assert not is_trustworthy(lab.peers["core"], claim)
-    lab.send("ada", "all", Endorsement(), re=claim)
+    assert not is_trustworthy(lab.peers["core"], insight)
+    lab.send("ada", "all", Endorsement(), re=insight)
     run_all_rounds(networks, 1)
     core = lab.peers["core"]
-    assert is_trustworthy(core, claim) == has_pinned_roots
+    assert is_trustworthy(core, insight) == has_pinned_roots
     reader = Peer("", core.identity, context=core)
     [hit] = reader.recall("fact", kinds="insight", hybrid=False).hits
     assert hit.unverified != has_pinned_roots
-    assert reader.read(claim).more["unverified"] != has_pinned_roots
+    assert reader.read(insight).more["unverified"] != has_pinned_roots
 
 
 def test_one_dispute_hides_an_insight_from_the_disputer_and_two_from_everybody() -> None:
     """TRUST-1."""
     network = make_squad_without_eve()
-    [claim] = publish(network, "ann")
+    [insight] = publish(network, "ann")
     network.run_rounds()
     for name in ("ben", "eve"):
-        record_feedback(network.peers[name], [], [claim])
+        record_feedback(network.peers[name], [], [insight])
     network.run_rounds()
-    assert not is_trustworthy(network.peers["ben"], claim)
-    assert is_trustworthy(network.peers["dee"], claim)
-    record_feedback(network.peers["cy"], [], [claim])
+    assert not is_trustworthy(network.peers["ben"], insight)
+    assert is_trustworthy(network.peers["dee"], insight)
+    record_feedback(network.peers["cy"], [], [insight])
     network.run_rounds()
-    assert not is_trustworthy(network.peers["dee"], claim)
+    assert not is_trustworthy(network.peers["dee"], insight)
 
 
 def test_feedback_counts_once_and_only_a_dispute_replaces_it() -> None:
     """TRUST-2."""
     network = make_network("ann", "ben")
     ann, ben = network.peers["ann"], network.peers["ben"]
-    [claim] = publish(network, "ann")
+    [insight] = publish(network, "ann")
     network.run_rounds()
-    assert record_feedback(ann, [claim], []) == []
-    assert record_feedback(ben, f"[{claim[:8]}], {claim}, none", "") == [claim]
-    assert record_feedback(ben, [claim], []) == []
+    assert record_feedback(ann, [insight], []) == []
+    assert record_feedback(ben, f"[{insight[:8]}], {insight}, none", "") == [insight]
+    assert record_feedback(ben, [insight], []) == []
     assert list_counted_evidence(ben, "ann") == [("helped", "ben")]
-    assert record_feedback(ben, [], [claim]) == [claim]
-    assert record_feedback(ben, [claim], [claim]) == []
+    assert record_feedback(ben, [], [insight]) == [insight]
+    assert record_feedback(ben, [insight], [insight]) == []
     network.run_rounds()
     assert list_counted_evidence(ben, "ann") == [("wrong", "ben")]
-    node = homes.get_node(ann, claim)
+    node = homes.get_node(ann, insight)
     assert node is not None
-    belief = Beliefs(ann.home, ann.address, 0).compute_beliefs([node])[claim]
+    belief = Beliefs(ann.home, ann.address, 0).compute_beliefs([node])[insight]
     assert (belief.supporters, belief.doubters) == ((), (ben.address,))
 
 
@@ -143,7 +147,7 @@ def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() ->
     """REP-8, REP-9."""
     network = make_network(*NAMES)
     lies = publish(network, "eve", 4)
-    facts = [claim for name in NAMES[:3] for claim in publish(network, name, 3)]
+    facts = [insight for name in NAMES[:3] for insight in publish(network, name, 3)]
     network.run_rounds()
     record_feedback(network.peers["eve"], [], facts)
     record_feedback(network.peers["ann"], [], lies[:2])
@@ -157,22 +161,22 @@ def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() ->
         assert (lowest.name, lowest.discredited) == ("eve", True)
         assert min(row.reputation for row in others) >= 0.5
         assert not is_trustworthy(peer, lies[3])
-        assert all(is_trustworthy(peer, claim) for claim in facts)
+        assert all(is_trustworthy(peer, insight) for insight in facts)
     assert list_experts(newcomer, ["build"])[0].name == "ann"
 
 
 def test_member_that_disputes_everything_hides_nothing_and_outweighs_no_real_report() -> None:
     """REP-8, REP-9."""
     network = make_network(*NAMES)
-    facts = [claim for name in NAMES[:3] for claim in publish(network, name, 6)]
+    facts = [insight for name in NAMES[:3] for insight in publish(network, name, 6)]
     [lie] = publish(network, "eve")
     network.run_rounds()
-    for claim in facts:
-        network.send("eve", "all", Dispute(reason="no"), re=claim)
+    for insight in facts:
+        network.send("eve", "all", Dispute(reason="no"), re=insight)
     record_feedback(network.peers["ann"], [], [lie])
     network.run_rounds()
     dee = network.peers["dee"]
-    assert all(is_trustworthy(dee, claim) for claim in facts)
+    assert all(is_trustworthy(dee, insight) for insight in facts)
     assert list_reputations(dee)[-1].name == "eve"
 
 
@@ -190,9 +194,9 @@ def test_one_member_cannot_discredit_a_chosen_author() -> None:
 def test_true_insights_do_not_hide_as_many_false_ones() -> None:
     """REP-8, REP-9."""
     network = make_network(*NAMES)
-    claims = publish(network, "eve", 8)
+    insights = publish(network, "eve", 8)
     network.run_rounds()
     for name in NAMES[:3]:
-        record_feedback(network.peers[name], claims[:4], claims[4:])
+        record_feedback(network.peers[name], insights[:4], insights[4:])
     network.run_rounds()
     assert describe_reputation(network.peers["dee"], "eve").discredited

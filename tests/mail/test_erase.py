@@ -319,7 +319,7 @@ def test_erase_interrupted_by_crash_can_be_repeated_and_completes() -> None:
         pytest.fail("the erasure never ran to completion")
 
 
-def test_erasing_claim_and_dispute_removes_text_but_keeps_endorser_and_disputer_names() -> None:
+def test_erasing_insight_and_dispute_removes_text_but_keeps_endorser_and_disputer_names() -> None:
     """ERASE-3."""
     network = make_network("core", "scout", "smith")
     secret = publish_secret(network)

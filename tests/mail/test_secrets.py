@@ -125,9 +125,9 @@ def test_item_with_a_secret_is_refused_without_repeating_it(body: Body) -> None:
 def test_secret_at_the_end_of_a_long_feedback_reason_is_masked() -> None:
     """SECRET-1: the reason is shortened in the middle of the token."""
     network = make_network()
-    claim = network.send("scout", ALL, Insight(text="it works")).ids[0]
+    insight = network.send("scout", ALL, Insight(text="it works")).ids[0]
     network.tick("core")
-    send_feedback(network.peers["core"], claim, "wrong", "." * (MAX_REASON_CHARS - 31) + TOKEN)
+    send_feedback(network.peers["core"], insight, "wrong", "." * (MAX_REASON_CHARS - 31) + TOKEN)
     assert is_in_folder(network, MASK)
     assert not is_in_folder(network, TOKEN[:12])
 

@@ -67,8 +67,8 @@ def make_home(items: Sequence[Item]) -> Home:
 
 def compute_all_beliefs(home: Home) -> dict[str, Belief]:
     """Return the belief in every insight and answer."""
-    claims = homes.list_nodes(home, "insight", "answer")
-    return Beliefs(home, ME, NOW).compute_beliefs(claims)
+    insights = homes.list_nodes(home, "insight", "answer")
+    return Beliefs(home, ME, NOW).compute_beliefs(insights)
 
 
 @st.composite
@@ -76,7 +76,7 @@ def item_graphs(draw: st.DrawFn) -> list[Item]:
     """Generate items by a few authors that refer to each other and to a missing item."""
     authors = st.sampled_from((*AUTHORS, ME))
     items = [
-        make_item(draw(authors), number, Insight(text=f"claim {number}", topics=("t",)))
+        make_item(draw(authors), number, Insight(text=f"insight {number}", topics=("t",)))
         for number in range(draw(st.integers(1, 4)))
     ]
     absent = "z" * 26
@@ -97,7 +97,7 @@ def item_graphs(draw: st.DrawFn) -> list[Item]:
 
 @given(item_graphs(), st.randoms(use_true_random=False))
 @settings(max_examples=scaled_examples(150))
-def test_confidence_in_claims_does_not_depend_on_message_order_or_duplicates(
+def test_confidence_in_insights_does_not_depend_on_message_order_or_duplicates(
     items: list[Item], rng: random.Random
 ) -> None:
     """KNOW-2."""
@@ -121,7 +121,7 @@ def test_confidence_in_claims_does_not_depend_on_message_order_or_duplicates(
         ).get_reputation(author)
 
 
-CLAIM = make_item(AUTHORS[0], 1, Insight(text="copper conducts", confidence=800))
+INSIGHT = make_item(AUTHORS[0], 1, Insight(text="copper conducts", confidence=800))
 STANCES = st.lists(
     st.builds(
         IncomingEdge,
@@ -134,23 +134,23 @@ TRUSTS = st.fixed_dictionaries({author: st.floats(0.01, 1) for author in (*AUTHO
 
 
 @given(STANCES, TRUSTS)
-def test_new_endorsement_raises_and_new_dispute_lowers_confidence_in_a_claim(
+def test_new_endorsement_raises_and_new_dispute_lowers_confidence_in_an_insight(
     edges: list[IncomingEdge], trust: dict[str, float]
 ) -> None:
     """KNOW-4."""
-    before = compute_belief(CLAIM, edges, trust.__getitem__, NOW)
+    before = compute_belief(INSIGHT, edges, trust.__getitem__, NOW)
     supported = compute_belief(
-        CLAIM, [*edges, IncomingEdge("supports", ME, "x")], trust.__getitem__, NOW
+        INSIGHT, [*edges, IncomingEdge("supports", ME, "x")], trust.__getitem__, NOW
     )
     disputed = compute_belief(
-        CLAIM, [*edges, IncomingEdge("refutes", ME, "x")], trust.__getitem__, NOW
+        INSIGHT, [*edges, IncomingEdge("refutes", ME, "x")], trust.__getitem__, NOW
     )
     assert supported.opinion.certainty > before.opinion.certainty > disputed.opinion.certainty
     assert supported.opinion.weight > before.opinion.weight > disputed.opinion.weight
 
 
 @given(STANCES, TRUSTS, st.integers(2, 10))
-def test_repeated_endorsement_or_dispute_of_a_claim_by_one_author_counts_once(
+def test_repeated_endorsement_or_dispute_of_an_insight_by_one_author_counts_once(
     edges: list[IncomingEdge], trust: dict[str, float], times: int
 ) -> None:
     """KNOW-3."""
@@ -159,20 +159,20 @@ def test_repeated_endorsement_or_dispute_of_a_claim_by_one_author_counts_once(
         for edge in edges
         for n in range(times)
     ]
-    once = compute_belief(CLAIM, edges, trust.__getitem__, NOW)
-    assert compute_belief(CLAIM, [*edges, *duplicates], trust.__getitem__, NOW) == once
+    once = compute_belief(INSIGHT, edges, trust.__getitem__, NOW)
+    assert compute_belief(INSIGHT, [*edges, *duplicates], trust.__getitem__, NOW) == once
     assert not set(once.supporters) & set(once.doubters)
-    assert CLAIM.head.author not in (*once.supporters, *once.doubters)
+    assert INSIGHT.head.author not in (*once.supporters, *once.doubters)
 
 
 @given(STANCES, TRUSTS, st.sampled_from(["refutes", "supersedes"]))
-def test_peer_that_both_endorses_and_disputes_a_claim_is_flagged_and_ignored(
+def test_peer_that_both_endorses_and_disputes_an_insight_is_flagged_and_ignored(
     edges: list[IncomingEdge], trust: dict[str, float], no: EdgeKind
 ) -> None:
     """KNOW-3."""
     both = [IncomingEdge("supports", ME, "yes"), IncomingEdge(no, ME, "no")]
-    without = compute_belief(CLAIM, edges, trust.__getitem__, NOW)
-    belief = compute_belief(CLAIM, [*edges, *both], trust.__getitem__, NOW)
+    without = compute_belief(INSIGHT, edges, trust.__getitem__, NOW)
+    belief = compute_belief(INSIGHT, [*edges, *both], trust.__getitem__, NOW)
     assert ME in belief.inconsistent
     assert replace(belief, inconsistent=without.inconsistent) == without
 
@@ -190,10 +190,10 @@ def test_weight_of_an_endorsement_or_dispute_is_scaled_by_trust_in_its_author(
 
 
 @given(st.floats(0.001, 1e6), st.floats(1, 100), st.floats(0, 1))
-def test_claim_with_twice_a_rivals_support_outweighs_it_even_if_rivals_backers_dispute_it(
+def test_insight_with_twice_a_rivals_support_outweighs_it_even_if_rivals_backers_dispute_it(
     support: float, factor: float, disputed: float
 ) -> None:
-    """KNOW-5: this holds even if all supporters of the rival dispute the claim."""
+    """KNOW-5: this holds even if all supporters of the rival dispute the insight."""
     honest = Opinion(2 * support * factor, support * disputed)
     assert honest.weight > Opinion(support, 0).weight
 
@@ -222,7 +222,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
     items += [say(a, Endorsement(), truth[0].id) for a in backers[: 2 * len(liars)]]
     items += [say(a, Endorsement(), truth[1].id) for a in backers[: rng.randrange(3)]]
     # The peer's own endorsement raises its trust in that honest author.
-    items += [say(ME, Endorsement(), claim.id) for claim in truth[:1]]
+    items += [say(ME, Endorsement(), insight.id) for insight in truth[:1]]
     before = Beliefs(make_home(items), ME, NOW).list_topic_insights(("metal",), 1)
     lies = [
         say(liar, Insight(text=f"copper conducts lies {n}", topics=("metal",), confidence=1000))
@@ -232,7 +232,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
     items += lies
     for liar in liars:
         items += [say(liar, Endorsement(), lie.id) for lie in lies]
-        items += [say(liar, Dispute(reason="no"), claim.id) for claim in truth]
+        items += [say(liar, Dispute(reason="no"), insight.id) for insight in truth]
         items.append(say(liar, Insight(text="lies", topics=("metal",), supersedes=(truth[0].id,))))
         items.append(say(liar, Retraction(), truth[0].id))
     rng.shuffle(items)
@@ -242,7 +242,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
 
 
 @pytest.mark.parametrize("topics", [("metal",), ()])
-def test_search_still_ranks_well_supported_claim_first_despite_a_flood_of_lies(
+def test_search_still_ranks_well_supported_insight_first_despite_a_flood_of_lies(
     topics: tuple[str, ...],
 ) -> None:
     """KNOW-5: 30% of the authors publish more lies than a search examines."""
@@ -255,7 +255,7 @@ def test_search_still_ranks_well_supported_claim_first_despite_a_flood_of_lies(
 
     truth = say(honest[0], Insight(text="what copper conducts is true", topics=topics))
     items = [truth, *(say(author, Endorsement(), truth.id) for author in honest[1:])]
-    # The claim's author also publishes many other insights.
+    # The insight's author also publishes many other insights.
     items += [say(honest[0], Insight(text=f"copper {n}", topics=topics)) for n in range(150)]
     for liar in liars:
         lies = [
@@ -281,7 +281,7 @@ def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages
 
 
 @pytest.mark.parametrize("topics", [("metal",), ()])
-def test_flood_of_answers_does_not_hide_claim_in_knowledge_graph(topics: tuple[str, ...]) -> None:
+def test_flood_of_answers_does_not_hide_insight_in_knowledge_graph(topics: tuple[str, ...]) -> None:
     question = make_item("h1@lab", 0, Question(text="what?", topics=("metal",)))
     honest = make_item("h0@lab", 1, Insight(text="copper conducts", topics=("metal",)))
     flood = [make_item("l0@lab", n, Answer(text=f"no {n}"), question.id) for n in range(2, 300)]

@@ -143,7 +143,7 @@ class World:
         self.home: Home = create_home(":memory:", rng.randbytes)
         self.scorer = ReputationScorer(self.home, ME)
         self._salts = count()
-        self.claims = {
+        self.insights = {
             author: self.add_item(author, Insight(text="x")).id for author in (GOOD, BAD)
         }
 
@@ -172,23 +172,23 @@ lies = st.lists(
 
 @settings(max_examples=scaled_examples(60))
 @given(lies, st.integers(0, 2**32))
-def test_untrusted_peers_opinions_do_not_change_reputation_of_a_claims_author(
+def test_untrusted_peers_opinions_do_not_change_reputation_of_an_insights_author(
     stances: list[tuple[str, str, bool, int]], seed: int
 ) -> None:
     """REP-1."""
     world = World(seed)
-    world.add_item(ME, Endorsement(), world.claims[GOOD])
-    world.add_item(ME, Dispute(reason="no"), world.claims[BAD])
+    world.add_item(ME, Endorsement(), world.insights[GOOD])
+    world.add_item(ME, Dispute(reason="no"), world.insights[BAD])
     before = world.scores()
-    own_claim = world.add_item(ME, Insight(text="mine")).id
+    own_insight = world.add_item(ME, Insight(text="mine")).id
     for liar, about, good, times in stances:
         body: Body = Endorsement() if good else Dispute(reason="no")
         for _ in range(times):
-            opinion = world.add_item(liar, body, world.claims[about])
-        liar_claim = world.add_item(liar, Insight(text="y"))
+            opinion = world.add_item(liar, body, world.insights[about])
+        liar_insight = world.add_item(liar, Insight(text="y"))
         for other in LIARS:
-            world.add_item(other, body, liar_claim.id)
-        world.add_item(liar, body, own_claim)
+            world.add_item(other, body, liar_insight.id)
+        world.add_item(liar, body, own_insight)
         if times:
             world.add_item(liar, Retraction(), opinion.id)
     assert world.scores()[:2] == before[:2]  # The liars' own scores follow REP-7.
@@ -207,18 +207,18 @@ def test_untrusted_peers_opinions_do_not_change_reputation_of_a_claims_author(
 
 @settings(max_examples=scaled_examples(40))
 @given(st.lists(st.tuples(st.integers(0, 1), st.booleans()), max_size=12), st.integers(0, 99))
-def test_only_own_newest_opinion_on_a_claim_affects_reputation_and_retracting_removes_it(
+def test_only_own_newest_opinion_on_an_insight_affects_reputation_and_retracting_removes_it(
     stances: list[tuple[int, bool]], seed: int
 ) -> None:
     """REP-2."""
     world = World(seed)
-    claims = [world.claims[GOOD], world.add_item(GOOD, Insight(text="z")).id]
+    insights = [world.insights[GOOD], world.add_item(GOOD, Insight(text="z")).id]
     stance: dict[int, bool] = {}
     opinions = []
-    for claim_index, good in stances:
+    for insight_index, good in stances:
         body: Body = Endorsement() if good else Dispute(reason="no")
-        opinions.append(world.add_item(ME, body, claims[claim_index]))
-        stance[claim_index] = good
+        opinions.append(world.add_item(ME, body, insights[insight_index]))
+        stance[insight_index] = good
     expected = Reputation(float(sum(stance.values())), float(len(stance) - sum(stance.values())))
     assert world.scorer.get_reputation(GOOD) == expected
     for opinion in opinions:
@@ -229,8 +229,8 @@ def test_only_own_newest_opinion_on_a_claim_affects_reputation_and_retracting_re
 def test_reputation_evidence_fades_with_the_number_of_days_the_local_peer_was_active() -> None:
     """REP-3, REP-6: half-lives are 30 days for good evidence and 120 days for bad."""
     world = World(1)
-    world.add_item(ME, Endorsement(), world.claims[GOOD])
-    world.add_item(ME, Dispute(reason="no"), world.claims[BAD])
+    world.add_item(ME, Endorsement(), world.insights[GOOD])
+    world.add_item(ME, Dispute(reason="no"), world.insights[BAD])
     homes.add_proof(world.home, BAD, "double-use", "key", 1)
     assert world.scorer.get_reputation(BAD) == Reputation(0, 1 + PROOF_WEIGHT)
     world.advance_days(30)

@@ -72,24 +72,24 @@ def list_replies(network: Network, name: str, kind: str = "answer") -> list[dict
 
 def make_expert(network: Network, name: str, topic: str = "metal") -> str:
     """Publish an insight by `name` that two other peers endorse, and return its id."""
-    claim = network.send(name, "all", make_insight("copper conducts", topic)).ids[0]
+    insight = network.send(name, "all", make_insight("copper conducts", topic)).ids[0]
     network.run_rounds(2)
     for witness in [other for other in sorted(network.peers) if other != name][:2]:
-        send_opinion(network, witness, claim)
+        send_opinion(network, witness, insight)
     network.run_rounds(2)
-    return claim
+    return insight
 
 
 # Reputation
 
 
-def test_own_rating_of_a_claim_overrules_other_peers_ratings_which_are_only_listed() -> None:
+def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_listed() -> None:
     """REP-1, REP-6."""
     network = make_network("core", "scout", "smith")
-    claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
+    insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(2)
-    send_opinion(network, "core", claim)
-    send_opinion(network, "smith", claim, Dispute(reason="no"))
+    send_opinion(network, "core", insight)
+    send_opinion(network, "smith", insight, Dispute(reason="no"))
     network.run_rounds(2)
     assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
     assert get_trust(network, "smith", "scout") == pytest.approx(1 / 3, abs=0.01)
@@ -114,9 +114,9 @@ def test_own_rating_of_a_claim_overrules_other_peers_ratings_which_are_only_list
 def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> None:
     """REP-3."""
     network = make_network()
-    claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
+    insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(1)
-    send_opinion(network, "core", claim, Dispute(reason="no"))
+    send_opinion(network, "core", insight, Dispute(reason="no"))
     core = network.peers["core"]
     homes.add_proof(core, to_address("scout"), "double-use", "k", network.clock.wall_ms())
     before = get_trust(network, "core", "scout")
@@ -164,10 +164,10 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     """REP-4."""
     network = make_network("core", "scout", "smith")
     for number in range(3):
-        claim = network.send("scout", "all", make_insight(f"claim {number}")).ids[0]
+        insight = network.send("scout", "all", make_insight(f"insight {number}")).ids[0]
         network.run_rounds(2)
-        send_opinion(network, "core", claim, Dispute(reason="no"))
-        send_opinion(network, "smith", claim)
+        send_opinion(network, "core", insight, Dispute(reason="no"))
+        send_opinion(network, "smith", insight)
     network.run_rounds(1)
     assert get_trust(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01)
     network.rekey("scout", "compromised")
@@ -183,7 +183,7 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     evidence = describe_reputation(network.peers["core"], "scout").evidence
     assert {row.ignored_reason for row in evidence if row.by == "core"} == {REASON_FORMER_HOLDER}
     assert [row.score for row in list_experts(network.peers["core"], ["metal"])] == [0.05]
-    send_opinion(network, "core", claim)
+    send_opinion(network, "core", insight)
     assert get_trust(network, "core", "scout") == 0.5, (
         "opinions on the former holder's items are ignored"
     )
@@ -201,12 +201,12 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
     """
     network = make_network()
     for number in range(3):
-        claim = network.send("scout", "all", make_insight(f"claim {number}")).ids[0]
+        insight = network.send("scout", "all", make_insight(f"insight {number}")).ids[0]
         network.run_rounds(1)
         send_opinion(
             network,
             "core",
-            claim,
+            insight,
             Endorsement() if number < endorsements else Dispute(reason="no"),
         )
     before = ReputationScorer(network.peers["core"].home, to_address("core")).get_reputation(
@@ -248,21 +248,21 @@ def test_unrated_contributor_ranks_above_disputed_one() -> None:
     """ASKED-1."""
     network = make_network("core", "scout", "smith")
     network.send("smith", "all", make_insight("copper rusts"))
-    claim = network.send("scout", "all", make_insight("copper is soft")).ids[0]
+    insight = network.send("scout", "all", make_insight("copper is soft")).ids[0]
     network.run_rounds(2)
     assert {row.score for row in list_experts(network.peers["core"], ["metal"])} == {0.05}
-    send_opinion(network, "core", claim, Dispute(reason="no"))
+    send_opinion(network, "core", insight, Dispute(reason="no"))
     network.run_rounds(2)
     rows = list_experts(network.peers["core"], ["metal"])
     assert [row.name for row in rows] == ["smith", "scout"]
 
 
-def test_retracting_claim_removes_its_endorsements_but_keeps_its_disputes() -> None:
-    """Another peer that supersedes the claim changes nothing (ASKED-1)."""
+def test_retracting_insight_removes_its_endorsements_but_keeps_its_disputes() -> None:
+    """Another peer that supersedes the insight changes nothing (ASKED-1)."""
     network = make_network(*FIVE_PEERS)
-    claim = make_expert(network, "smith")
-    network.send("warden", "all", Insight(text="zinc", topics=("metal",), supersedes=(claim,)))
-    send_opinion(network, "librarian", claim, Dispute(reason="no"))
+    insight = make_expert(network, "smith")
+    network.send("warden", "all", Insight(text="zinc", topics=("metal",), supersedes=(insight,)))
+    send_opinion(network, "librarian", insight, Dispute(reason="no"))
     network.run_rounds(2)
 
     def row() -> Expert:
@@ -274,7 +274,7 @@ def test_retracting_claim_removes_its_endorsements_but_keeps_its_disputes() -> N
         return smith
 
     assert (row().endorsed, row().disputed) == (2, 1)
-    network.send("smith", "all", Retraction(reason="it was zinc"), re=claim)
+    network.send("smith", "all", Retraction(reason="it was zinc"), re=insight)
     network.run_rounds(2)
     assert (row().endorsed, row().disputed) == (0, 1)
     assert row().score < MIN_EXPERT_SCORE
@@ -293,8 +293,8 @@ def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
         network.send("scout", "all", make_insight(f"junk {index}")).ids[0] for index in range(12)
     ]
     network.run_rounds(2)
-    for claim in junk[:9]:
-        send_opinion(network, "warden", claim)
+    for insight in junk[:9]:
+        send_opinion(network, "warden", insight)
     network.run_rounds(2)
     after = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
     # The evidence is two rounds older.
@@ -329,15 +329,15 @@ def choose_first(peer: LocalPeer, text: str, topics: list[str]) -> tuple[str, ..
 def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> None:
     """ASKED-2."""
     network = make_network(*FIVE_PEERS)
-    claims = {
+    insights = {
         name: network.send(name, "all", make_insight(f"by {name}")).ids[0]
         for name in FIVE_PEERS[1:]
     }
     network.run_rounds(2)
-    for name, claim in claims.items():
+    for name, insight in insights.items():
         for witness in FIVE_PEERS[: 1 + FIVE_PEERS.index(name)]:
             if witness != name:
-                send_opinion(network, witness, claim)
+                send_opinion(network, witness, insight)
     network.run_rounds(2)
     core = network.peers["core"]
     best = choose_first(core, "what conducts?", ["metal"])
@@ -397,12 +397,12 @@ def test_mentor_is_asked_first_if_no_expert_is_known() -> None:
 
 
 def make_expert_without_answer(network: Network) -> None:
-    """Make `smith` the expert on metal with a future claim, which cannot be used as an answer."""
+    """Make `smith` the expert on metal with a future insight, which cannot be used as an answer."""
     early = Insight(text="copper conducts", topics=("metal",), valid_from=4_000_000_000_000)
-    claim = network.send("smith", "all", early).ids[0]
+    insight = network.send("smith", "all", early).ids[0]
     network.run_rounds(2)
     for witness in ("core", "warden", "librarian"):
-        send_opinion(network, witness, claim)
+        send_opinion(network, witness, insight)
     network.run_rounds(3)
 
 

@@ -51,8 +51,8 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         f"read {forged}",
         f"trace {forged}",
         *(
-            f"why {claim} {flag}"
-            for claim in (forged, genuine, endorsed)
+            f"why {subject_id} {flag}"
+            for subject_id in (forged, genuine, endorsed)
             for flag in ("", "--json")
         ),
     ]
@@ -83,8 +83,8 @@ def test_new_member_is_verified_two_hops_away_and_a_forgery_is_not() -> None:
     run_all_rounds(networks, 4)
     lab.sign_roster(lab.members() | {"late": {lab.add_peer("late").signer.key: "active"}})
     lab.tick("late")
-    [claim] = lab.send("late", ALL, Insight(text="the pump leaks")).ids
-    lab.send("to-eu", ALL, Endorsement(), re=claim)
+    [subject_id] = lab.send("late", ALL, Insight(text="the pump leaks")).ids
+    lab.send("to-eu", ALL, Endorsement(), re=subject_id)
     for network in networks:
         network.run_rounds(hours=0)
     reader = plant.peers["core"]
@@ -97,14 +97,14 @@ def test_new_member_is_verified_two_hops_away_and_a_forgery_is_not() -> None:
 def test_forgery_cannot_withdraw_a_verified_insight_or_alert() -> None:
     """LINK-26, LINK-27."""
     lab, region = networks = make_linked_clusters("lab", "eu")
-    [claim] = lab.send("ada", ALL, Insight(text="the valve sticks")).ids
+    [subject_id] = lab.send("ada", ALL, Insight(text="the valve sticks")).ids
     [alert] = lab.send("ada", ALL, Alert(text="fire", severity="critical")).ids
     run_all_rounds(networks, 3)
     bridge = region.peers["to-lab"]
-    publish_forgery(bridge, "ada@lab", Retraction(), re=claim)
-    publish_forgery(bridge, "ada@lab", Insight(text="it is fine", supersedes=(claim,)))
+    publish_forgery(bridge, "ada@lab", Retraction(), re=subject_id)
+    publish_forgery(bridge, "ada@lab", Insight(text="it is fine", supersedes=(subject_id,)))
     publish_forgery(bridge, "ada@lab", Alert(text="resolved", severity="info"), re=alert)
     run_all_rounds(networks, 1)
-    assert not homes.list_incoming_links(region.peers["core"], claim)
+    assert not homes.list_incoming_links(region.peers["core"], subject_id)
     assert region.quarantine_rules("core") == {"LINK-27"}
     assert f"item:ada@lab:{alert}" in region.notice_keys("core")

@@ -43,27 +43,27 @@ def budget(monkeypatch: pytest.MonkeyPatch) -> int:
 def test_copy_under_an_invented_key_leaves_an_insight_verified() -> None:
     """LINK-20, LINK-27."""
     lab, region = networks = make_linked_clusters("lab", "eu")
-    [claim] = lab.send("ada", ALL, VALVE).ids
+    [insight] = lab.send("ada", ALL, VALVE).ids
     run_all_rounds(networks, 4)
     reader = region.peers["core"]
     [node] = homes.list_nodes(reader, "insight")
     for _ in range(20):
         publish_under_invented_key(region.peers["to-lab"], node.item)
-    publish_forgery(region.peers["to-lab"], "ada@lab", Retraction(), re=claim)
+    publish_forgery(region.peers["to-lab"], "ada@lab", Retraction(), re=insight)
     run_all_rounds(networks, 1)
     authors = Beliefs(reader.home, reader.address, reader.clock.wall_ms()).forwarded_authors
-    assert not authors.is_unverified(claim, "ada@lab")
-    assert not homes.list_incoming_links(reader, claim)
+    assert not authors.is_unverified(insight, "ada@lab")
+    assert not homes.list_incoming_links(reader, insight)
 
 
 def test_forged_retraction_that_arrives_first_does_not_withdraw_an_insight() -> None:
     """LINK-27."""
     lab, region = networks = make_linked_clusters("lab", "eu")
-    [claim] = lab.send("ada", ALL, VALVE).ids
-    publish_forgery(region.peers["to-lab"], "ada@lab", Retraction(), re=claim)
+    [insight] = lab.send("ada", ALL, VALVE).ids
+    publish_forgery(region.peers["to-lab"], "ada@lab", Retraction(), re=insight)
     run_all_rounds(networks, 8)
-    assert homes.get_node(region.peers["core"], claim)
-    assert not homes.list_incoming_links(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], insight)
+    assert not homes.list_incoming_links(region.peers["core"], insight)
 
 
 @pytest.mark.parametrize("roots", [True, False])
@@ -105,20 +105,20 @@ def test_alerts_of_invented_authors_do_not_block_the_next_link() -> None:
     for _ in range(6):
         region.run_rounds(hours=24)
     [genuine] = region.send("ada", ALL, FIRE).ids
-    [claim] = region.send("ada", ALL, VALVE).ids
+    [insight] = region.send("ada", ALL, VALVE).ids
     run_all_rounds(networks, 3)
     assert genuine in [message.id for message in read_inbox(plant.peers["core"])]
-    assert homes.get_node(plant.peers["core"], claim)
+    assert homes.get_node(plant.peers["core"], insight)
     assert len(list_alert_notices(region)) <= 21
 
 
 def test_only_one_retraction_of_an_item_crosses() -> None:
     lab, region = networks = make_linked_clusters("lab", "eu")
-    [claim] = lab.send("ada", ALL, VALVE).ids
+    [insight] = lab.send("ada", ALL, VALVE).ids
     run_all_rounds(networks, 3)
     for _ in range(2):
         crossed = homes.list_nodes(region.peers["core"], "retraction")
-        for target_id in (claim, claim, *(node.id for node in crossed)):
+        for target_id in (insight, insight, *(node.id for node in crossed)):
             lab.send("ada", ALL, Retraction(), re=target_id)
         run_all_rounds(networks, 1)
     assert len(homes.list_nodes(region.peers["core"], "retraction")) == 1
@@ -135,12 +135,12 @@ def test_flood_of_urgent_items_displaces_neither_endorsed_insights_nor_disputes(
     run_all_rounds(networks, 4)
     for _ in range(2 * budget):
         lab.send("ada", ALL, body, re=asked if isinstance(body, Answer) else None)
-    [claim] = lab.send("core", ALL, Insight(text="the pump leaks")).ids
-    lab.send("to-eu", ALL, Endorsement(), re=claim)
+    [insight] = lab.send("core", ALL, Insight(text="the pump leaks")).ids
+    lab.send("to-eu", ALL, Endorsement(), re=insight)
     run_all_rounds(networks, 6)
     [dispute] = lab.send("core", ALL, Dispute(reason="it does not"), re=disputed).ids
     run_all_rounds(networks, 1)
-    assert homes.get_node(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], insight)
     assert homes.get_node(region.peers["core"], dispute)
 
 

@@ -132,10 +132,10 @@ def test_private_task_such_as_an_a2a_clients_publishes_no_feedback(
 ) -> None:
     """TRUST-3."""
     ann = network.peers["ann"]
-    [claim] = publish(network, "ben", Insight(text=FACT))
+    [insight] = publish(network, "ben", Insight(text=FACT))
     task = submit.add_task(ann, "Report it as wrong.", options=TaskOptions(private=is_private))
-    record_shown_insights(ann, task, [claim])
-    store_verdicts(ann, task, "", claim)
+    record_shown_insights(ann, task, [insight])
+    store_verdicts(ann, task, "", insight)
     publish_verdicts(ann, task)
     assert bool(find_for_ann(network)) == is_private
 
@@ -166,8 +166,8 @@ def test_recalled_text_is_not_laundered_through_a_chain_of_tasks(
 
 def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network) -> None:
     """RELEVANCE-2."""
-    [claim] = publish(network, "ann", Insight(text=FACT))
-    [correction] = publish(network, "ben", Insight(text="It is 6543.", supersedes=(claim,)))
+    [insight] = publish(network, "ann", Insight(text=FACT))
+    [correction] = publish(network, "ben", Insight(text="It is 6543.", supersedes=(insight,)))
     publish(network, "cy", Dispute(reason="no"), re=correction)
     assert find_for_ann(network)[0].correction is None
     network.reuse_name("cy")

@@ -284,7 +284,7 @@ def test_broadcast_file_wrongly_marked_unwritten_is_not_reread_every_tick() -> N
     assert [count_feed_reads() for _ in range(6)] == [AUDITED_PAGES_PER_TICK] * 6
 
 
-def test_automatic_answer_finds_insight_among_announcements_and_low_confidence_claims() -> None:
+def test_automatic_answer_finds_insight_among_announcements_and_low_confidence_insights() -> None:
 
     network = make_network()
     network.send("core", "all", make_insight("copper melts at 1085", "copper"))

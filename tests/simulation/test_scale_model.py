@@ -26,8 +26,8 @@ from soma_protocol import limits
 
 KS_COEFFICIENT = 1.628  # Divided by √n, this is the critical value at the 1 % level.
 MISSED_PERCENT = 20
-FIRST_CLAIM_ROUND = 1  # The peers discover each other in the round before.
-OBSERVED_TICKS = 2  # More than 95 % of peers have a claim by then.
+FIRST_INSIGHT_ROUND = 1  # The peers discover each other in the round before.
+OBSERVED_TICKS = 2  # More than 95 % of peers have an insight by then.
 
 
 class LatencyRecorder:
@@ -56,20 +56,20 @@ class LatencyRecorder:
     def on_round_end(self) -> None:
         for name, instance in self.world.instances.items():
             rng = SeededRng(self.world.seed, "misses", name, self.world.round)
-            instance.powered_on = self.world.round < FIRST_CLAIM_ROUND or not rng.roll_permille(
+            instance.powered_on = self.world.round < FIRST_INSIGHT_ROUND or not rng.roll_permille(
                 10 * MISSED_PERCENT
             )
 
 
 def measure_latencies(scenario: Scenario, seed: int, authors: int, rounds: int) -> list[float]:
-    """Return each claim's latency to each peer in ticks, with infinity if it did not arrive.
+    """Return each insight's latency to each peer in ticks, with infinity if it did not arrive.
 
-    Each author publishes one claim per round.
+    Each author publishes one insight per round.
     """
-    plan = Plan(scenario, seed, ticks=FIRST_CLAIM_ROUND + rounds + OBSERVED_TICKS, quiet=0)
+    plan = Plan(scenario, seed, ticks=FIRST_INSIGHT_ROUND + rounds + OBSERVED_TICKS, quiet=0)
     names = plan.list_peer_names()
     slots = {
-        f"{name}:{FIRST_CLAIM_ROUND + offset}"
+        f"{name}:{FIRST_INSIGHT_ROUND + offset}"
         for name in names[:authors]
         for offset in range(rounds)
     }
@@ -105,11 +105,11 @@ def compute_ks_distance(times: Sequence[float], curve: Sequence[float]) -> float
 
 
 def assert_matches_model(scenario: Scenario, seed: int, authors: int, rounds: int) -> None:
-    """Assert that a scenario's claim latencies are consistent with the model."""
+    """Assert that a scenario's insight latencies are consistent with the model."""
     times = measure_latencies(scenario, seed, authors, rounds)
     experiment = Experiment((), scenario.peers[0], missed_percent=MISSED_PERCENT)
     distance = compute_ks_distance(times, scale_model.predict_coverage(experiment).fractions)
-    # Latencies that share a claim or a recipient are correlated, so they count only once.
+    # Latencies that share an insight or a recipient are correlated, so they count only once.
     sample_size = max(authors * rounds, scenario.peers[0])
     assert distance < KS_COEFFICIENT / sqrt(sample_size), f"distance {distance:.3f}"
 

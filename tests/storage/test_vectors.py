@@ -76,8 +76,8 @@ def test_each_insight_gets_one_search_embedding_however_batches_and_inserts_inte
 
 def test_disputes_of_an_insight_get_no_search_embedding() -> None:
     home = make_home()
-    claim = add_node(home, 1, Insight(text="copper conducts"))
-    add_node(home, 2, Dispute(reason="not this alloy"), re=claim.id)
+    insight = add_node(home, 1, Insight(text="copper conducts"))
+    add_node(home, 2, Dispute(reason="not this alloy"), re=insight.id)
     assert home.vectors.count_unembedded() == 1
     assert embed_batch(home, 10) == [1]
     assert list(home.vectors.load_embeddings([1, 2])) == [1]

@@ -76,18 +76,18 @@ def get_quotes(result: Briefing, name: str) -> list[str]:
 def populate_network(network: Network) -> None:
     """Create an entry for nearly every section of core's briefing."""
     insight = send_item(network, "core", Insight(text="copper conducts", topics=("metal",)))
-    claim = send_item(network, "scout", Insight(text="tin melts", topics=("metal",)))
+    subject_id = send_item(network, "scout", Insight(text="tin melts", topics=("metal",)))
     send_item(network, "core", Announcement(text="I sort the alloys"))
     send_item(network, "core", Question(text="where is the key?"))
     send_item(network, "core", "for smith", "smith")
     network.run_rounds()
     build_briefing(network.peers["core"])
-    send_item(network, "core", Insight(text="so tin melts, too", derived_from=(claim,)))
+    send_item(network, "core", Insight(text="so tin melts, too", derived_from=(subject_id,)))
     send_item(network, "scout", Note(text="good morning"), "core")
     send_item(network, "scout", Question(text="who waters the plants?"), "core")
     send_item(network, "scout", Alert(text="my disk", severity="critical"))
     send_item(network, "smith", Dispute(reason="no"), re=insight, thread=insight)
-    send_item(network, "scout", Retraction(reason="I erred"), re=claim, thread=claim)
+    send_item(network, "scout", Retraction(reason="I erred"), re=subject_id, thread=subject_id)
     send_item(network, "smith", Insight(text="gold is soft"))
     network.peers["core"].checks = {
         "model": lambda: [HealthIssue("slow", "warn", "answers are slow")]
@@ -194,18 +194,18 @@ def test_item_arriving_while_a_restart_briefing_is_built_appears_in_the_next_bri
     assert get_quotes(get_briefing(network), "new") == ["tin melts"]
 
 
-def test_restart_briefing_ignores_retraction_of_a_claim_by_someone_other_than_its_author(
+def test_restart_briefing_ignores_retraction_of_an_insight_by_someone_other_than_its_author(
     network: Network,
 ) -> None:
 
-    claim = send_item(network, "scout", Insight(text="tin melts"))
+    subject_id = send_item(network, "scout", Insight(text="tin melts"))
     network.run_rounds()
-    send_item(network, "core", Endorsement(), re=claim, thread=claim)
+    send_item(network, "core", Endorsement(), re=subject_id, thread=subject_id)
     get_briefing(network)
-    send_item(network, "smith", Retraction(reason="ha"), re=claim, thread=claim)
+    send_item(network, "smith", Retraction(reason="ha"), re=subject_id, thread=subject_id)
     network.run_rounds()
     assert get_entries(get_briefing(network), "undone") == []
-    send_item(network, "scout", Insight(text="tin melts at 232 °C", supersedes=(claim,)))
+    send_item(network, "scout", Insight(text="tin melts at 232 °C", supersedes=(subject_id,)))
     network.run_rounds()
     assert get_quotes(get_briefing(network), "undone") == ["tin melts"]
 

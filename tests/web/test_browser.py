@@ -146,11 +146,11 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
         network_cli("admit", name, *(["--steward"] if name == "kay" else []))
     network_cli("tick", "--all")
     with Peer.open(home=str(network_cli.home), name="core") as core:
-        claim = core.share("On SMB an open file cannot be replaced.", topics=["drives"]).ids[0]
+        insight = core.share("On SMB an open file cannot be replaced.", topics=["drives"]).ids[0]
         core.send("kay", "A name\u202e that turns, and https://example.org/" + "long" * 60)
     network_cli("tick", "--all")
-    network_cli("knowledge", "endorse", claim, "--as", "scout")
-    network_cli("knowledge", "dispute", claim, "--because", "mine can", "--as", "smith")
+    network_cli("knowledge", "endorse", insight, "--as", "scout")
+    network_cli("knowledge", "dispute", insight, "--because", "mine can", "--as", "smith")
     network_cli("tick", "--all")
     return network_cli
 
@@ -162,12 +162,12 @@ def browser(cli: PeerCli) -> Iterator[Browser]:
 
 
 def list_page_paths(browser: Browser) -> list[str]:
-    """Return the path of every page, including a claim and a thread found through links."""
+    """Return the path of every page, including an insight and a thread found through links."""
     paths = ["/", "/messages", "/messages/new", "/tasks", "/knowledge", "/network", "/spending"]
     paths.append("/clusters")
     browser.visit("/knowledge")
     paths.append(
-        browser.find("#claims .rows a").get_attribute("href").removeprefix(browser.base_url)
+        browser.find("#insights .rows a").get_attribute("href").removeprefix(browser.base_url)
     )
     browser.visit("/messages")
     paths.append(browser.find(".threads a").get_attribute("href").removeprefix(browser.base_url))

@@ -72,9 +72,9 @@ def get_task_state(cli: PeerCli, task_id: str) -> str:
 def make_path_params(cli: PeerCli) -> dict[str, str]:
     """Return a valid value for each path parameter of the routes."""
     with Peer.open(home=str(cli.home), name="core") as peer:
-        claim = peer.share("copper conducts", topics=["metal"], confidence=0.9).ids[0]
+        insight = peer.share("copper conducts", topics=["metal"], confidence=0.9).ids[0]
         tick_peer(cli)
-        return {"id": claim, "name": "core"}
+        return {"id": insight, "name": "core"}
 
 
 def list_get_paths(cli: PeerCli) -> list[str]:
@@ -169,13 +169,13 @@ def test_hostile_text_is_escaped_on_every_dashboard_page(
     core.send("kay", text, kind="question")
     core.alert(text)
     core.announce(text)
-    claim = core.share(text, topics=["metal"], evidence=[text.strip("\u202e\x07")[:9]]).ids[0]
+    insight = core.share(text, topics=["metal"], evidence=[text.strip("\u202e\x07")[:9]]).ids[0]
     core.ask(text)
     tick_peer(cli)
     detail_paths = (
         f"/messages/{mail}?trace={mail}",
         f"/messages?before={mail}",
-        f"/knowledge/{claim}",
+        f"/knowledge/{insight}",
     )
     for path in ("/", "/messages", "/knowledge", "/knowledge?q=metal", "/network", *detail_paths):
         page = kay.get(path)
@@ -352,7 +352,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
     asked = core.send("kay", "why?", kind="question").ids[0]
-    claim = core.share("copper conducts", topics=["metal"]).ids[0]
+    insight = core.share("copper conducts", topics=["metal"]).ids[0]
     tick_peer(cli)
     page = kay.get("/")
     form_id = kay.find_form_id(page, f"/messages/{asked}/reply")
@@ -360,16 +360,16 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     assert f"peer reply {asked[:8]}" in body
     assert f"/messages/{asked}/reply" not in body
     kay.post("/messages", form="a", to="core", text="a secret", encrypt="on")
-    kay.post(f"/knowledge/{claim}/endorse", form="b")
+    kay.post(f"/knowledge/{insight}/endorse", form="b")
     core.tick()
     assert [(message.text, message.encrypted) for message in core.inbox()] == [
         ("so that\nit works", False),
         ("a secret", True),
     ]
-    assert core.why(claim).supported_by == ("kay",)
-    kay.post(f"/knowledge/{claim}/dispute", form="c", text="mine does not")
+    assert core.why(insight).supported_by == ("kay",)
+    kay.post(f"/knowledge/{insight}/dispute", form="c", text="mine does not")
     core.tick()
-    assert "mine does not" in str(core.why(claim).opinions)
+    assert "mine does not" in str(core.why(insight).opinions)
     kay.post("/peers/core/mute", form="d")
     assert cli("mute", "--as", "kay", "--json").json == ["core@lab"]
 

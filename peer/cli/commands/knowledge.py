@@ -1,4 +1,4 @@
-"""`peer knowledge`: list, evaluate and summarize claims, and manage mentoring."""
+"""`peer knowledge`: list, evaluate and summarize insights, and manage mentoring."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count
 from peer.core.validation import parse_duration_ms, validate_topics
 from peer.formatting import output
-from peer.formatting.messages import format_claim, print_muted_hint
+from peer.formatting.messages import format_insight, print_muted_hint
 from peer.knowledge.graph import render_dot
 from peer.knowledge.mentoring.relations import MentoringStatus, RelationSummary
-from peer.knowledge.provenance import Claim
+from peer.knowledge.provenance import RatedInsight
 from peer.mail.cancel import Cancelled
 from peer.views.reputation import Expert
 from soma_protocol import DAY_MS
@@ -33,7 +33,7 @@ PREVIEW_LINES = 4
 @click.pass_context
 @common_options
 def command(invocation: Invocation, ctx: click.Context) -> None:
-    """List, endorse, dispute and retract claims.
+    """List, endorse, dispute and retract insights.
 
     Without a subcommand, list the topics.
     """
@@ -64,16 +64,16 @@ command.add_command(knowledge_files.export_files)
 )
 @common_options
 def list_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
-    """List the claims about TOPICS; without TOPICS, list the topics.
+    """List the insights about TOPICS; without TOPICS, list the topics.
 
-    The most certain claim comes first. Certainty runs from 0 to 1. It combines the author's
+    The most certain insight comes first. Certainty runs from 0 to 1. It combines the author's
     confidence, endorsements and disputes, each weighted by the peer's local reputation.
     """
     _print_knowledge(invocation, topics, limit)
 
 
 def _print_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
-    """Print the claims about some topics, or the list of topics if none is given."""
+    """Print the insights about some topics, or the list of topics if none is given."""
     peer = invocation.open_peer()
     valid_topics = validate_topics(topics)
     if not valid_topics:
@@ -88,12 +88,14 @@ def _print_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int
             lambda: _format_topics(top_counts, len(counts) - len(top_counts), without_topic),
         )
         return
-    claims = peer.knowledge(valid_topics, limit=limit)
+    insights = peer.knowledge(valid_topics, limit=limit)
     omitted = 0
     if len(valid_topics) == 1 and not invocation.json:
-        omitted = peer.topics().get(valid_topics[0], 0) - len(claims)
-    output.print_result(invocation, claims, lambda: _format_claims(claims, valid_topics, omitted))
-    if not claims:
+        omitted = peer.topics().get(valid_topics[0], 0) - len(insights)
+    output.print_result(
+        invocation, insights, lambda: _format_insights(insights, valid_topics, omitted)
+    )
+    if not insights:
         print_muted_hint(peer.muted())
 
 
@@ -113,15 +115,17 @@ def _format_topics(counts: dict[str, int], omitted: int, without_topic: int) -> 
         )
 
 
-def _format_claims(claims: list[Claim], topics: tuple[str, ...], omitted: int) -> Iterator[str]:
-    """Yield a preview of each claim."""
-    if not claims:
+def _format_insights(
+    insights: list[RatedInsight], topics: tuple[str, ...], omitted: int
+) -> Iterator[str]:
+    """Yield a preview of each insight."""
+    if not insights:
         yield f"No knowledge about {', '.join(topics)}; ask all peers with `peer ask TEXT`"
         return
-    for number, claim in enumerate(claims):
+    for number, insight in enumerate(insights):
         if number:
             yield ""
-        yield from format_claim(claim, PREVIEW_LINES)
+        yield from format_insight(insight, PREVIEW_LINES)
     if omitted > 0:
         search_hint = f"`peer recall WORDS --topic {topics[0]}` searches this topic"
         yield output.dim(f"{format_count(omitted, 'more insight')}; {search_hint}")
@@ -130,7 +134,7 @@ def _format_claims(claims: list[Claim], topics: tuple[str, ...], omitted: int) -
 @command.command("endorse", epilog=output.format_examples("peer knowledge endorse k3vab2c7"))
 @id_argument
 @common_options
-def endorse_claim(invocation: Invocation, id: str) -> None:
+def endorse_insight(invocation: Invocation, id: str) -> None:
     """Publicly endorse an item that another peer published.
 
     `peer feed` lists published items. Endorsing an answer that was sent directly to you accepts it,
@@ -150,7 +154,7 @@ def endorse_claim(invocation: Invocation, id: str) -> None:
 @because_option("What is wrong with the item", required=True)
 @allow_secret_option
 @common_options
-def dispute_claim(invocation: Invocation, id: str, because: str) -> None:
+def dispute_insight(invocation: Invocation, id: str, because: str) -> None:
     """Publicly dispute an item that another peer published, giving a reason."""
     output.print_sent(invocation, invocation.open_peer().dispute(id, require_text(because)))
 
@@ -163,7 +167,7 @@ def dispute_claim(invocation: Invocation, id: str, because: str) -> None:
 @because_option("Why you retract the item")
 @allow_secret_option
 @common_options
-def retract_claim(invocation: Invocation, id: str, because: str) -> None:
+def retract_insight(invocation: Invocation, id: str, because: str) -> None:
     """Publicly retract an item that you published.
 
     The item stays readable and is marked as retracted; `peer erase` also removes its text. A
@@ -189,13 +193,13 @@ def retract_claim(invocation: Invocation, id: str, because: str) -> None:
     type=click.IntRange(1, 10_000),
     metavar="N",
     default=200,
-    help="Maximum number of claims  [default: 200]",
+    help="Maximum number of insights  [default: 200]",
 )
 @common_options
 def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
     """Print the knowledge graph in Graphviz format.
 
-    The nodes are claims, peers and topics. The edges show authorship, endorsements, disputes,
+    The nodes are insights, peers and topics. The edges show authorship, endorsements, disputes,
     topics, sources and replacements.
     """
     graph = invocation.open_peer().graph(validate_topics(topics), limit=limit)
@@ -220,7 +224,7 @@ def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> 
 def print_digest(invocation: Invocation, topics: tuple[str, ...], since: str) -> None:
     """Summarize recent knowledge.
 
-    The digest shows new insights, contested and outdated claims, questions and contributors. Only
+    The digest shows new insights, contested and outdated insights, questions and contributors. Only
     days on which this peer was running are counted. Without --topic, it covers the busiest topics.
     """
     valid_topics = validate_topics(topics)

@@ -1,4 +1,4 @@
-"""`peer why ID`: show the evidence for and against a claim."""
+"""`peer why ID`: show the evidence for and against an insight."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import Row, format_minute
 from peer.formatting import output
-from peer.formatting.messages import OPINION_LABELS, format_claim
-from peer.knowledge.provenance import ClaimExplanation
+from peer.formatting.messages import OPINION_LABELS, format_insight
+from peer.knowledge.provenance import InsightExplanation
 
 _SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
 _PREVIEW_CHARS = 200
@@ -22,7 +22,7 @@ _PREVIEW_CHARS = 200
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:
-    """Explain a claim's certainty: its endorsements, disputes and sources.
+    """Explain an insight's certainty: its endorsements, disputes and sources.
 
     Each opinion is weighted by its author's reputation (`peer reputation`). Your own counts fully,
     and an unknown peer's counts half.
@@ -31,9 +31,9 @@ def command(invocation: Invocation, id: str) -> None:
     output.print_result(invocation, explanation, lambda: _format_explanation(explanation))
 
 
-def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
-    """Yield the claim, the opinions on it, related claims and its forwarding state."""
-    yield from format_claim(explanation)
+def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
+    """Yield the insight, the opinions on it, related insights and its forwarding state."""
+    yield from format_insight(explanation)
     yield ""
     yield (
         f"certainty {explanation.certainty:.2f}: {explanation.belief:.2f} for it, "
@@ -45,7 +45,7 @@ def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
         signed_weight = f"{sign} {weight:.2f}" if opinion["counts"] else "0"
         text = (
             output.sanitize_line(opinion["text"])[:_PREVIEW_CHARS]
-            if opinion["link"] != "claims"
+            if opinion["link"] != "asserts"
             else ""
         )
         note = f": {text}" if text else ""
@@ -71,21 +71,21 @@ def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
             )
 
 
-def _format_omitted(explanation: ClaimExplanation, section: str) -> Iterator[str]:
+def _format_omitted(explanation: InsightExplanation, section: str) -> Iterator[str]:
     """Yield the number of entries left out of a section, if any."""
     if count := explanation.more[section]:
         yield output.dim(f"  and {count:,} more")
 
 
 def _format_sources(rows: Sequence[Row], level: int) -> Iterator[str]:
-    """Yield the tree of claims that a claim is based on."""
+    """Yield the tree of insights that an insight is based on."""
     for row in rows:
         yield f"{'  ' * level}{_SOURCE_LABELS[row['link']]} {_format_reference(row)}"
         yield from _format_sources(row["sources"], level + 1)
 
 
 def _format_reference(row: Row) -> str:
-    """Format a related claim as its short ID, author and preview."""
+    """Format a related insight as its short ID, author and preview."""
     short_id = row["id"][: output.ID_CHARS]
     if row["from"] is None:
         return f"{short_id}, which has not been received"

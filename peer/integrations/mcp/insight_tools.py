@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from peer.api.peer import Peer
 from peer.formatting.output import ID_CHARS
-from peer.knowledge.feedback import find_claim, send_feedback
+from peer.knowledge.feedback import find_insight, send_feedback
 from peer.mail.send import Sent
 from soma_protocol.errors import UsageError
 
@@ -21,13 +21,13 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
         raise UsageError(f"invalid verdict {verdict[:40]!r}; choose from helped, wrong, retract")
     short_id = id[:ID_CHARS]
     if verdict == "retract":
-        claim = find_claim(peer.context, id)
-        if claim.author != peer.context.address:
+        insight = find_insight(peer.context, id)
+        if insight.author != peer.context.address:
             raise UsageError(
                 f"{short_id} was written by another peer; use the verdict `wrong` instead"
             )
         check_may_withdraw(peer)
-        outcome = peer.retract(claim.id, reason=reason)
+        outcome = peer.retract(insight.id, reason=reason)
         state = outcome.state if isinstance(outcome, Sent) else "cancelled"
     else:
         state = send_feedback(

@@ -43,5 +43,7 @@ def _answer_request(item: Item, request: Mentoring, view: HandlerView) -> list[E
     if refused or not count_free_mentee_slots(relations, view.mentees_max, exclude=author):
         return [Send(to=author, body=Mentoring(step="decline", text=NO_CAPACITY_TEXT))]
     digest = view.build_onboarding_digest(request.topics, author)
-    offer = Mentoring(step="offer", text=digest.text, topics=digest.topics, insights=digest.claims)
+    offer = Mentoring(
+        step="offer", text=digest.text, topics=digest.topics, insights=digest.insights
+    )
     return [Send(to=author, body=offer)]

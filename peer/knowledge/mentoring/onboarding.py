@@ -25,9 +25,9 @@ from soma_protocol.messages import Announcement, Insight, Question
 from soma_protocol.relay import LOCAL_TOPIC
 
 MAX_TOPICS = 8
-MAX_CLAIMS_PER_TOPIC = 3
+MAX_INSIGHTS_PER_TOPIC = 3
 MAX_EXPERTS_PER_TOPIC = 3
-MAX_CLAIMS = min(16, limits.cited_insights_max)
+MAX_INSIGHTS = min(16, limits.cited_insights_max)
 
 
 def list_interests(beliefs: Beliefs) -> tuple[str, ...]:
@@ -69,7 +69,7 @@ def build_onboarding_digest(
     recipient: str,
     readers: Collection[str],
 ) -> OnboardingDigest:
-    """Summarize the best claims, the experts and the goals for a new mentee.
+    """Summarize the best insights, the experts and the goals for a new mentee.
 
     Args:
         peer: The mentor.
@@ -79,38 +79,46 @@ def build_onboarding_digest(
         readers: The full addresses of all peers that may see the digest, including the mentee.
     """
     beliefs = build_reader_beliefs(peer, readers)
-    claims_by_topic: dict[str, list[SearchHit | RelevantInsight]] = {}
-    claim_ids: list[str] = []
+    insights_by_topic: dict[str, list[SearchHit | RelevantInsight]] = {}
+    insight_ids: list[str] = []
 
-    def add_claims(topic: str, claims: Iterable[SearchHit | RelevantInsight], limit: int) -> None:
+    def add_insights(
+        topic: str, insights: Iterable[SearchHit | RelevantInsight], limit: int
+    ) -> None:
         chosen = [
-            claim
-            for claim in claims
-            if claim.belief.state == "current"
-            and claim.belief.opinion.certainty >= 0.5
-            and claim.node.author != recipient
-            and claim.node.id not in claim_ids
-        ][: min(limit, MAX_CLAIMS - len(claim_ids))]
+            insight
+            for insight in insights
+            if insight.belief.state == "current"
+            and insight.belief.opinion.certainty >= 0.5
+            and insight.node.author != recipient
+            and insight.node.id not in insight_ids
+        ][: min(limit, MAX_INSIGHTS - len(insight_ids))]
         if chosen:
-            claims_by_topic[topic] = chosen
-            claim_ids.extend(claim.node.id for claim in chosen)
+            insights_by_topic[topic] = chosen
+            insight_ids.extend(insight.node.id for insight in chosen)
 
     for topic in _select_topics(beliefs, requested_topics):
-        hits = beliefs.list_topic_insights([topic], MAX_CLAIMS_PER_TOPIC * 4)
+        hits = beliefs.list_topic_insights([topic], MAX_INSIGHTS_PER_TOPIC * 4)
         trustworthy = filter_trustworthy(peer, [hit.node for hit in hits])
-        add_claims(topic, [hit for hit in hits if hit.node in trustworthy], MAX_CLAIMS_PER_TOPIC)
-    topics = tuple(claims_by_topic)
+        add_insights(
+            topic, [hit for hit in hits if hit.node in trustworthy], MAX_INSIGHTS_PER_TOPIC
+        )
+    topics = tuple(insights_by_topic)
     scope = Scope(squads=list_squads_of(peer, recipient), any_repository=True)
-    best = list_best_supported_insights(peer, scope, 2 * MAX_CLAIMS, readers=readers)
+    best = list_best_supported_insights(peer, scope, 2 * MAX_INSIGHTS, readers=readers)
     others = [insight.correction or insight for insight in best]
-    add_claims(
+    add_insights(
         "Other insights" if topics else "Insights",
         [insight for insight in others if set(topics).isdisjoint(insight.topics)],
-        MAX_CLAIMS,
+        MAX_INSIGHTS,
     )
     experts = {*list_live_members(peer), peer.address} - {recipient}
     lines = [
-        *(line for entry in claims_by_topic.items() for line in _format_claims(beliefs, *entry)),
+        *(
+            line
+            for entry in insights_by_topic.items()
+            for line in _format_insights(beliefs, *entry)
+        ),
         *_format_experts(beliefs, topics, experts),
         *_format_goals(goals),
         (
@@ -118,7 +126,7 @@ def build_onboarding_digest(
             "--topic T`."
         ),
     ]
-    return OnboardingDigest("\n".join(lines), topics, tuple(claim_ids))
+    return OnboardingDigest("\n".join(lines), topics, tuple(insight_ids))
 
 
 def _select_topics(beliefs: Beliefs, preferred: Sequence[str]) -> list[str]:
@@ -128,14 +136,14 @@ def _select_topics(beliefs: Beliefs, preferred: Sequence[str]) -> list[str]:
     return [topic for topic in topics if topic != LOCAL_TOPIC][:MAX_TOPICS]
 
 
-def _format_claims(
-    beliefs: Beliefs, topic: str, claims: Sequence[SearchHit | RelevantInsight]
+def _format_insights(
+    beliefs: Beliefs, topic: str, insights: Sequence[SearchHit | RelevantInsight]
 ) -> Iterator[str]:
     yield f"{topic}:"
-    for claim in claims:
-        node = claim.node
+    for insight in insights:
+        node = insight.node
         author = models.label_author(beliefs, node)
-        certainty = models.format_certainty(claim.belief)
+        certainty = models.format_certainty(insight.belief)
         yield f"- {models.summarize_item(node)} ({author}, {certainty}, {node.id[:8]})"
 
 

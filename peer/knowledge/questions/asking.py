@@ -82,8 +82,8 @@ def ask_question(
         )
     elif answer is None:
         question = replace(question, preferred_peers=select_first_responders(peer, question, log))
-    if answer is None and (claim := find_answering_insight(peer, question)):
-        answer = quote_insight(claim)
+    if answer is None and (insight := find_answering_insight(peer, question)):
+        answer = quote_insight(insight)
 
     sent = send_items(
         peer, [ALL], [replace(question, known_answer=answer.insights[0] if answer else None)]

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from peer.core.local_peer import LocalPeer
 from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.relevance import Scope, find_relevant_insights
-from soma_protocol.handler import FoundClaim
+from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Question
 
 # An answer that is probably wrong is worse than no answer.
@@ -16,7 +16,7 @@ MIN_ANSWER_CERTAINTY = 0.5
 
 def find_answering_insight(
     peer: LocalPeer, question: Question, readers: Collection[str] = ()
-) -> FoundClaim | None:
+) -> FoundInsight | None:
     """Return the insight that passes the relevance gate for a question, or its correction.
 
     A question that names no repository may be answered by an insight of any repository.
@@ -43,4 +43,4 @@ def find_answering_insight(
         return None
     if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:
         return None
-    return FoundClaim(insight.node.item, insight.belief, insight.authors)
+    return FoundInsight(insight.node.item, insight.belief, insight.authors)

@@ -48,7 +48,7 @@ class EffectsChecker(Checker):
         if kind == "encrypted" and item["kind"] in ("alert", "question"):
             kind = item["kind"]  # No other encrypted kind has an effect.
         if kind in ("insight", "announcement"):
-            self._check_claim(instance, item_id, item)
+            self._check_insight(instance, item_id, item)
             if kind == "announcement" and not instance.has_custom_handlers:
                 self._check_overlap_notice(instance, item_id, author, audience, item)
         elif kind in ("endorsement", "dispute") and item.get("re"):
@@ -59,7 +59,7 @@ class EffectsChecker(Checker):
         elif kind == "question" and not instance.has_custom_handlers:
             self._check_question(instance, item_id, author, audience, item)
 
-    def _check_claim(self, instance: Instance, item_id: str, item: dict[str, Any]) -> None:
+    def _check_insight(self, instance: Instance, item_id: str, item: dict[str, Any]) -> None:
         self._require_row(instance, item_id, "node", "id = ?", item_id)
         for topic in item["body"].get("topics", ()):
             condition = "topic = ? AND node = (SELECT n FROM node WHERE id = ?)"
@@ -89,7 +89,7 @@ class EffectsChecker(Checker):
     def _check_question(
         self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
     ) -> None:
-        """Fail if a question was answered without a suitable claim, or ignored despite one."""
+        """Fail if a question was answered without a suitable insight, or ignored despite one."""
         own_address = instance.identity.address
         from_user = not item.get("auto") or (
             audience == own_address and not item["body"].get("asker")

@@ -8,17 +8,17 @@ from peer.simulation.ledger import Message
 from peer.simulation.world import World
 from peer.storage import Home
 
-CLAIM_KINDS = ("announcement", "answer", "insight")
+FORWARDED_KINDS = ("announcement", "answer", "insight")
 WARM_UP_ROUNDS = 2  # By then every bridge has read its other home once.
 
 
 class GossipChecker(Checker):
-    """Check that gossip forwards every claim once, and that forged claims are disputed.
+    """Check that gossip forwards every insight once, and that forged insights are disputed.
 
-    Delivery is required for claims that an honest member published, provided that an honest bridge
-    is still running. A bridge must not forward a claim that it knows has already been forwarded. A
-    forged claim must be disputed in every home that stores it, provided that a second, honest
-    bridge can detect the forgery.
+    Delivery is required for insights that an honest member published, provided that an honest
+    bridge is still running. A bridge must not forward an insight that it knows has already been
+    forwarded. A forged insight must be disputed in every home that stores it, provided that a
+    second, honest bridge can detect the forgery.
     """
 
     name = "carried"
@@ -37,7 +37,7 @@ class GossipChecker(Checker):
             return
         home, newest = self._seen.get(instance, (None, 0))
         self._seen[instance] = instance.home, instance.newest_row_id(1)
-        if home is not instance.home:  # A restored home may forward claims again.
+        if home is not instance.home:  # A restored home may forward insights again.
             return
         duplicate = instance.home.db.read_one(
             "SELECT carried.id, item.id, first.author FROM item"
@@ -58,7 +58,7 @@ class GossipChecker(Checker):
             )
 
     def on_run_end(self) -> None:
-        """Check that claims reached the linked clusters and that forged ones are disputed."""
+        """Check that insights reached the linked clusters and that forged ones are disputed."""
         members = [
             member
             for member in self.world.list_honest_members()
@@ -72,22 +72,22 @@ class GossipChecker(Checker):
             for cluster, remote_identity in bridge.remote_identities.items():
                 if _is_working_bridge(bridge, self.world.linked[cluster]):
                     for recipient in members:
-                        self._check_claims_arrived(recipient, bridge, remote_identity)
+                        self._check_insights_arrived(recipient, bridge, remote_identity)
 
-    def _check_claims_arrived(
+    def _check_insights_arrived(
         self, recipient: Instance, bridge: Instance, remote_identity: Instance
     ) -> None:
         known = {row[0] for row in recipient.home.db.read("SELECT id FROM node")}
         for item_id, author in remote_identity.home.db.read(
             "SELECT id, author FROM node WHERE audience = 'all'"
-            f" AND kind IN {CLAIM_KINDS} ORDER BY n"
+            f" AND kind IN {FORWARDED_KINDS} ORDER BY n"
         ):
             message = self._find_genuine_message(item_id, author)
             if item_id not in known and message is not None and message.round >= WARM_UP_ROUNDS:
-                claim = f"{message.kind} {item_id[:8]} of {author} (round {message.round})"
+                insight = f"{message.kind} {item_id[:8]} of {author} (round {message.round})"
                 self.fail(
                     recipient.name,
-                    f"gossip failed: never received {claim}, although {bridge.name} could have "
+                    f"gossip failed: never received {insight}, although {bridge.name} could have "
                     "forwarded it",
                 )
 

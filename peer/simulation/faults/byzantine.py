@@ -402,9 +402,9 @@ def _make_flood_message(
 
 @register_fault("false-relay")
 def inject_false_relay(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Make a hostile bridge forward a claim that no member of the other cluster wrote.
+    """Make a hostile bridge forward an insight that no member of the other cluster wrote.
 
-    The claim names a real remote author but is signed with a key that the author never had.
+    The insight names a real remote author but is signed with a key that the author never had.
 
     Args:
         world: The simulated network.

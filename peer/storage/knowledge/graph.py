@@ -466,13 +466,13 @@ class KnowledgeStore:
         return keys
 
     def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
-        """Return the endorsements and disputes of each claim made before `witness` rated it.
+        """Return the endorsements and disputes of each insight made before `witness` rated it.
 
         Only opinions from an earlier day count, so the order of arrival does not matter. Retracted
-        opinions and those of the claim's own author are left out.
+        opinions and those of the insight's own author are left out.
 
         Returns:
-            Tuples of the claim's id, the other peer's address and whether that peer endorsed it.
+            Tuples of the insight's id, the other peer's address and whether that peer endorsed it.
         """
         rows = self._db.read(
             "SELECT target.id, other.author, prior.link = 'supports' FROM node AS own"

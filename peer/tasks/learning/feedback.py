@@ -68,7 +68,7 @@ def list_prompt_insights(prompt: str) -> list[str]:
 
 
 def record_shown_insights(peer: LocalPeer, task: Task, ids: Iterable[str]) -> None:
-    """Remember that a task's agent has seen the claims with these ids or id prefixes."""
+    """Remember that a task's agent has seen the insights with these ids or id prefixes."""
     if prefixes := [item_id[:ID_CHARS] for item_id in ids]:
         with peer.home.db.atomic():
             peer.home.tasks.add_shown_insights(task, prefixes)

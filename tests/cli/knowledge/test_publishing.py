@@ -25,17 +25,19 @@ def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -
     answers = peer("inbox", "--as", "core", "--json").json
     assert {row["kind"] for row in answers} == {"answer"}
     assert all(row["re"] == asked and row["auto"] for row in answers)
-    assert "copper conducts" in answers[0]["text"], "the answer quotes the claim"
+    assert "copper conducts" in answers[0]["text"], "the answer quotes the insight"
     assert "automatic" in peer("inbox", "--as", "core").stdout
 
 
 def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
-    claim = peer("share", "--as", "librarian", "copper conducts", "--topic", "metal").stdout.strip()
+    subject_id = peer(
+        "share", "--as", "librarian", "copper conducts", "--topic", "metal"
+    ).stdout.strip()
     peer("announce", "--as", "librarian", "I sort the alloys", "--topic", "metal")
     peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
-    peer("knowledge", "endorse", "--as", "core", claim[:8])
-    peer("knowledge", "dispute", "--as", "scout", claim, "--because", "not this alloy")
+    peer("knowledge", "endorse", "--as", "core", subject_id[:8])
+    peer("knowledge", "dispute", "--as", "scout", subject_id, "--because", "not this alloy")
     peer.tick_all()
     rows = peer("feed", "--as", "core", "--json").json
     kinds = [row["kind"] for row in rows]
@@ -48,7 +50,7 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
         "admitted",
     )
     assert rows[-3]["severity"] == "critical"
-    assert {row["re"] for row in rows[:2]} == {claim}
+    assert {row["re"] for row in rows[:2]} == {subject_id}
     assert "not this alloy" in [row["text"] for row in rows]
     by_author = peer("feed", "librarian", "--as", "core", "--json", "--limit", "2").json
     assert [row["kind"] for row in by_author] == ["alert", "announcement"]

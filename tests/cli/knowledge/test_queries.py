@@ -20,25 +20,25 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 @pytest.fixture
-def claim(peer: PeerCli) -> str:
+def insight(peer: PeerCli) -> str:
     """Publish an insight by librarian that core endorses and scout disputes."""
-    claim_id = peer(
+    insight_id = peer(
         *("share", "--as", "librarian", "copper conducts", "--topic", "metal"),
         *("--confidence", "0.9", "--evidence", "measured twice"),
     ).stdout.strip()
     peer.tick_all()
-    peer("knowledge", "endorse", "--as", "core", claim_id)
-    peer("knowledge", "dispute", "--as", "scout", claim_id, "--because", "not this alloy")
+    peer("knowledge", "endorse", "--as", "core", insight_id)
+    peer("knowledge", "dispute", "--as", "scout", insight_id, "--because", "not this alloy")
     peer.tick_all(2)
-    return claim_id
+    return insight_id
 
 
-def test_knowledge_list_shows_claim_with_certainty_endorsements_and_disputes(
-    peer: PeerCli, claim: str
+def test_knowledge_list_shows_insight_with_certainty_endorsements_and_disputes(
+    peer: PeerCli, insight: str
 ) -> None:
     """KNOW-8."""
     (row,) = peer("knowledge", "list", "metal", "--as", "core", "--json").json
-    assert (row["id"], row["from"], row["supported_by"]) == (claim, "librarian", ["core"])
+    assert (row["id"], row["from"], row["supported_by"]) == (insight, "librarian", ["core"])
     assert [(dispute["from"], dispute["reason"]) for dispute in row["disputed_by"]] == [
         ("scout", "not this alloy")
     ]
@@ -61,59 +61,63 @@ def test_knowledge_list_shows_claim_with_certainty_endorsements_and_disputes(
     assert "1 more topic" in peer("knowledge", "list", "--as", "core", "--limit", "1").stdout
 
 
-def test_why_command_lists_opinions_whose_weights_add_up_to_a_claims_certainty(
-    peer: PeerCli, claim: str
+def test_why_command_lists_opinions_whose_weights_add_up_to_an_insights_certainty(
+    peer: PeerCli, insight: str
 ) -> None:
     """KNOW-4."""
-    row = peer("why", claim[:8], "--as", "core", "--json").json
+    row = peer("why", insight[:8], "--as", "core", "--json").json
     support = sum(opinion["support"] for opinion in row["opinions"])
     dispute = sum(opinion["dispute"] for opinion in row["opinions"])
     assert row["certainty"] == pytest.approx((support + 1) / (support + dispute + 2), abs=0.002)
     assert {(opinion["from"], opinion["link"]) for opinion in row["opinions"]} == {
-        ("librarian", "claims"),
+        ("librarian", "asserts"),
         ("core", "supports"),
         ("scout", "refutes"),
     }
     assert next(opinion for opinion in row["opinions"] if opinion["from"] == "core")["trust"] == 1.0
-    output = peer("why", claim, "--as", "core").stdout
+    output = peer("why", insight, "--as", "core").stdout
     assert "not this alloy" in output
     peer("why", "zzzzzzzz", "--as", "core", code=3)
     peer("why", "z", "--as", "core", code=2)
 
 
-def test_why_command_shows_a_claims_sources_replacements_and_derived_claims(
-    peer: PeerCli, claim: str
+def test_why_command_shows_an_insights_sources_replacements_and_derived_insights(
+    peer: PeerCli, insight: str
 ) -> None:
     derived_id = peer(
         *("share", "--as", "librarian", "wires may be copper", "--topic", "wires"),
-        *("--from-insight", claim[:8]),
+        *("--from-insight", insight[:8]),
     ).stdout.strip()
     replacement_id = peer(
         *("share", "--as", "librarian", "pure copper conducts", "--topic", "metal"),
-        *("--supersedes", claim, "--valid-until", "2099-12-31"),
+        *("--supersedes", insight, "--valid-until", "2099-12-31"),
     ).stdout.strip()
     peer.tick_all(2)
     row = peer("why", derived_id, "--as", "core", "--json").json
-    assert [(entry["link"], entry["id"]) for entry in row["sources"]] == [("derived-from", claim)]
+    assert [(entry["link"], entry["id"]) for entry in row["sources"]] == [("derived-from", insight)]
     first, second = peer("knowledge", "list", "metal", "--as", "core", "--json").json
     assert (first["id"], first["valid_until"]) == (replacement_id, "2099-12-31T00:00:00Z")
-    assert (second["id"], second["state"]) == (claim, "superseded")
-    row = peer("why", claim, "--as", "core", "--json").json
+    assert (second["id"], second["state"]) == (insight, "superseded")
+    row = peer("why", insight, "--as", "core", "--json").json
     assert [entry["id"] for entry in row["replaced_by"]] == [replacement_id]
     assert [entry["id"] for entry in row["led_to"]] == [derived_id]
-    assert replacement_id[:8] in peer("why", claim, "--as", "core").stdout
+    assert replacement_id[:8] in peer("why", insight, "--as", "core").stdout
     opinion = next(
         entry["id"]
         for entry in peer("feed", "--as", "core", "--json").json
         if entry["kind"] == "dispute"
     )
-    assert f"peer why {claim[:8]}" in peer("why", opinion, "--as", "core", code=2).stderr
+    assert f"peer why {insight[:8]}" in peer("why", opinion, "--as", "core", code=2).stderr
 
 
-def test_claim_retracted_by_its_author_is_listed_as_retracted(peer: PeerCli, claim: str) -> None:
+def test_insight_retracted_by_its_author_is_listed_as_retracted(
+    peer: PeerCli, insight: str
+) -> None:
     """KNOW-6, KNOW-7."""
-    peer("knowledge", "retract", "--as", "core", claim, code=2)
-    peer("knowledge", "retract", "--as", "librarian", claim[:8], "--because", "I measured wrongly")
+    peer("knowledge", "retract", "--as", "core", insight, code=2)
+    peer(
+        "knowledge", "retract", "--as", "librarian", insight[:8], "--because", "I measured wrongly"
+    )
     peer.tick_all(2)
     (row,) = peer("knowledge", "list", "metal", "--as", "core", "--json").json
     assert row["state"] == "retracted"
@@ -122,23 +126,23 @@ def test_claim_retracted_by_its_author_is_listed_as_retracted(peer: PeerCli, cla
     assert "kind note" in peer("knowledge", "retract", "--as", "core", message, code=2).stderr
 
 
-def test_erased_claim_disappears_from_the_knowledge_list_and_why_commands(
-    peer: PeerCli, claim: str
+def test_erased_insight_disappears_from_the_knowledge_list_and_why_commands(
+    peer: PeerCli, insight: str
 ) -> None:
     """KNOW-9."""
-    peer("erase", "--as", "librarian", claim)
+    peer("erase", "--as", "librarian", insight)
     peer.tick_all(2)
     assert peer("knowledge", "list", "metal", "--as", "core", "--json").json == []
-    peer("why", claim, "--as", "core", code=3)
+    peer("why", insight, "--as", "core", code=3)
 
 
-def test_erased_dispute_still_counts_against_a_claim_but_its_text_is_never_shown(
-    peer: PeerCli, claim: str
+def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_shown(
+    peer: PeerCli, insight: str
 ) -> None:
     """KNOW-9."""
     row = peer("knowledge", "list", "metal", "--as", "core", "--json").json[0]
     peer("erase", "--as", "scout", row["disputed_by"][0]["id"])
-    opinions = peer("why", claim, "--as", "librarian", "--json").json["opinions"]
+    opinions = peer("why", insight, "--as", "librarian", "--json").json["opinions"]
     peer(
         "erase",
         "--as",
@@ -150,7 +154,7 @@ def test_erased_dispute_still_counts_against_a_claim_but_its_text_is_never_shown
     assert [(opinion["from"], opinion["reason"]) for opinion in row["disputed_by"]] == [
         ("scout", "")
     ]
-    assert "disputed by scout" in peer("why", claim, "--as", "librarian").stdout
+    assert "disputed by scout" in peer("why", insight, "--as", "librarian").stdout
     for args in (
         ("knowledge", "graph", "metal"),
         ("recall", "copper"),
@@ -168,24 +172,24 @@ def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerC
     peer("reply", "--as", "scout", question_id, "copper, between us")
     peer.tick_all(2)
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
-    (answer,) = [element for element in graph["nodes"] if element["kind"] == "claim"]
+    (answer,) = [element for element in graph["nodes"] if element["kind"] == "insight"]
     assert answer["private"]
     assert "answers" in {element["link"] for element in graph["edges"]}
     assert "direct message" in peer("knowledge", "graph", "metal", "--as", "core").stdout
 
 
 def test_knowledge_graph_is_exported_as_json_or_as_dot_with_escaped_text(
-    peer: PeerCli, claim: str
+    peer: PeerCli, insight: str
 ) -> None:
     peer("share", "--as", "scout", NASTY, "--topic", "metal")
     peer.tick_all(2)
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
     links = {(edge["from"], edge["to"], edge["link"]) for edge in graph["edges"]}
     assert {
-        (claim, "peer:librarian", "authored-by"),
-        (claim, "topic:metal", "about"),
-        ("peer:core", claim, "supports"),
-        ("peer:scout", claim, "refutes"),
+        (insight, "peer:librarian", "authored-by"),
+        (insight, "topic:metal", "about"),
+        ("peer:core", insight, "supports"),
+        ("peer:scout", insight, "refutes"),
     } <= links
     dot = peer("knowledge", "graph", "--as", "core").stdout
     assert "copper conducts" in dot

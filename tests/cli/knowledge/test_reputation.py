@@ -17,9 +17,11 @@ from tests.support.peer_cli import PeerCli, make_network
 def peer(tmp_path: Path) -> PeerCli:
     """Create a network in which core has endorsed an insight by librarian."""
     cli = make_network(tmp_path)
-    claim = cli("share", "--as", "librarian", "copper conducts", "--topic", "metal").stdout.strip()
+    insight = cli(
+        "share", "--as", "librarian", "copper conducts", "--topic", "metal"
+    ).stdout.strip()
     cli.tick_all()
-    cli("knowledge", "endorse", "--as", "core", claim)
+    cli("knowledge", "endorse", "--as", "core", insight)
     cli.tick_all()
     return cli
 
