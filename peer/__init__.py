@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.api.peer import Peer as Peer
-    from peer.core.notice import Notice as Notice
     from peer.core.tick_report import TickReport as TickReport
     from peer.knowledge.digest import Digest as Digest
     from peer.mail.cancel import Cancelled as Cancelled
@@ -34,6 +33,7 @@ if TYPE_CHECKING:
     from peer.views.autonomy import AutonomyStatus as AutonomyStatus
     from peer.views.briefing import Briefing as Briefing
     from peer.views.clusters import ClusterReport as ClusterReport
+    from peer.views.models import ActionItem as ActionItem
     from peer.views.models import Approval as Approval
     from peer.views.models import Goal as Goal
     from peer.views.models import Neighbour as Neighbour
@@ -77,14 +77,21 @@ _MODULES = {
     "peer.views.autonomy": ("AutonomyStatus",),
     "peer.views.briefing": ("Briefing",),
     "peer.views.clusters": ("ClusterReport",),
-    "peer.views.models": ("Approval", "Goal", "Neighbour", "Session", "Status", "Task"),
+    "peer.views.models": (
+        "ActionItem",
+        "Approval",
+        "Goal",
+        "Neighbour",
+        "Session",
+        "Status",
+        "Task",
+    ),
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),
     "peer.mail.trace": ("Event", "Trace"),
     "peer.storage.tasks.options": ("TaskOptions",),
     "peer.tasks.submission.plan_file": ("Plan", "read_plan"),
     "peer.voting.proposals": ("ProposalStatus",),
-    "peer.core.notice": ("Notice",),
     "peer.core.tick_report": ("TickReport",),
     "soma_protocol.effect": (
         "Effect",

@@ -10,12 +10,11 @@ from peer.api.base import PeerBase
 from soma_protocol.errors import HomeError, ShareUnavailableError, UsageError
 
 if TYPE_CHECKING:
-    from peer.core.notice import Notice
     from peer.core.tick_report import TickReport
     from peer.stewards.verify import SignatureProof
     from peer.views.activity import ActivityEntry
     from peer.views.briefing import Briefing
-    from peer.views.models import Approval, Goal, Neighbour, Session, Status
+    from peer.views.models import ActionItem, Approval, Goal, Neighbour, Session, Status
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
 
@@ -271,8 +270,8 @@ class RuntimeApi(PeerBase):
 
         return build_briefing(self.context, budget, since, size or measure_text_bytes)
 
-    def notices(self) -> list[Notice]:
-        """Return the unresolved problems and warnings, those that need a human first."""
-        from peer.views.status import list_attention_items
+    def action_items(self) -> list[ActionItem]:
+        """Return the open problems, questions and requests, those that need the user first."""
+        from peer.views.action_items import list_action_items
 
-        return list_attention_items(self.context)
+        return list_action_items(self.context)

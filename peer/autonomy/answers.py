@@ -20,7 +20,6 @@ from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.governance import policy
 from peer.governance.muting import is_muted
-from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
 from peer.governance.squads import list_common_squads, list_own_squads, list_squads_of
 from peer.knowledge.questions import history
 from peer.knowledge.questions.history import QuestionHistory, QuestionLog
@@ -67,7 +66,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
         remedy = (
             "answer the remaining questions from `peer inbox`, or raise the setting answer.daily"
         )
-        peer.home.notices.open(RATE_LIMIT_NOTICE_KEY, "warn", reason, remedy, now_ms)
+        peer.home.problems.open("auto_send_limit", "warn", reason, remedy, now_ms)
         return reason
     reply_decision = policy.evaluate_policy(peer, (Answer.kind,), item.head.author)
     if reply_decision.verdict == "forbidden":

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 from peer.core.caller import Caller
 from peer.locator import Locator
 from peer.platform.terminal import is_terminal
+from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
     from peer.api.base import PeerBase
@@ -85,7 +86,10 @@ class Invocation(Locator):
             from peer.integrations.agents.current_session import find_shell_session_id
 
             session_id = find_shell_session_id(peer.home, os.environ)
-        peer.caller = Caller(session_id, directory, self._allows_secrets)
+        includes_steward = session_id is None and not self.is_name_explicit
+        peer.caller = Caller(
+            session_id, directory, self._allows_secrets, includes_steward=includes_steward
+        )
         return peer
 
     def open_context(self) -> LocalPeer:
@@ -98,3 +102,16 @@ class Invocation(Locator):
 
         folder, identity = self.identity()
         return open_home_in(folder), identity
+
+
+def fetch_updates(peer: Peer) -> None:
+    """Read the changes since the last tick, which is hours ago on a machine that has just woken.
+
+    A failure leaves the stored state, and sets `peer.warning` if tasks may be out of date.
+    """
+    from peer.tick.presence import fetch_presence
+
+    peer.sync_tasks()
+    if not peer.warning:
+        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
+            fetch_presence(peer.context)

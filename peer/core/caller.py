@@ -33,9 +33,12 @@ class Caller:
         allows_secrets: Whether the user has turned off the check for secrets. It has no effect for
             an agent.
         task: The caller's task. Its working directory is untrusted, and must not be inspected.
+        includes_steward: Whether the user has named no peer, and so also acts as the steward whose
+            key is in the same home.
     """
 
     session_id: int | None = None
     directory: str | None = None
     allows_secrets: bool = False
     task: CallingTask | None = None
+    includes_steward: bool = False

@@ -41,7 +41,7 @@ def is_scan_due(peer: LocalPeer) -> bool:
     state = peer.home.state
     due_ms = state.get_int(_DUE_KEY)
     if not has_targets(peer):
-        return bool(due_ms)  # A last scan resolves the notices about removed targets.
+        return bool(due_ms)  # A last scan resolves the problems about removed targets.
     if state.get_text("moved"):
         return False
     # The upper bound covers a clock that was set back.

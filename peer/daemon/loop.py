@@ -18,7 +18,6 @@ from peer.core.tick_report import TickReport
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
 from peer.daemon.watcher import ChangeNotifier, FolderScanner
-from peer.storage import outages
 from peer.storage.mail.sent import UnsentMonitor
 from peer.tick.runner import record_failed_tick, record_outage, run_monitored_tick
 from soma_protocol.errors import ShareError
@@ -99,11 +98,11 @@ class DaemonLoop:
             True if the files changed and the caller must reopen the peer.
         """
         reason: str | None = "start"
-        outage = outages.get_outage(self._peer.home.state)
+        outage = self._peer.home.problems.get_outage()
         if outage is not None:  # A previous process reported the outage and the slots until then.
             self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
             self._has_unreported_slot = self._schedule.was_due_since(
-                outage.reported_ms or outage.since_ms
+                outage.logged_ms or outage.since_ms
             )
             reason = self._get_tick_reason()
         while not self._should_stop():

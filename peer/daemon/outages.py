@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.daemon.due_ticks import was_tick_due
-from peer.storage import outages
 from peer.tick import runner
 
 
@@ -26,10 +25,10 @@ def record_killed_daemon(peer: LocalPeer, text: str) -> None:
 
 def _should_report_outage(peer: LocalPeer) -> bool:
     """Return whether the outage is unreported, or a tick has been due since its last report."""
-    outage = outages.get_outage(peer.home.state)
+    outage = peer.home.problems.get_outage()
     now_ms = peer.clock.wall_ms()
-    if outage is None or not outage.reported_ms:
+    if outage is None or not outage.logged_ms:
         return True
     return was_tick_due(
-        peer.settings.schedule.build_timetable(peer.address), outage.reported_ms, now_ms
+        peer.settings.schedule.build_timetable(peer.address), outage.logged_ms, now_ms
     )

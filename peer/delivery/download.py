@@ -93,7 +93,7 @@ def download_attachments(
         _download_by_author(peer, pending, report, result)
     report.fetching = len(pending) - len(result.complete)
     if peer.should_continue():  # After an interruption, some authors have not been checked.
-        _update_blocked_notices(peer, result.blocked)
+        _update_blocked_problems(peer, result.blocked)
     return result.complete
 
 
@@ -358,7 +358,7 @@ def _report_damaged_files(peer: LocalPeer, message: PendingPage) -> None:
         received.schedule_receipt(author)
 
 
-def _update_blocked_notices(peer: LocalPeer, blocked: dict[str, str]) -> None:
+def _update_blocked_problems(peer: LocalPeer, blocked: dict[str, str]) -> None:
     """Warn the user about downloads that stay blocked, and resolve the warning when they resume."""
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
@@ -370,14 +370,14 @@ def _update_blocked_notices(peer: LocalPeer, blocked: dict[str, str]) -> None:
         for author in previously_blocked:
             if author not in blocked:
                 state.delete(f"stuck:{author}")
-                peer.home.notices.resolve(f"stuck:{author}", now_ms)
+                peer.home.problems.resolve("blocked_download", now_ms, author)
         for author, reason in sorted(blocked.items()):
             since_tick = state.get_int(f"stuck:{author}") or tick
             state.put(f"stuck:{author}", since_tick)
             if tick - since_tick >= GRACE_TICKS:
                 text = f"a message from {author} is waiting for its attachments: {reason}"
-                peer.home.notices.open(
-                    f"stuck:{author}", "warn", text, _describe_fix(peer, author), now_ms
+                peer.home.problems.open(
+                    "blocked_download", "warn", text, _describe_fix(peer, author), now_ms, author
                 )
 
 

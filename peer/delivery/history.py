@@ -7,7 +7,6 @@ from peer.storage.paths import is_git_url
 from soma_registry.batch import get_batching
 
 TRUNCATION_DUE_KEY = "truncate_history"
-HISTORY_NOTICE_KEY = "git-history"
 HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host refuses to drop it"
 HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer erase`"
 
@@ -21,7 +20,7 @@ def request_truncation(peer: LocalPeer) -> None:
 def truncate_history(peer: LocalPeer) -> bool:
     """Truncate the history, and return False if the host refused (GIT-8).
 
-    Call this after the redacted pages have been written. A refusal also opens a notice.
+    Call this after the redacted pages have been written. A refusal also opens a problem.
 
     Raises:
         ShareError: The remote is unavailable, so the request stays.
@@ -31,9 +30,9 @@ def truncate_history(peer: LocalPeer) -> bool:
     with peer.home.transaction():
         peer.home.state.delete(TRUNCATION_DUE_KEY)
         if is_truncated:
-            peer.home.notices.resolve(HISTORY_NOTICE_KEY, now_ms)
+            peer.home.problems.resolve("git_history", now_ms)
         else:
-            peer.home.notices.open_or_update(
-                HISTORY_NOTICE_KEY, "warn", HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY, now_ms
+            peer.home.problems.open_or_update(
+                "git_history", "warn", HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY, now_ms
             )
     return is_truncated

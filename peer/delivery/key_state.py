@@ -271,8 +271,8 @@ def _pause_for_invitation_reuse(peer: LocalPeer) -> None:
     reason = f"another peer also joined with the invitation code for {peer.name}"
     with peer.home.transaction():
         peer.home.state.put("paused", reason)
-        peer.home.notices.open(
-            "paused", "human", reason, _SHARED_INVITATION_FIX, peer.clock.wall_ms()
+        peer.home.problems.open(
+            "paused", "critical", reason, _SHARED_INVITATION_FIX, peer.clock.wall_ms()
         )
     require_not_paused(peer)
 
@@ -293,7 +293,7 @@ def resume_if_invitation_revoked(peer: LocalPeer) -> None:
     publish_card(peer.identity, peer.share, peer.signer, peer.clock, load_pending_key(peer))
     with peer.home.transaction():
         state.delete("paused")
-        peer.home.notices.resolve("paused", peer.clock.wall_ms())
+        peer.home.problems.resolve("paused", peer.clock.wall_ms())
 
 
 def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
@@ -428,7 +428,7 @@ def pause_for_clone(peer: LocalPeer, evidence: str) -> None:
     )
     with peer.home.transaction():
         peer.home.state.put("paused", reason)
-        peer.home.notices.open("paused", "human", reason, _CLONE_FIX, peer.clock.wall_ms())
+        peer.home.problems.open("paused", "critical", reason, _CLONE_FIX, peer.clock.wall_ms())
     require_not_paused(peer)
 
 

@@ -121,7 +121,7 @@ def start_new_epoch(
     Args:
         home: The local home.
         history: The epochs and erasures found in the shared folder.
-        clock: The source of the time at which notices are resolved.
+        clock: The source of the time at which problems are resolved.
         entropy: The source of the new epoch id.
         key: A new signing key, which no earlier epoch used, or None to keep the current key.
         republish_days: Items published within this many days are published again.
@@ -148,12 +148,12 @@ def start_new_epoch(
             former_epochs = " ".join(home.state.earlier_epochs)
             home.state.put_all({"key": key, "former_epochs": former_epochs, "unsettled": 1})
             home.state.delete("code")  # The invitation key is no longer in use.
-            home.notices.resolve("rekey", clock.wall_ms())
+            home.problems.resolve("rekey", clock.wall_ms())
         for name in ("paused", "beat", "moved"):
             home.state.delete(name)
-        home.notices.resolve("paused", clock.wall_ms())
-        home.notices.resolve_prefix("claim:", clock.wall_ms())
-        home.notices.resolve_prefix("refused:", clock.wall_ms())
+        home.problems.resolve("paused", clock.wall_ms())
+        home.problems.resolve_all("invalid_receipt", clock.wall_ms())
+        home.problems.resolve_all("refused_page", clock.wall_ms())
     return epoch, requeued
 
 

@@ -172,7 +172,7 @@ def _verify_heartbeat(
     if heartbeat.epoch in remote_epochs.get_ended_epochs(peer, address):
         remote_epochs.record_ended_epoch_heartbeat(peer, heartbeat)
         return None
-    remote_epochs.clear_ended_epoch_notice(peer, address)
+    remote_epochs.clear_ended_epoch_problem(peer, address)
     if previous is not None:
         # A new epoch ends the previous one even if a lost database cannot list it.
         remote_epochs.record_ended_epochs(peer, address, (previous.epoch,))

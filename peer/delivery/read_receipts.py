@@ -3,7 +3,7 @@
 A receipt stops the resending of the pages that it covers. It counts only under a key in the roster,
 and only if it is the latest of its epoch. A receipt from a new epoch reopens the pages that it does
 not cover. A receipt that claims pages this home never wrote may be false: it stops that one stream
-and raises a notice.
+and raises a problem.
 
 The local peer's own receipts are written by `write_receipts`.
 """
@@ -178,7 +178,7 @@ def _validate_stream_receipt(
 ) -> StreamReceipt | None:
     """Return the trustworthy part of a stream's acknowledgement, or None if it is impossible.
 
-    In the current epoch, an impossible claim stops the stream and raises a notice. In an ended
+    In the current epoch, an impossible claim stops the stream and raises a problem. In an ended
     epoch it shows that another copy of this home wrote pages, and acknowledges nothing. There, only
     the hash chain up to the head identifies the copy, so ranges after a gap are ignored.
     """
@@ -203,24 +203,26 @@ def _validate_stream_receipt(
     if reason is None:
         return stream_receipt
     sent.stop_stream(stream_receipt.epoch, recipient, reason)
-    peer.home.notices.open(
-        f"claim:{recipient}:{stream_receipt.epoch}",
-        "human",
+    peer.home.problems.open(
+        "invalid_receipt",
+        "critical",
         reason,
         "if this home was restored from a backup, run `peer repair`; otherwise the receipt is "
         "false",
         peer.clock.wall_ms(),
+        f"{recipient}:{stream_receipt.epoch}",
     )
     return None
 
 
 def _notify_refused_page(peer: LocalPeer, recipient: str, refused: RefusedPage) -> None:
-    peer.home.notices.open(
-        f"refused:{recipient}:{refused.seq}:{refused.rule}",
+    peer.home.problems.open(
+        "refused_page",
         "warn",
         f"{recipient} rejected page {refused.seq} from this peer under rule {refused.rule}",
         "run `peer repair` to resend the rejected messages in a new epoch (a fresh page sequence)",
         peer.clock.wall_ms(),
+        f"{recipient}:{refused.seq}:{refused.rule}",
     )
 
 

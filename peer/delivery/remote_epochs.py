@@ -79,17 +79,18 @@ def record_ended_epoch_heartbeat(peer: LocalPeer, heartbeat: Heartbeat) -> None:
     count = int(previous_count) + 1 if epoch == heartbeat.epoch else 1
     state.put(key, f"{heartbeat.epoch} {heartbeat.seq} {count}")
     if count == MIN_STALE_HEARTBEATS:
-        peer.home.notices.open(
-            key,
-            "human",
+        peer.home.problems.open(
+            "ended_epoch",
+            "critical",
             f"{heartbeat.author} is running from an old copy of its home (an epoch that it "
             "declared ended), so everything it signs is ignored",
             f"on that peer's machine, run `peer repair --as {peer.short_name(heartbeat.author)}`",
             now_ms,
+            heartbeat.author,
         )
 
 
-def clear_ended_epoch_notice(peer: LocalPeer, address: str) -> None:
+def clear_ended_epoch_problem(peer: LocalPeer, address: str) -> None:
     """Resolve the warning that a peer still runs on a database instance (epoch) that has ended.
 
     Call this once the peer has started a valid epoch. Must be called inside a transaction.
@@ -97,4 +98,4 @@ def clear_ended_epoch_notice(peer: LocalPeer, address: str) -> None:
     key = f"returned:{address}"
     if peer.home.state.get_text(key) is not None:
         peer.home.state.delete(key)
-        peer.home.notices.resolve(key, peer.clock.wall_ms())
+        peer.home.problems.resolve("ended_epoch", peer.clock.wall_ms(), address)

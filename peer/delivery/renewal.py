@@ -6,7 +6,7 @@ ignore them. A newcomer, or a member that was offline, reads them like any other
 repair and key rotation therefore need no second mechanism, and older versions benefit too.
 
 At most `MAX_LASTING_BYTES` are renewed. The user is warned when the limit is near, and nothing is
-dropped until `GRACE_DAYS` after a notice that it is exceeded.
+dropped until `GRACE_DAYS` after a warning that it is exceeded.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from soma_protocol.relay import list_gossip_items, verify_feed_relay
 MAX_LASTING_BYTES = 64 * 1024 * 1024
 WARNING_PERCENT = 80
 GRACE_DAYS = 30
-LIMIT_NOTICE = "knowledge-limit"
 _FULL_SINCE_KEY = "feed_full_since"
 _HASH_BYTES = 68  # An item's entry in the page header, and its separator.
 _LIMIT_FIX = (
@@ -38,7 +37,7 @@ _LIMIT_FIX = (
 
 
 def select_lasting_items(peer: LocalPeer) -> list[LastingItem]:
-    """Return the local items that must stay in the feed, and update the notice about their size."""
+    """Return the local items that must stay in the feed, and warn about their size."""
     discard_unproven_items(peer)
     items = peer.home.lasting.list_published(
         peer.clock.wall_ms(), get_authorization(peer).linked_clusters
@@ -69,7 +68,7 @@ def _sum_bytes(items: Sequence[LastingItem]) -> int:
 
 
 def _report_usage(peer: LocalPeer, used_bytes: int, excess_count: int) -> bool:
-    """Update the notice about the size limit. Must be called inside a transaction.
+    """Update the problem about the size limit. Must be called inside a transaction.
 
     Args:
         peer: The local peer.
@@ -80,24 +79,24 @@ def _report_usage(peer: LocalPeer, used_bytes: int, excess_count: int) -> bool:
         Whether the limit is exceeded, but the user still has time to act.
     """
     state = peer.home.state
-    notices = peer.home.notices
+    problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
     percent = 100 * used_bytes // MAX_LASTING_BYTES
     usage = f"this peer's insights use {percent}% of their limit of {MAX_LASTING_BYTES >> 20} MiB"
     if not excess_count:
         state.delete(_FULL_SINCE_KEY)
         if percent < WARNING_PERCENT:
-            notices.resolve(LIMIT_NOTICE, now_ms)
+            problems.resolve("knowledge_limit", now_ms)
         else:
             text = f"{usage}; beyond that, new members will not receive the oldest ones"
-            notices.open_or_update(LIMIT_NOTICE, "warn", text, _LIMIT_FIX, now_ms)
+            problems.open_or_update("knowledge_limit", "warn", text, _LIMIT_FIX, now_ms)
         return False
     if state.get_text(_FULL_SINCE_KEY) is None:
         state.put(_FULL_SINCE_KEY, state.age_days)
     days_left = state.get_int(_FULL_SINCE_KEY) + GRACE_DAYS - state.age_days
     deadline = f"in {days_left} days, " if days_left > 0 else ""
     text = f"{usage}; {deadline}the oldest {excess_count} will no longer be kept for new members"
-    notices.open_or_update(LIMIT_NOTICE, "human", text, _LIMIT_FIX, now_ms)
+    problems.open_or_update("knowledge_limit", "critical", text, _LIMIT_FIX, now_ms)
     return days_left > 0
 
 
@@ -164,8 +163,8 @@ def discard_unproven_items(peer: LocalPeer) -> None:
             count = peer.home.lasting.discard_recovered(key, now_ms)
             if not count:
                 continue
-            peer.home.notices.open_or_update(
-                "expired:recovered",
+            peer.home.problems.open_or_update(
+                "discarded_items",
                 "warn",
                 f"{count} items that were recovered from the shared folder are no longer "
                 "published, because the key that signed them is compromised",

@@ -227,12 +227,13 @@ def freeze_stream(peer: LocalPeer, stream: IncomingStream, rule: str, seq: int) 
         seq: The sequence number at which the stream forked.
     """
     peer.home.received.freeze(stream.row_id, rule)
-    peer.home.notices.open(
-        f"frozen:{stream.author}:{stream.epoch}",
-        "human",
+    peer.home.problems.open(
+        "forked_stream",
+        "critical",
         f"{rule}: {stream.author} signed conflicting versions of page {seq}; no more pages are "
         "accepted from that stream of pages",
         f"ask its owner to run `peer repair --as {peer.short_name(stream.author)}`, or ask a "
         f"steward to retire the key of {stream.author}",
         peer.clock.wall_ms(),
+        f"{stream.author}:{stream.epoch}",
     )

@@ -62,7 +62,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     elif "erases" in message.more:
         text = "erased " + " ".join(item_id[:ID_CHARS] for item_id in message.more["erases"])
     lines = [header, *format_quoted_text(text, max_lines, f"peer read {short_id}", len(indent))]
-    if "mend" in message.more:
+    if "remedy" in message.more:
         lines.append(
             dim(
                 f"    {sanitize_line(message.sender)} suggests: "
@@ -155,10 +155,11 @@ def _list_message_tags(message: Message) -> list[str]:
         tags.append("for goal " + " ".join(details["goals"]))
     if details.get("flag"):
         tags.append("serves no goal" if details["flag"] == "no-goal" else "names an unknown goal")
-    if details.get("over") is not None:
-        times = f"reported {details['times']} times" if details["times"] > 1 else "open"
-        tags.append("resolved" if details["over"] else times)
-    if details.get("severity"):
+    if details.get("resolved") is not None:
+        count = details["report_count"]
+        state = f"reported {count} times" if count > 1 else "open"
+        tags.append("resolved" if details["resolved"] else state)
+    elif details.get("severity"):
         tags.append(details["severity"])
     if message.expires:
         tags.append(f"expires {format_minute(message.expires)}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.compatibility import UPGRADE_NOTICE_KEY
 from peer.core.text import format_count, format_duration, format_minute, format_usd, truncate
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
@@ -14,8 +13,7 @@ from peer.formatting.terminal import truncate_line, wrap_advice
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
-    from peer.core.notice import Notice
-    from peer.views.models import Neighbour, Session, Status
+    from peer.views.models import ActionItem, Neighbour, Session, Status
 
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
@@ -35,22 +33,23 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
         unscheduled: Whether neither a scheduler nor a daemon runs the peer's ticks.
     """
     columns = output.get_terminal_width()
+    headlines = list(_format_blockers(status))
+    # The headlines already describe these two kinds.
+    items = [item for item in status.action_items if item.kind not in ("outage", "stopped")]
+    if not headlines and (count := sum(item.needs_user for item in items)):
+        headlines = [f"{format_count(count, 'item needs', 'items need')} your attention, see below"]
     summary = [
-        *(
-            output.style_error(_fit_line(line, columns))
-            for line in [*_format_blockers(status)] or _format_urgent_count(status)
-        ),
+        *(output.style_error(_fit_line(line, columns)) for line in headlines),
         f"{output.bold(status.address)}  {status.fingerprint}",
         *_format_facts(status, None if columns is None else columns - FACT_INDENT, unscheduled),
-        *_format_upgrade(status.concerns),
         "",
         *_format_neighbours(status.neighbours),
         "",
         *_format_sessions(status.sessions),
     ]
     yield from summary
-    if status.concerns or not [*_format_blockers(status)]:
-        yield from _format_notices(status.concerns, columns, MAX_LINES - len(summary))
+    if items or not headlines:
+        yield from _format_items(items, columns, MAX_LINES - len(summary))
 
 
 def _format_blockers(status: Status) -> Iterator[str]:
@@ -65,19 +64,13 @@ def _format_blockers(status: Status) -> Iterator[str]:
     elif status.left:
         yield "left the network"
     elif not status.admitted:
-        lost_key_texts = (notice.text for notice in status.concerns if notice.key == "lost-key")
+        lost_key_texts = (item.text for item in status.action_items if item.kind == "revoked_key")
         yield next(lost_key_texts, "not admitted yet") + ", see below"
     elif status.halts:
         halts = "; ".join(describe_halt(halt["scope"], halt["reason"]) for halt in status.halts)
         yield f"halted by a steward: {halts}"
-    elif status.hidden_orders:
+    elif status.withheld_orders:
         yield "paused: a steward's order was announced but is missing from the shared folder"
-
-
-def _format_urgent_count(status: Status) -> Iterator[str]:
-    """Yield a line with the number of notices that need a human, if there are any."""
-    if urgent := sum(notice.level == "human" for notice in status.concerns):
-        yield f"{format_count(urgent, 'issue needs', 'issues need')} your attention, see below"
 
 
 def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) -> Iterator[str]:
@@ -95,35 +88,28 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
     yield f"  messages   {_format_message_counts(status)}"
     if status.tasks:
         yield f"  tasks      {_fit_line(_format_task_counts(status), max_columns)}"
-    if status.agreed:
+    if status.agreed_values:
         values = ", ".join(
-            f"{agreement['key']} = {agreement['value']}" for agreement in status.agreed
+            f"{agreement['key']} = {agreement['value']}" for agreement in status.agreed_values
         )
         yield f"  agreed     {_fit_line(values, max_columns)}"
     for budget in status.budgets:
         yield f"  budget     {describe_budget(budget)}: `peer spend`"
-    if status.held:
-        count = format_count(status.held, "item waits", "items wait")
+    if status.awaiting_approval:
+        count = format_count(status.awaiting_approval, "item waits", "items wait")
         yield f"  approvals  {count} for a steward: `peer approvals`"
-    if status.questions:
-        count = format_count(status.questions, "request waits", "requests wait")
+    if status.approval_requests:
+        count = format_count(status.approval_requests, "request waits", "requests wait")
         yield f"  approvals  {count} for you: `peer approvals --as {status.peer}`"
-    if status.votes:
-        count = format_count(status.votes, "open proposal")
+    if status.pending_votes:
+        count = format_count(status.pending_votes, "open proposal")
         yield f"  votes      {count}: `peer vote list --as {status.peer}`"
     if mentoring := _format_mentoring(status):
         yield f"  mentoring  {_fit_line(mentoring, max_columns)}"
-    if status.notices:
-        yield f"  notices    {_fit_line('; '.join(status.notices), max_columns)}"
+    if status.steward_summary:
+        yield f"  stewards   {_fit_line('; '.join(status.steward_summary), max_columns)}"
     if status.quarantined:
         yield f"  rejected   {status.quarantined} in quarantine: `peer quarantine list`"
-
-
-def _format_upgrade(notices: Sequence[Notice]) -> list[str]:
-    """Name the peers that need an upgrade, unless that notice is first and so is never cut off."""
-    return [
-        f"  upgrade    {notice.text}" for notice in notices[1:] if notice.key == UPGRADE_NOTICE_KEY
-    ]
 
 
 def _format_folder(status: Status) -> Iterator[str]:
@@ -159,7 +145,9 @@ def _format_schedule(status: Status, unscheduled: bool) -> Iterator[str]:
 def _format_message_counts(status: Status) -> str:
     """Format the numbers of unread and unconfirmed messages."""
     unread = f"{status.unread} unread" + (" (`peer inbox`)" if status.unread else "")
-    states = ", ".join(f"{count} {state}" for state, count in status.waiting.items() if count)
+    states = ", ".join(
+        f"{count} {state}" for state, count in status.outbox_by_state.items() if count
+    )
     outgoing = f"{status.outbox} not received yet" + (
         f" ({states}: `peer outbox`)" if states else ""
     )
@@ -186,7 +174,7 @@ def _format_task_counts(status: Status) -> str:
         "to merge": recent["to_merge"],
     }
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
-    if remote := ", ".join(f"{count} with {name}" for name, count in recent["with"].items()):
+    if remote := ", ".join(f"{count} with {name}" for name, count in recent["by_assignee"].items()):
         counts = f"{counts}, including {remote}" if counts else remote
     pending = f"{counts} (`peer tasks`)" if counts else "none pending"
     return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"
@@ -262,33 +250,33 @@ def _format_activity(neighbour: Neighbour) -> str:
     return "" if neighbour.last_seen_s is None else neighbour.lifecycle
 
 
-def _format_notices(
-    notices: Sequence[Notice], columns: int | None, max_lines: int
+def _format_items(
+    items: Sequence[ActionItem], columns: int | None, max_lines: int
 ) -> Iterator[str]:
-    """Yield as many notices as fit in `max_lines`, then the number left out."""
-    if not notices:
+    """Yield as many items as fit in `max_lines`, then the number left out."""
+    if not items:
         yield "  Nothing needs your attention"
         return
     lines_left = max_lines - 1
-    for number, notice in enumerate(notices):
-        lines = _format_notice(notice, columns)
+    for number, item in enumerate(items):
+        lines = _format_item(item, columns)
         if number and len(lines) > lines_left:
-            yield f"  and {len(notices) - number} more: `peer attention`"
+            yield f"  and {len(items) - number} more: `peer attention`"
             return
         lines_left -= len(lines)
         mark, text, *remedy_lines = lines
-        yield f"  {output.style_error(mark) if notice.level == 'human' else mark} {text}"
+        yield f"  {output.style_error(mark) if item.needs_user else mark} {text}"
         yield from map(output.dim, remedy_lines)
 
 
-def _format_notice(notice: Notice, columns: int | None) -> list[str]:
-    """Return a notice's bullet, its text and the wrapped lines of its remedy."""
-    mark = "!" if notice.level == "human" else "-"
+def _format_item(item: ActionItem, columns: int | None) -> list[str]:
+    """Return an item's bullet, its text and the wrapped lines of its remedy."""
+    mark = "!" if item.needs_user else "-"
     text_width = None if columns is None else columns - 4
     remedy_lines = wrap_advice(
-        f"    → {complete_hints(output.sanitize_line(notice.remedy))}", columns
+        f"    → {complete_hints(output.sanitize_line(item.remedy))}", columns
     )
-    return [mark, _fit_line(notice.text, text_width), *remedy_lines]
+    return [mark, _fit_line(item.text, text_width), *remedy_lines]
 
 
 def _fit_line(text: str, columns: int | None) -> str:

@@ -59,13 +59,14 @@ def audit_other_bridges(link: Link) -> int:
         for dispute in disputes_to_send:
             ingest.ingest_knowledge(link.peer, dispute, ALL)
         for bridge, reason in offenders:
-            home.notices.open(
-                f"carried:{bridge}",
-                "human",
+            home.problems.open(
+                "forged_page",
+                "critical",
                 f"bridge {bridge} forwarded a forged page: {reason}",
                 "contact its owner; a steward can remove the link with `peer link remove "
                 f"{link.source}`",
                 link.peer.clock.wall_ms(),
+                bridge,
             )
         home.state.put(cursor_key, relays[-1][0])
     return len(disputes_to_send)

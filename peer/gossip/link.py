@@ -19,6 +19,7 @@ from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.knowledge.relays import ItemSource
 from peer.storage.paths import get_home_root, list_identities
+from peer.storage.problems import ProblemKind
 from soma_protocol import canonical, limits
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Alert, Answer, Body, Item, ItemHead, build_item
@@ -27,8 +28,8 @@ from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit,
 
 MAX_REFRESH_MS = 30_000
 # Further alerts appear only in the inbox.
-MAX_NOTICES_PER_BRIDGE = 100
-MAX_UNVERIFIED_NOTICES_PER_BRIDGE = 20
+MAX_PROBLEMS_PER_BRIDGE = 100
+MAX_UNVERIFIED_PROBLEMS_PER_BRIDGE = 20
 
 
 class RelayBundle(NamedTuple):
@@ -225,10 +226,10 @@ def discard_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> 
 
 
 def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
-    """Store an alert from another cluster, and open, update or resolve its notice.
+    """Store an alert from another cluster, and open, update or resolve its problem.
 
-    The notice is only a warning, because the problem is for that cluster's people to solve. Must be
-    called inside a transaction, after the alert was recorded as forwarded.
+    The problem is only a warning, because it is for that cluster's people to solve. Must
+    be called inside a transaction, after the alert was recorded as forwarded.
 
     Args:
         peer: The local peer.
@@ -243,24 +244,27 @@ def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
         return
     home.received.add_direct(alert, ALL, now_ms)
     authors = ForwardedAuthors(home, get_authorization(peer).roster, now_ms)
-    verified_key = f"item:{author}:{alert.head.re or alert.id}"
+    first_id = alert.head.re or alert.id
     # An unverified alert is filed under its bridge, so that it cannot replace a genuine one.
-    key = f"item:{bridge}:{verified_key}"
-    max_notices = MAX_UNVERIFIED_NOTICES_PER_BRIDGE
-    home.notices.resolve(key, now_ms)
+    kind: ProblemKind = "unverified_alert"
+    subject, reporter = f"{author}:{first_id}", bridge
+    max_problems = MAX_UNVERIFIED_PROBLEMS_PER_BRIDGE
+    home.problems.resolve(kind, now_ms, subject, reporter)
     if not authors.is_unverified(alert.id, author):
-        key = verified_key
-        max_notices = MAX_NOTICES_PER_BRIDGE
-        home.notices.resolve(key, now_ms)
-    open_count = sum(notice.bridge == bridge for notice in home.relays.list_alert_notices())
-    if alert.body.severity != "info" and open_count < max_notices and not is_muted(home, author):
+        kind, subject, reporter = "message", first_id, author
+        max_problems = MAX_PROBLEMS_PER_BRIDGE
+        home.problems.resolve(kind, now_ms, subject, reporter)
+    open_count = sum(problem.bridge == bridge for problem in home.relays.list_alert_problems())
+    if alert.body.severity != "info" and open_count < max_problems and not is_muted(home, author):
         line = " ".join(alert.body.text.split())[:300]
-        home.notices.open(
-            key,
+        home.problems.open_or_update(
+            kind,
             "warn",
             f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}",
             f"contact its author with `peer reply {alert.id[:8]} TEXT`",
             now_ms,
+            subject,
+            author=reporter,
             item=alert.id,
         )
 

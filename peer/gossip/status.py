@@ -23,7 +23,6 @@ from peer.governance.refresh import refresh_documents
 from peer.governance.verify_documents import verify_network_marker
 from peer.membership.join import JoinResult, join_network
 from peer.stewards.admission import make_link_role
-from peer.storage import outages
 from peer.storage.knowledge.relays import PendingForward
 from peer.storage.paths import Identity, get_identity_dir, list_identities
 from soma_protocol.errors import ShareError, UsageError
@@ -298,7 +297,7 @@ def _build_status(
         and authorization.roster.get_linked_root(source) is not None
     )
     last_forward_ms = home.relays.get_last_forward_ms(peer.address)
-    outage = outages.get_outage(home.state)
+    outage = home.problems.get_outage()
     used = home.relays.count_forwarded(peer.address, source, home.state.age_days - 7)
     queued = [pending for cluster, pending in home.relays.list_pending() if cluster == source]
     listed_ids = [pending.id for pending in queued[:MAX_LISTED_PENDING]]

@@ -50,8 +50,6 @@ if TYPE_CHECKING:
 REQUEST_TTL_DAYS = 7
 MAX_OPEN_REQUESTS = 100
 
-_STALE_NOTICE_KEY = "approvals-stale"
-
 
 def find_refusal_reason(peer: LocalPeer, items: list[Item]) -> str | None:
     """Return the reason why approval cannot be requested for these items, or None if it can."""
@@ -146,8 +144,8 @@ def hash_cause(effect: Send | Publish, item: Item) -> str:
 def send_approval_requests(peer: LocalPeer) -> set[str]:
     """Queue each open approval request for every steward who has not been sent it yet.
 
-    A steward receives requests through a peer of their own, called a mailbox. Opens a notice if the
-    cluster has no mailbox. Must be called inside a transaction.
+    A steward receives requests through a peer of their own, called a mailbox. Opens a problem if
+    the cluster has no mailbox. Must be called inside a transaction.
 
     Returns:
         The addresses of the mailboxes for which new messages were queued.
@@ -155,7 +153,7 @@ def send_approval_requests(peer: LocalPeer) -> set[str]:
     requests = peer.home.approvals.list_open()
     mailboxes = get_authorization(peer).mailboxes
     has_no_mailbox = not mailboxes and not get_authorization(peer).is_mailbox
-    _update_no_mailbox_notice(peer, len(requests) if has_no_mailbox else 0)
+    _update_no_mailbox_problem(peer, len(requests) if has_no_mailbox else 0)
     already_sent = peer.home.approvals.list_notified() if requests else set()
     recipients = set[str]()
     for request in requests:
@@ -206,17 +204,17 @@ def compose_automatic(
     return build_item(head, mask_body_secrets(body))
 
 
-def _update_no_mailbox_notice(peer: LocalPeer, pending_count: int) -> None:
-    """Open or resolve the notice that requests are pending but no steward has a mailbox."""
-    notices = peer.home.notices
+def _update_no_mailbox_problem(peer: LocalPeer, pending_count: int) -> None:
+    """Open or resolve the problem that requests are pending but no steward has a mailbox."""
+    problems = peer.home.problems
     now = peer.clock.wall_ms()
     if not pending_count:
-        notices.resolve("no-mailbox", now)
+        problems.resolve("no_mailbox", now)
         return
     subject = "1 item is" if pending_count == 1 else f"{pending_count} items are"
-    notices.open_or_update(
-        "no-mailbox",
-        "human",
+    problems.open_or_update(
+        "no_mailbox",
+        "critical",
         f"{subject} waiting for approval, but no steward has a mailbox (a peer that receives "
         "approval requests) in this cluster",
         "a steward must join as a peer and be admitted with `peer admit NAME --steward`",
@@ -290,12 +288,13 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
     if evaluation.verdict == "forbidden":
         peer.home.approvals.drop_item(item.id, "forbidden", evaluation.rule, now)
         peer.home.approvals.count_action("forbidden", evaluation.effect, evaluation.kind)
-        peer.home.notices.open_or_update(
-            f"item:forbidden:{evaluation.effect}:{evaluation.kind}",
+        peer.home.problems.open_or_update(
+            "forbidden_item",
             "warn",
             f"queued items were dropped by policy, most recently {item.id[:8]}: {evaluation.rule}",
             "see the charter with `peer network show`, or ask a steward",
             now,
+            f"{evaluation.effect}:{evaluation.kind}",
         )
     elif evaluation.verdict == "approve" or _is_denied(peer, item):
         peer.home.approvals.hold_item(item.id)
@@ -363,12 +362,12 @@ def report_unanswered(peer: LocalPeer) -> None:
     now = peer.clock.wall_ms()
     peer.home.state.put("stale_asks", len(stale))
     if not stale:
-        peer.home.notices.resolve(_STALE_NOTICE_KEY, now)
+        peer.home.problems.resolve("stale_approvals", now)
         return
     subject = "1 item has" if len(stale) == 1 else f"{len(stale)} items have"
-    peer.home.notices.open_or_update(
-        _STALE_NOTICE_KEY,
-        "human",
+    peer.home.problems.open_or_update(
+        "stale_approvals",
+        "critical",
         f"{subject} been waiting for approval for over a day; the oldest is {stale[0].item[:8]}",
         f"a steward must run `peer approvals`, then `peer approve {stale[0].item[:8]}` or `peer "
         "deny`",
@@ -377,15 +376,16 @@ def report_unanswered(peer: LocalPeer) -> None:
 
 
 def _report_rejection(peer: LocalPeer, request: ApprovalRecord, reason: str) -> None:
-    """Fail the task, or open a notice for the item, of a request that was not approved."""
+    """Fail the task, or open a problem for the item, of a request that was not approved."""
     short_id = request.item[:8]
     if request.effect == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
         peer.home.tasks.deny(_get_task_id(peer, request), reason, peer.clock.wall_ms())
         return
-    peer.home.notices.open(
-        f"item:approval:{request.item}",
+    peer.home.problems.open(
+        "denied_item",
         "warn",
         f"item {short_id} ({request.effect} {request.kind}) will not be sent: {reason}",
         f"view it with `peer read {short_id}`, then revise it or ask a steward",
         peer.clock.wall_ms(),
+        request.item,
     )

@@ -1,4 +1,4 @@
-"""Send steward mailboxes the notices that need a human, approval requests and daily digests.
+"""Send steward mailboxes the critical problems, approval requests and daily digests.
 
 Each topic is sent to each mailbox once. While it stays open it is repeated once a day (by the
 home's monotonic age), up to `MAX_REPORTS` times, and its resolution is sent once. A mailbox sends
@@ -19,7 +19,7 @@ from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import is_within_auto_send_limit
 from peer.storage.governance.escalations import SentEscalation
-from peer.storage.notices import StoredNotice
+from peer.storage.problems import Problem
 from soma_protocol import DAY_MS, limits
 from soma_protocol.messages import Alert, Digest, Escalation
 from soma_protocol.page import ALL
@@ -27,16 +27,14 @@ from soma_protocol.page import ALL
 REMINDER_INTERVAL_MS = DAY_MS
 MAX_REPORTS = 8  # The first report and seven reminders.
 MAX_TEXT_CHARS = 4_000
-MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open notices of each peer are chosen.
-# Every mailbox opens the notices with this prefix by itself, so they are never escalated.
-CLUSTER_BUDGET_KEY_PREFIX = "cluster-budget:"
+MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open problems of each peer are chosen.
 _VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
 def send_escalations(peer: LocalPeer) -> None:
     """Queue all due reports and requests for the stewards, and apply their new decisions."""
     with peer.home.transaction(durable=False):
-        _resolve_former_member_notices(peer)
+        _resolve_former_member_problems(peer)
         approval_requests.report_unanswered(peer)
         due = list(_find_due_escalations(peer))
         approval_requests.apply_decisions(peer)
@@ -56,86 +54,84 @@ def _find_due_escalations(peer: LocalPeer) -> Iterator[DueEscalation]:
     sent = {(entry.key, entry.mailbox): entry for entry in peer.home.escalations.list_sent()}
     if not mailboxes and not sent:
         return
-    for notice in _select_notices(peer):
+    problems = list(filter(_needs_escalation, peer.home.problems.list_open()))
+    for problem in _select_problems(problems):
         for mailbox in mailboxes:
-            previous = sent.pop((notice.key, mailbox), None)
-            times = _next_report_number(peer, notice, previous)
-            if times and (previous is not None or not _is_published_alert(peer, notice)):
-                body = _build_escalation(notice, times)
-                report = SentEscalation(notice.key, mailbox, notice.since_ms, peer.age_ms, times)
+            previous = sent.pop((problem.key, mailbox), None)
+            count = _next_report_number(peer, problem, previous)
+            if count and (previous is not None or not _is_published_alert(peer, problem)):
+                body = _build_escalation(problem, count)
+                report = SentEscalation(problem.key, mailbox, problem.since_ms, peer.age_ms, count)
                 yield mailbox, body, report
-    # A notice that was displaced by others from the same peer is still open.
-    open_keys = {entry.key for entry in peer.home.notices.list_open() if entry.level == "human"}
+    # A problem that was displaced by others from the same peer is still open.
+    open_keys = {problem.key for problem in problems}
     for report in [entry for entry in sent.values() if entry.key not in open_keys]:
         text = "resolved: the problem reported earlier no longer needs attention"
         body = Escalation(
-            key=_to_printable_line(report.key), text=text, times=report.times, over=True
+            key=_to_printable_line(report.key),
+            text=text,
+            report_count=report.report_count,
+            resolved=True,
         )
         yield report.mailbox, body, report
 
 
-def _select_notices(peer: LocalPeer) -> list[StoredNotice]:
-    """Return the notices that need a human: all local ones, then a few from each other peer.
+def _needs_escalation(problem: Problem) -> bool:
+    """Return whether a problem is critical, and the mailboxes do not open it by themselves."""
+    is_published = problem.kind == "health_check" and problem.item is not None
+    return problem.severity == "critical" and problem.kind != "cluster_budget" and not is_published
+
+
+def _select_problems(problems: list[Problem]) -> list[Problem]:
+    """Return all local problems, then the first few from each other peer in turn.
 
     The limit per peer keeps one noisy peer from crowding out the rest.
     """
-    notices = [
-        notice
-        for notice in peer.home.notices.list_open()
-        if notice.level == "human" and not notice.key.startswith(CLUSTER_BUDGET_KEY_PREFIX)
-    ]
     count_by_author: Counter[str] = Counter()
-    remote = []
-    for notice in [notice for notice in notices if notice.author is not None]:
-        assert notice.author is not None
-        remote.append((count_by_author[notice.author], notice.since_ms, notice.key, notice))
-        count_by_author[notice.author] += 1
-    selected = [
-        notice
-        for position, _, _, notice in sorted(remote)
-        if position < MAX_ESCALATIONS_PER_REMOTE_PEER
-    ]
-    return [*(notice for notice in notices if notice.author is None), *selected]
+    rounds = {}
+    for problem in problems:
+        count_by_author[problem.author] += bool(problem.author)
+        if count_by_author[problem.author] <= MAX_ESCALATIONS_PER_REMOTE_PEER:
+            rounds[problem] = count_by_author[problem.author]
+    return sorted(rounds, key=lambda problem: rounds[problem])
 
 
-def _resolve_former_member_notices(peer: LocalPeer) -> None:
-    """Resolve the notices raised by peers of this cluster that are no longer active members."""
+def _resolve_former_member_problems(peer: LocalPeer) -> None:
+    """Resolve the problems raised by peers of this cluster that are no longer active members."""
     auth = get_authorization(peer)
     local_suffix = f"@{peer.identity.cluster}"
-    for notice in peer.home.notices.list_open():
-        if (
-            notice.author is not None
-            and notice.author.endswith(local_suffix)
-            and not auth.admits(notice.author)
-        ):
-            peer.home.notices.resolve(notice.key, peer.clock.wall_ms())
+    for problem in peer.home.problems.list_open():
+        if problem.author.endswith(local_suffix) and not auth.admits(problem.author):
+            peer.home.problems.resolve(
+                problem.kind, peer.clock.wall_ms(), problem.subject, problem.author
+            )
 
 
-def _next_report_number(
-    peer: LocalPeer, notice: StoredNotice, previous: SentEscalation | None
-) -> int:
+def _next_report_number(peer: LocalPeer, problem: Problem, previous: SentEscalation | None) -> int:
     """Return the 1-based number of the report to send now, or 0 if none is due."""
-    if previous is None or previous.since_ms != notice.since_ms:
+    if previous is None or previous.since_ms != problem.since_ms:
         return 1
-    is_due = peer.age_ms - previous.last_ms >= REMINDER_INTERVAL_MS and previous.times < MAX_REPORTS
-    return previous.times + 1 if is_due else 0
+    is_due = (
+        peer.age_ms - previous.last_sent_ms >= REMINDER_INTERVAL_MS
+        and previous.report_count < MAX_REPORTS
+    )
+    return previous.report_count + 1 if is_due else 0
 
 
-def _is_published_alert(peer: LocalPeer, notice: StoredNotice) -> bool:
-    """Return whether a notice stems from a broadcast alert, which the mailboxes also received."""
-    if not notice.key.startswith("item:"):
-        return False
-    return peer.home.escalations.has_item(notice.key.rpartition(":")[2], Alert.kind, ALL)
+def _is_published_alert(peer: LocalPeer, problem: Problem) -> bool:
+    """Return whether a problem stems from a broadcast alert, which the mailboxes also received."""
+    store = peer.home.escalations
+    return problem.kind == "message" and store.has_item(problem.subject, Alert.kind, ALL)
 
 
-def _build_escalation(notice: StoredNotice, times: int) -> Escalation:
-    """Convert a notice to an escalation message, truncating long texts."""
+def _build_escalation(problem: Problem, count: int) -> Escalation:
+    """Convert a problem to an escalation message, truncating long texts."""
     return Escalation(
-        key=_to_printable_line(notice.key),
-        text=notice.text[:MAX_TEXT_CHARS],
-        mend=notice.fix[:MAX_TEXT_CHARS],
-        level=notice.level,
-        times=times,
+        key=_to_printable_line(problem.key),
+        text=problem.text[:MAX_TEXT_CHARS],
+        remedy=problem.remedy[:MAX_TEXT_CHARS],
+        severity=problem.severity,
+        report_count=count,
     )
 
 
@@ -153,7 +149,7 @@ def _send_escalation(
             return  # The next tick retries.
         item = approval_requests.compose_automatic(peer, body)
         peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
-    if body.over:
+    if body.resolved:
         peer.home.escalations.delete_sent(report.key, mailbox)
     else:
         peer.home.escalations.record_sent(report)

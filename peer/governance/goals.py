@@ -2,7 +2,7 @@
 
 A goal applies to the peers within its charter's scope. An announcement is therefore checked against
 its author's goals, not the recipient's. If a flagged announcement serves a goal that was added
-later, its notice is resolved. This module never accesses the shared folder.
+later, its problem is resolved. This module never accesses the shared folder.
 """
 
 from __future__ import annotations
@@ -101,19 +101,17 @@ def unflag_announcements(peer: LocalPeer) -> None:
         return
     now = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
-        for notice in peer.home.notices.list_open():
-            message = _find_announcement(peer, notice.key)
+        for problem in peer.home.problems.list_open("message"):
+            message = _find_announcement(peer, problem.subject)
             if message is not None and not _evaluate_announcement(peer, message):
-                peer.home.notices.resolve(notice.key, now)
+                peer.home.problems.resolve("message", now, problem.subject, problem.author)
         peer.home.state.put("goals", goal_ids)
 
 
-def _find_announcement(peer: LocalPeer, key: str) -> StoredMessage | None:
-    """Return the announcement that a notice key refers to, or None."""
-    if not key.startswith("item:"):
-        return None
+def _find_announcement(peer: LocalPeer, item_id: str) -> StoredMessage | None:
+    """Return the item with this id if it is a readable announcement."""
     try:
-        message = peer.home.messages.get(key.rpartition(":")[2])
+        message = peer.home.messages.get(item_id)
     except NotFoundError:
         return None  # The message has expired from the home.
     if message.kind != Announcement.kind or not message.understood or message.state == "erased":

@@ -42,7 +42,7 @@ def flag_announcement_without_goal(received: Received, view: HandlerView) -> lis
         Escalate(
             text=text,
             remedy=f"{reply_hint}, or have a steward run `peer goal add ID TEXT`",
-            level="info",
+            severity="info",
         )
     ]
 
@@ -51,7 +51,7 @@ def count_vote(received: Received, view: HandlerView) -> list[Effect]:
     """Count a proposal, vote or proof of a result that was sent to all peers; ignore others.
 
     Direct messages do not count because the other voters cannot see them. A proposal for a key that
-    is not votable also opens a notice.
+    is not votable also opens a problem.
     """
     item = received.item
     assert isinstance(item.body, Proposal | Vote | Certificate)
@@ -61,7 +61,7 @@ def count_vote(received: Received, view: HandlerView) -> list[Effect]:
         return [CountVote()]
     text = f"{item.head.author} proposed a value for {item.body.key}, which is not open to voting"
     remedy = "the proposal is ignored until a steward declares that key votable in the charter"
-    return [CountVote(), Escalate(text=text, remedy=remedy, level="info")]
+    return [CountVote(), Escalate(text=text, remedy=remedy, severity="info")]
 
 
 def record_escalation_topic(received: Received, view: HandlerView) -> list[Effect]:
@@ -74,7 +74,7 @@ def record_escalation_topic(received: Received, view: HandlerView) -> list[Effec
     if not view.is_mailbox or received.audience != view.address:
         return []
     match item.body:
-        case Escalation(key=key, over=resolved):
+        case Escalation(key=key, resolved=resolved):
             return [RecordEscalation(topic=f"escalation:{key}", resolved=resolved)]
         case Request(audience=audience, item=held_item):
             return [

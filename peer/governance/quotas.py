@@ -128,9 +128,9 @@ def report_quota_exceeded(peer: LocalPeer) -> None:
 
     Must be called inside a transaction.
     """
-    peer.home.notices.open(
-        "left-out",
-        "human",
+    peer.home.problems.open(
+        "document_quota",
+        "critical",
         f"a steward exceeded the quota of {MAX_DOCUMENTS_PER_STEWARD} orders, decisions and "
         "revocations, or 1 MiB; further ones are ignored unless they affect this peer",
         "find the signer with `peer quarantine`; the delegating steward can revoke that key with "

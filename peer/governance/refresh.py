@@ -297,12 +297,12 @@ def _store_document(peer: LocalPeer, document: StewardDocument) -> None:
     if isinstance(document.body, Order) and document.body.duration_ms is not None:
         peer.home.state.put(f"paused:{document.digest}", peer.age_ms)
     for digest in peer.home.documents.save(document, now):
-        peer.home.notices.resolve(f"hidden:{digest}", now)
+        peer.home.problems.resolve("withheld_document", now, digest)
     if document.type == ROOT:
         authorization.delete_void_documents(peer.home, peer.identity.network)
     if document.type in TRUST_DOCUMENT_TYPES:
         peer.home.quarantine.clear_by_rules(steward_documents.FOLDERS, TRUST_DEPENDENT_RULES)
-        peer.home.notices.resolve("left-out", now)
+        peer.home.problems.resolve("document_quota", now)
 
 
 def _may_change_trust(trust: Trust, document: StewardDocument) -> bool:
@@ -388,7 +388,7 @@ def _check_for_reissues(peer: LocalPeer, present: set[str]) -> None:
 
 
 def _report_conflicting_root(peer: LocalPeer, data: bytes, error: RuleError) -> None:
-    """Open a notice if two roots have the same predecessor; the one seen first stays effective."""
+    """Open a problem if two roots have the same predecessor; the one seen first stays effective."""
     if error.rule != "ROOT-7":
         return
     from peer.governance.verify_documents import find_conflicting_root
@@ -400,15 +400,16 @@ def _report_conflicting_root(peer: LocalPeer, data: bytes, error: RuleError) -> 
     if conflicting is None:
         return
     with peer.home.transaction(durable=False):
-        peer.home.notices.open(
-            f"rival-root:{conflicting.digest}",
-            "human",
+        peer.home.problems.open(
+            "conflicting_root",
+            "critical",
             f"the stewards of root version {conflicting.number - 1} signed a second, conflicting "
             f"root version {conflicting.number} ({conflicting.digest[:8]}…); this peer keeps the "
             "one that it saw first",
             "ask the stewards which root is genuine; if it is the second, their keys were stolen "
             "or they signed concurrently, and peers that follow different roots must join again",
             peer.clock.wall_ms(),
+            conflicting.digest,
         )
 
 
@@ -470,7 +471,7 @@ def _adopt_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument, data:
 
 
 def _report_conflicting_versions(peer: LocalPeer) -> None:
-    """Open a notice for each document that lost to another with the same version number."""
+    """Open a problem for each document that lost to another with the same version number."""
     for type_, scope, number, digest in peer.home.documents.list_conflicts():
         type_name = type_.split("/")[1]
         newest = authorization.get_effective_document(
@@ -479,22 +480,22 @@ def _report_conflicting_versions(peer: LocalPeer) -> None:
         if newest is None or newest.number != number or newest.digest == digest:
             continue
         with peer.home.transaction(durable=False):
-            peer.home.notices.open(
-                f"rivals:{type_}:{scope}:{number}",
-                "human",
+            peer.home.problems.open(
+                "conflicting_documents",
+                "critical",
                 f"two {type_name} documents for {scope} have version {number}; the one with the "
                 f"lower hash applies, and {layout.document_path(type_, number, digest)} is ignored",
                 "ask the stewards who signed the ignored document, and sign its changes again",
                 peer.clock.wall_ms(),
+                f"{type_}:{scope}:{number}",
             )
 
 
 def _report_root_expiry(peer: LocalPeer, trust: Trust) -> None:
-    """Open a notice 30 days before the root expires.
+    """Open a problem 30 days before the root expires.
 
     Two days after it expires, peers stop accepting most new documents.
     """
-    key = f"root-ends:{trust.digest}"
     now = peer.clock.wall_ms()
     remaining_ms = None if trust.root.until is None else trust.root.until - now
     if remaining_ms is None or remaining_ms > ROOT_EXPIRY_WARNING_MS:
@@ -506,11 +507,12 @@ def _report_root_expiry(peer: LocalPeer, trust: Trust) -> None:
         else "the root has expired"
     )
     with peer.home.transaction(durable=False):
-        peer.home.notices.open_or_update(
-            key,
-            "human",
+        peer.home.problems.open_or_update(
+            "root_expiry",
+            "critical",
             f"{text}; with an expired root, peers accept no new steward documents except halts "
             "and a renewed root",
             "the root's stewards must run `peer steward rotate --until 365d`",
             now,
+            trust.digest,
         )

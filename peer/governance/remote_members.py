@@ -19,7 +19,7 @@ from peer.governance.authorization import (
     load_effective_documents,
 )
 from peer.storage.key_value import MEMBERS_SOURCE_PREFIX, ROUTES_PREFIX
-from peer.storage.knowledge.relays import AlertNotice
+from peer.storage.knowledge.relays import AlertProblem
 from peer.storage.remote_peers import MEMBERS_PREFIX, MEMBERS_TIME_PREFIX, PUBLISHED_MEMBERS_PREFIX
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
@@ -151,29 +151,29 @@ def refresh_remote_rosters(peer: LocalPeer) -> None:
 def resolve_orphaned_alerts(peer: LocalPeer) -> None:
     """Close the warnings about alerts whose link or author is gone, as no all-clear can follow."""
     roster = get_authorization(peer).roster
-    notices = peer.home.relays.list_alert_notices()
-    if roster is None or not notices:
+    problems = peer.home.relays.list_alert_problems()
+    if roster is None or not problems:
         return
     roles = {role for member in roster.members if member.active for role in member.roles}
     authors = ForwardedAuthors(peer.home, roster, peer.clock.wall_ms())
 
-    def is_author_removed(notice: AlertNotice) -> bool:
+    def is_author_removed(problem: AlertProblem) -> bool:
         # An alert that arrived unverified is filed under its bridge, and may precede its roster.
         return (
-            notice.key.startswith(f"item:{notice.author}:")
-            and authors.is_unverified(notice.item_id, notice.author)
-            and get_remote_roster(peer, notice.author.partition("@")[2]) is not None
+            problem.kind == "message"
+            and authors.is_unverified(problem.item_id, problem.author)
+            and get_remote_roster(peer, problem.author.partition("@")[2]) is not None
         )
 
     resolvable = {
-        notice.key
-        for notice in notices
-        if LINK_ROLE_PREFIX + notice.source in roles and not is_author_removed(notice)
+        (problem.kind, problem.subject, problem.author)
+        for problem in problems
+        if LINK_ROLE_PREFIX + problem.source in roles and not is_author_removed(problem)
     }
-    if orphaned := {notice.key for notice in notices} - resolvable:
-        with peer.home.transaction(durable=False):
-            for key in sorted(orphaned):
-                peer.home.notices.resolve(key, peer.clock.wall_ms())
+    for kind, author, subject, *_ in problems:
+        if (kind, subject, author) not in resolvable:
+            with peer.home.transaction(durable=False):
+                peer.home.problems.resolve(kind, peer.clock.wall_ms(), subject, author)
 
 
 def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:

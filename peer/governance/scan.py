@@ -1,7 +1,7 @@
 """Rate-limit the reading of unknown files that are named like steward documents.
 
 Normally these files are new documents, and each scan reads all of them. But anyone who can write to
-the shared folder can add 100,000 junk files. In that case the peer keeps working, opens a notice
+the shared folder can add 100,000 junk files. In that case the peer keeps working, opens a problem
 and reads a limited number per scan.
 
 Files that signed heads announce come first, then files that were never read. On every fourth tick,
@@ -88,13 +88,13 @@ class DocumentScan:
             A description of the problem if files remain unread, or an empty list.
         """
         state = self._peer.home.state
-        notices = self._peer.home.notices
+        problems = self._peer.home.problems
         if not self._remaining:
             if state.get_text(_BACKLOG_KEY) is not None:
                 with self._peer.home.transaction(durable=False):
                     for name in (_BACKLOG_KEY, *_CURSOR_KEYS.values()):
                         state.delete(name)
-                    notices.resolve(_BACKLOG_KEY, self._peer.clock.wall_ms())
+                    problems.resolve("junk_files", self._peer.clock.wall_ms())
             return []
         text = (
             f"charter/ and orders/ contain more than {MAX_JUNK_FILES} files, or 64 MiB, that are "
@@ -113,7 +113,7 @@ class DocumentScan:
                     for is_quarantined, path in self._last_read.items()
                 }
             )
-            notices.open(_BACKLOG_KEY, "human", text, remedy, self._peer.clock.wall_ms())
+            problems.open("junk_files", "critical", text, remedy, self._peer.clock.wall_ms())
         return [text]
 
     def _sort_key(self, path: str) -> Any:

@@ -6,7 +6,7 @@ An unsigned claim proves nothing.
 
 A steward can sign heads of documents that never existed, so only a limited number are stored per
 steward. Half of that limit is reserved for orders that pause the local peer. Each stored head opens
-a notice, and so does reaching the limit.
+a problem, and so does reaching the limit.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.governance import authorization
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from soma_protocol.governance.documents import DocumentHead
 
 MAX_WITHHELD_PER_STEWARD = 16
-_OVERFLOW_NOTICE_PREFIX: Final = "hidden-more:"
 
 _get_signed = itemgetter("signed")
 _get_hash = itemgetter("hash")
@@ -147,36 +146,38 @@ def _find_signers_over_limit(
 
 
 def _report_withheld(peer: LocalPeer, head: DocumentHead, reporter: str | None) -> str:
-    """Open a notice for one withheld document and return its text."""
+    """Open a problem for one withheld document and return its text."""
     type_name = head.document_type.split("/")[1]
     text = (
         f"a steward-signed {type_name} for {head.scope} is missing from the shared folder: "
         f"{get_document_path(head)}"
     ) + (f" (announced in the heartbeat of {reporter})" if reporter else "")
-    peer.home.notices.open(
-        f"hidden:{head.hash}",
-        "human",
+    peer.home.problems.open(
+        "withheld_document",
+        "critical",
         text,
         "ask the steward to publish it again, and check who can write to the shared folder",
         peer.clock.wall_ms(),
+        head.hash,
     )
     return text
 
 
 def _report_overflow(peer: LocalPeer, signers: frozenset[str]) -> list[str]:
-    """Open a notice that these signers reached the limit, and return its text the first time."""
+    """Open a problem that these signers reached the limit, and return its text the first time."""
     names = sorted(get_authorization(peer).trust.get_steward_name(key) for key in signers)
     text = (
         f"more than {MAX_WITHHELD_PER_STEWARD} documents signed by {', '.join(names)} are missing "
         "from the shared folder; further ones are not reported"
     )
-    is_new = peer.home.notices.open(
-        _OVERFLOW_NOTICE_PREFIX + " ".join(sorted(signers)),
-        "human",
+    is_new = peer.home.problems.open(
+        "withheld_overflow",
+        "critical",
         text,
         "ask that steward whether the documents exist; the delegating steward can revoke the key "
         "with `peer revoke`",
         peer.clock.wall_ms(),
+        " ".join(sorted(signers)),
     )
     return [text] if is_new else []
 
@@ -188,7 +189,7 @@ def clear_withheld(peer: LocalPeer, digests: Sequence[str]) -> None:
     """
     peer.home.documents.clear_withheld(digests)
     for digest in digests:
-        peer.home.notices.resolve(f"hidden:{digest}", peer.clock.wall_ms())
+        peer.home.problems.resolve("withheld_document", peer.clock.wall_ms(), digest)
 
 
 def prune_withheld(peer: LocalPeer) -> None:
@@ -210,4 +211,4 @@ def prune_withheld(peer: LocalPeer) -> None:
     if invalid:
         with peer.home.transaction():
             clear_withheld(peer, invalid)
-            peer.home.notices.resolve_prefix(_OVERFLOW_NOTICE_PREFIX, peer.clock.wall_ms())
+            peer.home.problems.resolve_all("withheld_overflow", peer.clock.wall_ms())

@@ -2,33 +2,31 @@
 
 `soma_protocol.health_issues` decides when an alert is due. Policy and budgets apply to alerts as to
 any other item. If alerts are forbidden or need approval, no approval is requested; the issue
-becomes a notice for the local user instead. A steward's mailbox never publishes alerts.
+becomes a critical problem for the local user instead. A steward's mailbox never publishes alerts.
 
 Checks run outside any transaction, and at most once a minute in a long-running process.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy, find_exceeded_budget, is_within_auto_send_limit
-from peer.health.handlers import NOTICE_LEVELS
 from peer.health.self_checks import CheckResult, run_check
-from peer.storage.health_issues import StoredHealthIssue
+from peer.storage.problems import Problem
 from soma_protocol import DAY_MS, canonical, health_issues
-from soma_protocol.health_issues import HealthIssue
+from soma_protocol.health_issues import HealthIssue, IssueState
 from soma_protocol.messages import Alert, ItemHead, Severity, build_item
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
 
 MIN_CHECK_INTERVAL_MS = 60_000
 # An issue from an unknown check stays open this long, because another program that ticks the same
 # identity may own the check.
 UNKNOWN_CHECK_TTL_MS = 3 * DAY_MS
-_DEFAULT_REMEDY = "fix the cause; this notice clears when the check passes again"
+_DEFAULT_REMEDY = "fix the cause; this problem clears when the check passes again"
 RESOLVED_TEXT = "resolved"
 
 
@@ -39,95 +37,68 @@ def run_self_checks(peer: LocalPeer, report: TickReport) -> None:
         return
     peer.last_check_ms = now_ms
     results = {name: run_check(name, check) for name, check in sorted(peer.checks.items())}
-    if not peer.home.health_issues.list_all() and not any(
-        result.issues for result in results.values()
-    ):
+    issues = {key: issue for result in results.values() for key, issue in result.issues.items()}
+    if not issues and not peer.home.problems.get_failed_checks():
         return
     with peer.home.transaction(durable=False):
-        for key, issue in _list_issue_updates(peer, results):
-            if summary := _update_issue(peer, key, issue):
-                report.problems.append(summary)
+        stored = peer.home.problems.get_failed_checks()
+        for key in sorted({*issues, *stored}):
+            if key in issues:
+                published = _record_issue(peer, issues[key], stored.get(key))
+            else:
+                published = _resolve_if_due(peer, stored[key], results.get(key.partition("/")[0]))
+            if published:
+                report.problems.append(f"published alert: {published}")
 
 
-def _list_issue_updates(
-    peer: LocalPeer, results: Mapping[str, CheckResult]
-) -> Iterator[tuple[str, HealthIssue | None]]:
-    """Yield (key, issue) for each current issue, and (key, None) for each resolved one."""
-    current = {key: issue for result in results.values() for key, issue in result.issues.items()}
-    last_seen_ms = {issue.key: issue.last_seen_ms for issue in peer.home.health_issues.list_all()}
-    for key in sorted({*current, *last_seen_ms}):
-        result = results.get(key.partition("/")[0])
-        if key in current:
-            yield key, current[key]
-        elif result is None:
-            if peer.age_ms - last_seen_ms[key] >= UNKNOWN_CHECK_TTL_MS:
-                yield key, None
-        elif result.is_complete:
-            yield key, None
+def _get_alert_state(problem: Problem) -> IssueState:
+    return IssueState(
+        problem.last_seen_ms or 0,
+        problem.reported_severity,
+        problem.last_alert_ms,
+        problem.alert_count,
+    )
 
 
-def _update_issue(peer: LocalPeer, key: str, issue: HealthIssue | None) -> str | None:
-    """Store an issue's state, publish an alert if one is due, and return a summary of it."""
-    store = peer.home.health_issues
+def _record_issue(peer: LocalPeer, issue: HealthIssue, previous: Problem | None) -> str | None:
+    """Store an issue as a problem. If an alert is due, publish it and return its text."""
     age_ms = peer.age_ms
-    previous = {stored.key: stored for stored in store.list_all()}.get(key)
-    action = health_issues.next_alert_action(
-        issue.severity if issue else None, previous.issue_state if previous else None, age_ms
-    )
-    if issue is not None:
-        store.record(issue, age_ms)
-    if action == "resolve":
-        assert previous is not None
-        return _resolve_issue(peer, previous)
-    summary = None
-    if action != "wait" and issue is not None:
-        alert_id = _publish_alert(peer, issue.text, issue.severity, previous and previous.alert)
-        if alert_id is not None:
-            store.mark_reported(key, alert_id, age_ms)
-            summary = f"published alert: {issue.text}"
-    if issue is not None:
-        _update_notice(peer, key)
-    return summary
-
-
-def _update_notice(peer: LocalPeer, key: str) -> None:
-    """Open or update the local notice for an issue, keyed by its alert if it has one."""
-    notices = peer.home.notices
+    state = _get_alert_state(previous) if previous else IssueState(age_ms)
+    first_alert_id = previous.item if previous else None
+    alert_id = None
+    if health_issues.next_alert_action(issue.severity, state, age_ms) != "wait":
+        alert_id = _publish_alert(peer, issue.text, issue.severity, first_alert_id)
+    if alert_id is not None:
+        first_alert_id = first_alert_id or alert_id
+        state = IssueState(age_ms, issue.severity, age_ms, state.alert_count + 1)
+    severity = issue.severity
+    if not (first_alert_id or _may_publish_later(peer) or get_authorization(peer).is_mailbox):
+        severity = "critical"  # No other peer will learn of the issue.
+    remedy = issue.remedy or _DEFAULT_REMEDY
     now_ms = peer.clock.wall_ms()
-    issue = next(issue for issue in peer.home.health_issues.list_all() if issue.key == key)
-    level = NOTICE_LEVELS[issue.severity]
-    if issue.alert is not None:
-        notices.resolve(_issue_notice_key(key), now_ms)
-        notices.open_or_update(
-            _alert_notice_key(peer, issue.alert),
-            level,
-            issue.text,
-            issue.fix or _DEFAULT_REMEDY,
-            now_ms,
-        )
-        return
-    verdict = evaluate_policy(peer, [Alert.kind], ALL).verdict
-    if verdict in ("approve", "forbidden") and not get_authorization(peer).is_mailbox:
-        level = "human"  # No other peer will learn of the issue.
-    notices.open_or_update(
-        _issue_notice_key(key), level, issue.text, issue.fix or _DEFAULT_REMEDY, now_ms
+    peer.home.problems.open_or_update(
+        "health_check", severity, issue.text, remedy, now_ms, issue.key, item=first_alert_id
     )
+    peer.home.problems.save_alert_state(issue.key, replace(state, last_seen_ms=age_ms))
+    return issue.text if alert_id else None
 
 
-def _resolve_issue(peer: LocalPeer, issue: StoredHealthIssue) -> str | None:
-    """Close an issue, and delete it once its resolution is published or never can be."""
-    notices = peer.home.notices
-    now_ms = peer.clock.wall_ms()
-    notices.resolve(_issue_notice_key(issue.key), now_ms)
-    if issue.alert is None:
-        peer.home.health_issues.delete(issue.key)
+def _resolve_if_due(peer: LocalPeer, problem: Problem, result: CheckResult | None) -> str | None:
+    """Resolve a problem that its check has stopped finding, and return the text of the all-clear.
+
+    The alert history is kept until the all-clear is published or never can be.
+    """
+    state = _get_alert_state(problem)
+    is_abandoned = peer.age_ms - state.last_seen_ms >= UNKNOWN_CHECK_TTL_MS
+    is_gone = is_abandoned if result is None else result.is_complete
+    if not is_gone or health_issues.next_alert_action(None, state, peer.age_ms) != "resolve":
         return None
-    notices.resolve(_alert_notice_key(peer, issue.alert), now_ms)
-    text = f"{RESOLVED_TEXT}: {issue.text}"
-    if _publish_alert(peer, text, "info", issue.alert) is None and _may_publish_later(peer):
+    peer.home.problems.resolve("health_check", peer.clock.wall_ms(), problem.subject)
+    text = f"{RESOLVED_TEXT}: {problem.text}" if problem.item else None
+    if text and not _publish_alert(peer, text, "info", problem.item) and _may_publish_later(peer):
         return None
-    peer.home.health_issues.delete(issue.key)
-    return f"published alert: {text}"
+    peer.home.problems.clear_alert_state(problem.subject)
+    return text
 
 
 def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | None) -> str | None:
@@ -161,11 +132,3 @@ def _may_publish_later(peer: LocalPeer) -> bool:
     """Return whether only a rate limit or a budget, and not policy, can block an alert."""
     decision = evaluate_policy(peer, [Alert.kind], ALL)
     return not get_authorization(peer).is_mailbox and decision.verdict in ("allowed", "notice")
-
-
-def _alert_notice_key(peer: LocalPeer, alert_id: str) -> str:
-    return f"item:{peer.address}:{alert_id}"
-
-
-def _issue_notice_key(key: str) -> str:
-    return f"trouble:{key}"

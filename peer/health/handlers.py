@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-from soma_protocol.effect import Effect, Escalate, Level, ResolveAlert
+from soma_protocol.effect import Effect, Escalate, ResolveAlert
 from soma_protocol.handler import HandlerView, Received
-from soma_protocol.messages import Alert, Severity
-
-NOTICE_LEVELS: dict[Severity, Level] = {"info": "info", "warn": "warn", "critical": "human"}
+from soma_protocol.messages import Alert
 
 
 def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
     """Show another peer's health alert to the local user, or clear it once it is resolved.
 
-    A repeated or more severe alert replaces the notice (the entry in `peer status`) of the original
-    one.
+    A repeated or more severe alert replaces the problem that the original one opened.
     """
     item = received.item
     assert isinstance(item.body, Alert)
@@ -25,7 +22,7 @@ def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
         Escalate(
             text=f"{item.head.author}: {line}",
             remedy=remedy,
-            level=NOTICE_LEVELS[item.body.severity],
+            severity=item.body.severity,
             about=item.head.re,
         )
     ]

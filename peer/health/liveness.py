@@ -59,11 +59,11 @@ def update_liveness(peer: LocalPeer, authorization: Authorization, report: TickR
         verify_marker(peer)
     with peer.home.transaction(durable=False):
         for row in former_members:
-            _update_dead_notice(peer, row.name, row.state, "unknown")
+            _update_dead_problem(peer, row.name, row.state, "unknown")
         peer.home.neighbours.set_states([("unknown", row.name) for row in former_members])
         peer.home.neighbours.set_states([(states[row.name], row.name) for row in changed])
         for row in changed:
-            _update_dead_notice(peer, row.name, row.state, states[row.name])
+            _update_dead_problem(peer, row.name, row.state, states[row.name])
         peer.home.neighbours.record_history(now.wall_ms)
         _record_check_time(peer)
     report.problems += [
@@ -186,21 +186,22 @@ def _record_check_time(peer: LocalPeer) -> None:
     )
 
 
-def _update_dead_notice(peer: LocalPeer, name: str, old_state: str, new_state: str) -> None:
-    notices = peer.home.notices
+def _update_dead_problem(peer: LocalPeer, name: str, old_state: str, new_state: str) -> None:
+    problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
     if peer.identity.for_link:  # Peers that share a removable drive may be silent for weeks.
         return
     if new_state == "dead":
-        notices.open(
-            f"dead:{name}",
+        problems.open(
+            "dead_peer",
             "warn",
             f"{name} has sent no heartbeat for much longer than its announced interval",
             f"check that the machine of {name} is running and that its ticks are scheduled",
             now_ms,
+            name,
         )
     elif old_state == "dead":
-        notices.resolve(f"dead:{name}", now_ms)
+        problems.resolve("dead_peer", now_ms, name)
 
 
 def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[dict[str, Any]]:

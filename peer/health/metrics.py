@@ -18,12 +18,12 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health import liveness
 from peer.platform.files import replace_file, set_file_mode, sync_file
-from peer.storage import outages, statistics
+from peer.storage import statistics
 from peer.storage.paths import get_identity_dir_name
+from soma_protocol.health_issues import SEVERITY_RANK
 
 PREFIX = "soma_peer_"
 STATES = ("alive", "late", "suspect", "dead", "halted", "revoked", "unknown")
-LEVELS = ("info", "warn", "human")
 RESULTS = ("ok", "halted", "paused", "failed")
 _NETWORK_CHARS = 8
 Labels = Mapping[str, str]
@@ -158,7 +158,7 @@ def _collect_tick_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
         "share_away",
         "gauge",
         "1 if the shared folder was unavailable at the last attempt.",
-        _single_sample(outages.get_outage(state) is not None),
+        _single_sample(peer.home.problems.get_outage() is not None),
     )
 
 
@@ -241,12 +241,12 @@ def _collect_mail_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
 
 def _collect_status_metrics(peer: LocalPeer, auth: Authorization) -> Iterator[MetricFamily]:
     state = peer.home.state
-    levels = Counter(notice.level for notice in peer.home.notices.list_open())
+    counts = Counter(problem.severity for problem in peer.home.problems.list_open())
     yield MetricFamily(
-        "concerns",
+        "problems",
         "gauge",
-        "Open notices, by level; the level `human` requires user action.",
-        [({"level": level}, levels[level]) for level in LEVELS],
+        "Open problems, by severity; `critical` requires user action.",
+        [({"severity": severity}, counts[severity]) for severity in SEVERITY_RANK],
     )
     state_counts = Counter(row["state"] for row in liveness.build_liveness_table(peer, auth))
     yield MetricFamily(

@@ -19,7 +19,6 @@ from typing import NamedTuple
 from peer.core.local_peer import HealthCheck, LocalPeer
 from peer.core.safe_call import call_safely
 from peer.platform.dates import format_utc
-from peer.storage import outages
 from soma_protocol.health_issues import HealthIssue, sanitize_issue_text, validate_issue
 
 BUILTIN_CHECK_NAMES = ("command", "disk", "ticks")
@@ -127,10 +126,8 @@ def check_disk_space(peer: LocalPeer) -> list[HealthIssue]:
         share = None if is_same_disk else share
     # A peer that has reported the issue keeps doing so. Otherwise it would seem resolved when
     # another peer takes over.
-    is_reporting = any(
-        issue.key == _SHARE_DISK_KEY and issue.alert is not None
-        for issue in peer.home.health_issues.list_all()
-    )
+    problem = peer.home.problems.get_failed_checks().get(_SHARE_DISK_KEY)
+    is_reporting = problem is not None and problem.item is not None
     if share is not None and (is_reporting or _is_designated_reporter(peer)):
         issues += _evaluate_disk(
             peer, "share", "the disk of the shared folder", share, peer.identity.share
@@ -204,7 +201,7 @@ def check_missed_ticks(peer: LocalPeer) -> list[HealthIssue]:
         return []
     count = f"more than {MAX_COUNTED_SLOTS}" if missed >= MAX_COUNTED_SLOTS else str(missed)
     text = f"{count} ticks were missed since {_format_utc_minute(now_ms - elapsed_ms)}"
-    outage = outages.get_outage(peer.home.state)
+    outage = peer.home.problems.get_outage()
     if outage is not None:
         text += f"; the shared folder was unavailable since {_format_utc_minute(outage.since_ms)}"
     remedy = "check whether the machine was off, then run `peer schedule show` and `peer log`"

@@ -59,7 +59,7 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
         if message.state == "asked":
             home.approvals.withdraw(message.id, now_ms)
         if expired and not home.expiry.count_expired(message.audience):
-            home.notices.resolve(f"expired:{message.audience}", now_ms)
+            home.problems.resolve("expired_messages", now_ms, message.audience)
     return Cancelled(message.id, "expired" if expired else "queued")
 
 

@@ -49,7 +49,7 @@ _OPTIONAL_BODY_FIELDS = (
     "severity",
     "evidence",
     "insights",
-    "mend",
+    "remedy",
     "rule",
     "key",
     "value",
@@ -458,11 +458,10 @@ def _describe_attachment(attachment: Row) -> Row:
 def _extract_optional_fields(body: Row) -> Row:
     """Return a body's optional fields, such as topics, severity and confidence (0 to 1)."""
     fields = {name: body[name] for name in _OPTIONAL_BODY_FIELDS if body.get(name)}
-    if "over" in body:
+    if "resolved" in body:
         fields |= {
-            "level": body.get("level", "human"),
-            "over": body["over"],
-            "times": body.get("times", 1),
+            "resolved": body["resolved"],
+            "report_count": body.get("report_count", 1),
         }
     if "until" in body:
         fields |= {"audience": body["audience"], "until": format_timestamp(body["until"])}

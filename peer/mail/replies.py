@@ -330,11 +330,12 @@ def resolve_alert(peer: LocalPeer, prefix: str, text: str) -> Sent:
 
 
 def clear_health_issue(peer: LocalPeer, alert_id: str) -> None:
-    """Delete the health issue and user warning behind an alert, so that a new failure alerts."""
-    for issue in peer.home.health_issues.list_all():
-        if issue.alert == alert_id:
-            peer.home.health_issues.delete(issue.key)
-    peer.home.notices.resolve(f"item:{peer.address}:{alert_id}", peer.clock.wall_ms())
+    """Resolve the problem behind an alert, so that a new failure of its check alerts again."""
+    for subject, problem in peer.home.problems.get_failed_checks().items():
+        if problem.item == alert_id:
+            peer.home.problems.resolve("health_check", peer.clock.wall_ms(), subject)
+            peer.home.problems.clear_alert_state(subject)
+    peer.home.problems.resolve("message", peer.clock.wall_ms(), alert_id, peer.address)
 
 
 def wait_for_stage(

@@ -818,12 +818,10 @@ def _write_batch(
 
                 publish_current_heartbeat(peer, halted=False)  # It announces the session's edits.
     except ShareError as error:
-        from peer.storage.outages import record_outage
-
         errors.append(error)
         # `peer status` only reads, so it would not notice that pushes are refused.
         with peer.home.transaction(durable=False):
-            record_outage(peer.home.state, peer.clock.wall_ms(), str(error), reported=False)
+            peer.home.problems.record_outage(peer.clock.wall_ms(), str(error), is_logged=False)
         return False
     return all(results)
 

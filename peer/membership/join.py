@@ -28,7 +28,6 @@ from peer.governance.refresh import refresh_documents, verify_marker
 from peer.governance.relocation import NewLocation, find_new_location
 from peer.governance.root_chain import fetch_root_chain
 from peer.governance.verify_documents import verify_network_marker
-from peer.membership.relocate import UNREACHABLE_NOTICE_KEY
 from peer.platform.shell import quote_argument
 from peer.stewards.catalog import build_catalog
 from peer.stewards.create_network import CreatedNetwork, create_cluster, create_network
@@ -460,7 +459,7 @@ def register_peer(
         home.state.put("marker", marker)
         home.state.delete("left")
         home.state.put("card", CARD_VERSION)
-        home.notices.resolve(UNREACHABLE_NOTICE_KEY, clock.wall_ms())
+        home.problems.resolve("relocation", clock.wall_ms())
     with get_batching(share).batch():
         peer_folder.ensure_peer_folders(share, identity.name)
         publish_card(identity, share, signer, clock, next_signer)
@@ -519,9 +518,9 @@ def request_new_key(peer: LocalPeer, *, is_compromised: bool = False) -> RekeyRe
         peer.next_signer = next_signer
         fingerprint = format_fingerprint(compute_fingerprint(next_signer.public))
         with peer.home.transaction():
-            peer.home.notices.open_or_update(
+            peer.home.problems.open_or_update(
                 "rekey",
-                "human",
+                "critical",
                 f"{peer.name} has requested the new key {fingerprint} and uses the old one until "
                 "it is admitted",
                 f"a steward must run `peer admit {peer.name} --rekey --fingerprint {fingerprint}`",

@@ -17,13 +17,11 @@ from soma_protocol.errors import ShareUnavailableError
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 
-UNREACHABLE_NOTICE_KEY = "moved-away"  # Stored in existing databases.
-
 
 def follow_relocation(peer: LocalPeer) -> bool:
     """Switch the peer to the shared folder that the roster names, if it has moved. Idempotent.
 
-    If this machine cannot use the new location, the peer stays and a notice is opened.
+    If this machine cannot use the new location, the peer stays and a problem is opened.
 
     Returns:
         Whether the peer switched.
@@ -36,12 +34,12 @@ def follow_relocation(peer: LocalPeer) -> bool:
         )
     except ShareUnavailableError as error:
         with peer.home.transaction():
-            peer.home.notices.open_or_update(
-                UNREACHABLE_NOTICE_KEY, "human", error.problem, error.remedy, now
+            peer.home.problems.open_or_update(
+                "relocation", "critical", error.problem, error.remedy, now
             )
         return False
     with peer.home.transaction(durable=False):
-        peer.home.notices.resolve(UNREACHABLE_NOTICE_KEY, now)
+        peer.home.problems.resolve("relocation", now)
     if location is None or peer.folder is None:
         return False
     # The card must repeat a pending key request. Without it, an invited peer disputes its own code.

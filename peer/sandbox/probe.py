@@ -28,7 +28,6 @@ SANDBOX_REMEDY = "run `peer doctor --fix`" if _IS_SUPPORTED else "run the peer i
 _PROBE_TIMEOUT_S = 120
 _INSTALL_TIMEOUT_S = 600
 _LAST_SUCCESS_KEY = "sandbox-probe"
-_NOTICE_KEY = "sandbox"
 _SUCCESS_VALID_MS = HOUR_MS
 # Programs and the packages that provide them.
 _LINUX_PACKAGES = {"bwrap": "bubblewrap", "socat": "socat", "rg": "ripgrep"}
@@ -82,15 +81,15 @@ def find_sandbox_problem(peer: LocalPeer) -> SandboxProblem | None:
     return None
 
 
-def update_sandbox_notice(peer: LocalPeer, *, is_restricting: bool) -> None:
+def update_sandbox_problem(peer: LocalPeer, *, is_restricting: bool) -> None:
     """Tell the owner that tasks are restricted for lack of a sandbox, or that this has ended."""
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
         if is_restricting:
             text = "no sandbox is available, so other peers' commands and code cannot run here"
-            peer.home.notices.open_or_update(_NOTICE_KEY, "warn", text, SANDBOX_REMEDY, now_ms)
+            peer.home.problems.open_or_update("no_sandbox", "warn", text, SANDBOX_REMEDY, now_ms)
         else:
-            peer.home.notices.resolve(_NOTICE_KEY, now_ms)
+            peer.home.problems.resolve("no_sandbox", now_ms)
 
 
 def find_missing_programs() -> list[SandboxProblem]:

@@ -31,7 +31,7 @@ from peer.sessions.inbox import (
     list_unread_messages,
 )
 from peer.sessions.routing import route_messages
-from peer.sessions.withheld import LIMIT_REASONS, Reason, update_wake_notices
+from peer.sessions.withheld import LIMIT_REASONS, Reason, update_wake_problems
 from peer.storage.mail.messages import INTERNAL
 from peer.storage.sessions import wakes
 from peer.storage.sessions.agent_sessions import RoutedMessage
@@ -89,7 +89,7 @@ def claim_wake(
             home.wakes.withhold(plan.withheld, session_id, peer.clock.wall_ms())
             if plan.depths:
                 wake_id = _record_wake(peer, session_id, mechanism, plan.depths)
-    update_wake_notices(peer)
+    update_wake_problems(peer)
     if wake_id is None:
         return None
     notice = build_inbox_notice(peer, session_id)

@@ -24,7 +24,6 @@ Reason = Literal[
     "depth",
 ]
 LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
-NOTICE_KEY_PREFIX = "wake:"
 
 DESCRIPTIONS: dict[str, str] = {
     "untrusted": "the sender is not a trusted peer",
@@ -46,25 +45,19 @@ _REMEDIES: dict[str, str] = {
 }
 
 
-def update_wake_notices(peer: LocalPeer) -> None:
-    """Open a notice for each reason that currently withholds a wake-up, and resolve the others."""
-    notices = peer.home.notices
+def update_wake_problems(peer: LocalPeer) -> None:
+    """Open a problem for each reason that currently withholds a wake-up, and resolve the others."""
+    problems = peer.home.problems
     reasons = {decision.withheld or "" for decision in _list_current_decisions(peer.home)}
-    open_reasons = {
-        notice.key.removeprefix(NOTICE_KEY_PREFIX)
-        for notice in notices.list_open()
-        if notice.key.startswith(NOTICE_KEY_PREFIX)
-    }
-    if reasons == open_reasons:
+    if reasons == problems.get_subjects("withheld_wake"):
         return
     now_ms = peer.clock.wall_ms()
     with peer.home.db.atomic():
-        for reason in open_reasons - reasons:
-            notices.resolve(NOTICE_KEY_PREFIX + reason, now_ms)
-        for reason in sorted(reasons - open_reasons):
+        problems.resolve_all("withheld_wake", now_ms, keep=reasons)
+        for reason in sorted(reasons):
             text = f"a session was not woken, because {DESCRIPTIONS[reason]}"
             remedy = f"prompt the session to continue; you can {_REMEDIES[reason]}"
-            notices.open(NOTICE_KEY_PREFIX + reason, "warn", text, remedy, now_ms)
+            problems.open("withheld_wake", "warn", text, remedy, now_ms, reason)
 
 
 def take_user_notice(peer: LocalPeer, session_id: int) -> str | None:

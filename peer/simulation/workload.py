@@ -158,27 +158,17 @@ def _repair_instance(world: World, instance: Instance) -> None:
 
 
 def _needs_repair(world: World, instance: Instance) -> bool:
-    """Return whether a notice in the peer's home, or a neighbour's, calls for a repair."""
+    """Return whether a problem in the peer's home, or a neighbour's, calls for a repair."""
     if instance.repairs >= MAX_REPAIRS or not instance.honest:
         return False
-    own_notices = _list_open_notices(instance)
-    if any(key.startswith(("claim:", "refused:")) for key in own_notices):
-        return any(
-            world.instances[name].honest
-            for key in own_notices
-            if key.startswith(("claim:", "refused:"))
-            and (name := key.split(":")[1].partition("@")[0]) in world.instances
-        )
+    if problems := instance.home.problems.list_open("invalid_receipt", "refused_page"):
+        names = (problem.subject.partition("@")[0] for problem in problems)
+        return any(world.instances[name].honest for name in names if name in world.instances)
     address = instance.identity.address
     epoch = instance.home.state.epoch
-    repair_keys = {f"frozen:{address}:{epoch}", f"returned:{address}"}
     return any(
-        repair_keys & {*_list_open_notices(other)}
+        f"{address}:{epoch}" in other.home.problems.get_subjects("forked_stream")
+        or address in other.home.problems.get_subjects("ended_epoch")
         for other in world.list_honest_members()
         if other is not instance
     )
-
-
-def _list_open_notices(instance: Instance) -> list[str]:
-    rows = instance.home.db.read("SELECT key FROM concern WHERE resolved IS NULL ORDER BY key")
-    return [row[0] for row in rows]

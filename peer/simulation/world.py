@@ -563,7 +563,7 @@ class ReactionTracker:
     """Tracks how one peer reacts to faults, so that each reaction is counted only once."""
 
     last_quarantine_row_id: int = 0
-    notices: set[str] = field(default_factory=set)
+    problems: set[str] = field(default_factory=set)
 
     def collect_new(self, instance: Instance) -> list[str]:
         """Return a label for each pause, rejected file and user warning since the last call."""
@@ -579,14 +579,13 @@ class ReactionTracker:
             self.last_quarantine_row_id = max(
                 [self.last_quarantine_row_id, *(row_id for row_id, _ in rows)]
             )
-        if not instance.has_changed("reactions", "concern"):
+        if not instance.has_changed("reactions", "problem"):
             return reactions
-        keys = instance.home.db.read("SELECT key FROM concern WHERE resolved IS NULL ORDER BY key")
-        notices = {row[0] for row in keys}
-        opened = [key.partition(":")[0] for key in sorted(notices - self.notices)]
-        self.notices = notices
-        # An agent's alert also opens a notice, but that is not a reaction to a fault.
-        return reactions + [f"notice {kind}" for kind in opened if kind != "item"]
+        kinds = {problem.key: problem.kind for problem in instance.home.problems.list_open()}
+        opened = [kinds[key] for key in sorted(kinds.keys() - self.problems)]
+        self.problems = set(kinds)
+        # An agent's alert also opens a problem, but that is not a reaction to a fault.
+        return reactions + [f"problem {kind}" for kind in opened if kind != "message"]
 
 
 def describe_exception(error: Exception, operation: str) -> str:

@@ -10,8 +10,7 @@ from __future__ import annotations
 from operator import itemgetter
 
 from peer.core.local_peer import LocalPeer
-from peer.core.notice import Notice
-from peer.core.text import Row, format_timestamp, one_line
+from peer.core.text import Row, format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.stewards.signing import SigningSession
 from peer.stewards.verify import describe_decision_signers
@@ -20,7 +19,7 @@ from peer.voting.proposals import find_proposal
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.governance.documents import DECISION, Decision, scope_contains
-from soma_protocol.governance.effective import RUN_EFFECT, effect_for_audience
+from soma_protocol.governance.effective import effect_for_audience
 from soma_protocol.governance.request import ParsedRequest, get_policy_kind, parse_request
 from soma_protocol.governance.trust import EXPIRY_GRACE_MS
 from soma_protocol.messages import Encrypted, Item, Request, TaskRequest, load_stored_item
@@ -87,57 +86,6 @@ def list_approval_requests(peer: LocalPeer) -> list[Row]:
             for message, body, request in _load_mailbox_requests(peer)
         ]
     return [_format_outgoing_request(peer, approval) for approval in peer.home.approvals.list_all()]
-
-
-def list_incoming_request_notices(peer: LocalPeer) -> list[Notice]:
-    """Return a reminder (notice) for each approval request that awaits this steward's decision.
-
-    The result is empty unless the peer is a mailbox, which receives a steward's messages.
-    """
-    if not get_authorization(peer).is_mailbox:
-        return []
-    return _list_request_notices(
-        peer, "review it with `peer approvals`, then run `peer approve {}` or `peer deny`"
-    )
-
-
-def list_outgoing_request_notices(peer: LocalPeer) -> list[Notice]:
-    """Return a reminder (notice) for each unanswered approval request that this peer has sent.
-
-    The result is empty for a mailbox, the peer that receives a steward's messages.
-    """
-    if get_authorization(peer).is_mailbox:
-        return []
-    return _list_request_notices(
-        peer, "a steward must run `peer approve {}` on the machine that has their key"
-    )
-
-
-def _list_request_notices(peer: LocalPeer, remedy: str) -> list[Notice]:
-    """Return a notice for each open request, with its short id inserted into `remedy`."""
-    return [
-        Notice(
-            key=f"request:{row['id']}",
-            level="human",
-            since=row["at"],
-            text=_summarize_request(row),
-            remedy=remedy.format(row["id"][:8]),
-            sender=row["from"],
-            id=row["request"],
-        )
-        for row in list_approval_requests(peer)
-        if row["state"] == "open"
-    ]
-
-
-def _summarize_request(row: Row) -> str:
-    """Summarize a request row in one line."""
-    if row["effect"] == RUN_EFFECT:
-        return (
-            f"{row['from']} requests approval to run a task ({row['kind']}): "
-            f"{one_line(row['text'], 80)}"
-        )
-    return f"{row['from']} requests approval to {row['effect']} {row['kind']} to {row['to']}"
 
 
 def _format_outgoing_request(peer: LocalPeer, approval: ApprovalRecord) -> Row:

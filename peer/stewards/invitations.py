@@ -53,6 +53,7 @@ from soma_protocol.errors import (
     WaitingError,
 )
 from soma_protocol.governance.documents import Member, Roster
+from soma_protocol.messages import Severity
 from soma_protocol.peer_documents import Card, find_predecessor_key, verify_card
 from soma_protocol.records import record, replace
 from soma_protocol.signing import Signer
@@ -318,14 +319,14 @@ class InvitationReminder:
         name: The invited peer's name.
         text: A description of the situation.
         remedy: What the steward should do.
-        level: The notice level, `info` or `human`.
+        severity: `info` or `critical`.
         since_ms: When the situation began, in milliseconds since the Unix epoch.
     """
 
     name: str
     text: str
     remedy: str
-    level: str
+    severity: Severity
     since_ms: int
 
 
@@ -355,7 +356,7 @@ def list_invitation_reminders(
         since_ms = invitation["until"]
         if usage is not None:
             since_ms = usage.card.at if usage.card else now_ms
-        level = "human"
+        severity: Severity = "critical"
         if usage is None and now_ms < since_ms:
             continue
         if usage is None:
@@ -365,10 +366,10 @@ def list_invitation_reminders(
             text = f"the invitation code for {name} was used twice"
             remedy = f"lock out both users with `peer invite --cancel {name}`"
         else:
-            level = "info"
+            severity = "info"
             text = f"{name} has joined; anyone who saw its code can still write as {name}"
             remedy = f"to invalidate the code, run `peer admit {name} --rekey`"
-        reminders.append(InvitationReminder(name, text, remedy, level, since_ms))
+        reminders.append(InvitationReminder(name, text, remedy, severity, since_ms))
     return reminders
 
 

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from peer.storage.governance.escalations import EscalationStore
     from peer.storage.governance.misbehaviour import MisbehaviourStore
     from peer.storage.governance.votes import VoteStore
-    from peer.storage.health_issues import HealthIssueStore
     from peer.storage.key_value import KeyValueStore
     from peer.storage.knowledge.graph import KnowledgeStore
     from peer.storage.knowledge.imports import ImportStore
@@ -47,7 +46,7 @@ if TYPE_CHECKING:
     from peer.storage.mail.retention import RetentionStore
     from peer.storage.mail.sent import SentStore
     from peer.storage.neighbours import NeighbourStore
-    from peer.storage.notices import NoticeStore
+    from peer.storage.problems import ProblemStore
     from peer.storage.sessions.agent_sessions import AgentSessionStore
     from peer.storage.sessions.presence import PresenceStore
     from peer.storage.sessions.wakes import WakeStore
@@ -107,7 +106,6 @@ class Home:
         "governance.escalations", "EscalationStore"
     )
     expiry: _LazyStore[ExpiryStore] = _LazyStore("mail.expiry", "ExpiryStore")
-    health_issues: _LazyStore[HealthIssueStore] = _LazyStore("health_issues", "HealthIssueStore")
     imports: _LazyStore[ImportStore] = _LazyStore("knowledge.imports", "ImportStore")
     knowledge: _LazyStore[KnowledgeStore] = _LazyStore("knowledge.graph", "KnowledgeStore")
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge.index", "KnowledgeIndex")
@@ -122,7 +120,7 @@ class Home:
         "governance.misbehaviour", "MisbehaviourStore"
     )
     neighbours: _LazyStore[NeighbourStore] = _LazyStore("neighbours", "NeighbourStore")
-    notices: _LazyStore[NoticeStore] = _LazyStore("notices", "NoticeStore")
+    problems: _LazyStore[ProblemStore] = _LazyStore("problems", "ProblemStore")
     presence: _LazyStore[PresenceStore] = _LazyStore("sessions.presence", "PresenceStore")
     private_records: _LazyStore[PrivateRecordStore] = _LazyStore(
         "tasks.private_records", "PrivateRecordStore"

@@ -458,53 +458,44 @@ CREATE TABLE deed (
 
 -- === Problems ====================================================================================
 
--- Notices for the user, shown by `peer status` and escalations. `key` prevents duplicates. `mend`:
--- the suggested fix. `item`: the item that the text quotes, if any.
-CREATE TABLE concern (
-    key      TEXT PRIMARY KEY,
-    level    TEXT NOT NULL,
-    text     TEXT NOT NULL,
-    mend     TEXT NOT NULL,
-    since    INTEGER NOT NULL,
-    resolved INTEGER,
-    item     TEXT
+-- Problems that the user should know about. `peer.storage.problems.Problem` describes the columns.
+CREATE TABLE problem (
+    kind              TEXT NOT NULL,
+    author            TEXT NOT NULL,
+    subject           TEXT NOT NULL,
+    severity          TEXT NOT NULL,
+    text              TEXT NOT NULL,
+    remedy            TEXT NOT NULL,
+    since_ms          INTEGER NOT NULL,
+    item              TEXT,
+    resolved_ms       INTEGER,
+    logged_ms         INTEGER NOT NULL DEFAULT 0,
+    last_seen_ms      INTEGER,
+    reported_severity TEXT NOT NULL DEFAULT 'info',
+    last_alert_ms     INTEGER,
+    alert_count       INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (kind, author, subject)
 ) WITHOUT ROWID;
 
--- Ongoing health issues of the local peer. Times are the home's age in ms. `severity`, `text` and
--- `mend` (the fix) are as last detected. `alert`: the first alert item, or NULL if none was sent.
--- `worst`, `told`, `times`: the severity and time of the latest alert, and the number of alerts.
-CREATE TABLE trouble (
-    key      TEXT PRIMARY KEY,
-    severity TEXT NOT NULL,
-    text     TEXT NOT NULL,
-    mend     TEXT NOT NULL,
-    since    INTEGER NOT NULL,
-    seen     INTEGER NOT NULL,
-    alert    TEXT,
-    worst    TEXT NOT NULL DEFAULT 'info',
-    told     INTEGER,
-    times    INTEGER NOT NULL DEFAULT 0
-) WITHOUT ROWID;
-
--- Notices that were escalated to a steward's mailbox. `last_ms`: the home's age at that time.
-CREATE TABLE reported (
-    key     TEXT NOT NULL,
-    mailbox TEXT NOT NULL,
-    since   INTEGER NOT NULL,
-    last_ms INTEGER NOT NULL,
-    times   INTEGER NOT NULL,
+-- Problems that were escalated to a steward's mailbox. `last_sent_ms` is the home's age.
+CREATE TABLE sent_escalation (
+    key          TEXT NOT NULL,
+    mailbox      TEXT NOT NULL,
+    since_ms     INTEGER NOT NULL,
+    last_sent_ms INTEGER NOT NULL,
+    report_count INTEGER NOT NULL,
     PRIMARY KEY (key, mailbox)
 ) WITHOUT ROWID;
 
--- In a steward's mailbox: each author's latest item per escalation topic. `over`: it is resolved.
-CREATE TABLE matter (
-    author TEXT NOT NULL,
-    name   TEXT NOT NULL,
-    item   TEXT NOT NULL,
-    over   INTEGER NOT NULL,
-    PRIMARY KEY (author, name)
+-- In a steward's mailbox: each author's latest item on each problem, request or digest.
+CREATE TABLE received_escalation (
+    author   TEXT NOT NULL,
+    topic    TEXT NOT NULL,
+    item     TEXT NOT NULL,
+    resolved INTEGER NOT NULL,
+    PRIMARY KEY (author, topic)
 ) WITHOUT ROWID;
-CREATE INDEX matter_item ON matter (item);
+CREATE INDEX received_escalation_item ON received_escalation (item);
 
 
 -- === Knowledge ===================================================================================

@@ -57,9 +57,10 @@ def summarize_knowledge(db: Database) -> str:
 
 
 def summarize_pending_actions(db: Database) -> str:
-    """Return a text that changes with the notices, tasks and approvals that need the user."""
+    """Return a text that changes with the problems, tasks and approvals that need the user."""
     rows = db.read(
-        "SELECT count(*), total(since) FROM concern WHERE resolved IS NULL AND level = 'human'"
+        "SELECT count(*), total(since_ms) FROM problem"
+        " WHERE resolved_ms IS NULL AND severity = 'critical'"
         " UNION ALL SELECT count(*), total(since) FROM task"
         " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
         " UNION ALL SELECT count(*), total(at) FROM ask WHERE state = 'open'"

@@ -24,7 +24,6 @@ from peer.governance import approval_requests, policy
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import (
     MAX_AUTO_SENDS_PER_HOUR,
-    RATE_LIMIT_NOTICE_KEY,
     is_within_auto_send_limit,
 )
 from peer.governance.secret_screening import mask_body_secrets
@@ -235,7 +234,7 @@ def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
 
 
 def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
-    """Return the limit on automatic messages that an effect would exceed, and open a notice."""
+    """Return the limit on automatic messages that an effect would exceed, and open a problem."""
     if not isinstance(effect, Send | Publish):
         return None
     target = _get_reply_target(effect, received)
@@ -250,8 +249,8 @@ def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> s
         reason = f"more than {MAX_AUTO_SENDS_PER_HOUR} automatic sends to {audience} in an hour"
     else:
         return None
-    peer.home.notices.open(
-        RATE_LIMIT_NOTICE_KEY,
+    peer.home.problems.open(
+        "auto_send_limit",
         "warn",
         f"an automatic {effect.name} was suppressed: {reason}",
         f"review the conversation with `peer thread {thread[:8]}` and reply manually if needed",
@@ -308,22 +307,23 @@ def _apply_local_effect(
             ingest.ingest_knowledge(peer, item, audience, topics)
         case RecordEvidence():
             ingest.ingest_knowledge(peer, item, audience)
-        case Escalate(text=text, remedy=remedy, level=level, about=about):
+        case Escalate(text=text, remedy=remedy, severity=severity, about=about):
             if encrypted:  # The content must not be stored in plain text.
                 text = f"{author}: encrypted alert"
                 remedy = f"read it with `peer read {item.id[:8]}`"
             original_id = (
                 item.id if about is None else _find_original_item(peer, author, about) or item.id
             )
-            key = f"item:{author}:{original_id}"
-            home.notices.open_or_update(key, level, text, remedy, now_ms, item=item.id)
+            home.problems.open_or_update(
+                "message", severity, text, remedy, now_ms, original_id, author=author, item=item.id
+            )
             # An all-clear from the author's next epoch can overtake the alert. One from another
             # cluster may be unverified, so it does not count here.
             is_local = author.partition("@")[2] == peer.identity.cluster
             if is_local and home.escalations.has_all_clear(author, item.id):
-                home.notices.resolve(key, now_ms)
+                home.problems.resolve("message", now_ms, original_id, author)
         case ResolveAlert(about=about):
-            home.notices.resolve(f"item:{author}:{about}", now_ms)
+            home.problems.resolve("message", now_ms, about, author)
         case RecordEscalation(topic=topic, resolved=resolved):
             home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
         case CountVote():

@@ -41,13 +41,13 @@ from peer.governance.authorization import (
     cache_roster_digest,
     get_authorization,
 )
-from peer.governance.escalations import CLUSTER_BUDGET_KEY_PREFIX, send_escalations
+from peer.governance.escalations import send_escalations
 from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
 from peer.health.liveness import update_liveness
 from peer.knowledge.indexing import embed_new_items, prepare_for_hooks
 from peer.knowledge.mentoring.search import request_mentor_if_due
-from peer.sessions.withheld import update_wake_notices
+from peer.sessions.withheld import update_wake_problems
 from peer.storage import statistics
 from peer.storage.key_value import (
     ENGINES_CHECKED_KEY,
@@ -64,8 +64,6 @@ from soma_protocol.messages import Note
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.layout import PageName
-
-LOST_KEY_NOTICE = "lost-key"
 
 LinkedTick = Callable[[LocalPeer], TickReport | None]
 
@@ -267,7 +265,7 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
     authorization = get_authorization(peer)
     cache_roster_digest(peer)
     cache_halt_status(peer)
-    _update_lost_key_notice(peer)
+    _update_lost_key_problem(peer)
     if authorization.member is None:
         raise HumanNeededError(_explain_non_membership(peer))
     if authorization.withheld_orders:
@@ -309,16 +307,16 @@ def _explain_non_membership(peer: LocalPeer) -> str:
     )
 
 
-def _update_lost_key_notice(peer: LocalPeer) -> None:
-    """Open a notice while the peer's key is revoked, and resolve it once a key is valid again."""
+def _update_lost_key_problem(peer: LocalPeer) -> None:
+    """Open a problem while the peer's key is revoked, and resolve it once a key is valid again."""
     revocation = key_state.describe_revoked_key(peer)
     now_ms = peer.clock.wall_ms()
     if revocation is not None:
         with peer.home.transaction():
-            peer.home.notices.open_or_update(LOST_KEY_NOTICE, "human", *revocation, now_ms)
-    elif any(notice.key == LOST_KEY_NOTICE for notice in peer.home.notices.list_open()):
+            peer.home.problems.open_or_update("revoked_key", "critical", *revocation, now_ms)
+    elif peer.home.problems.list_open("revoked_key"):
         with peer.home.transaction():
-            peer.home.notices.resolve(LOST_KEY_NOTICE, now_ms)
+            peer.home.problems.resolve("revoked_key", now_ms)
 
 
 def _restore_folders(peer: LocalPeer, report: TickReport) -> None:
@@ -396,11 +394,10 @@ def _withdraw_overlapping_tasks(tick: _Tick) -> None:
 def _has_cluster_budgets(tick: _Tick) -> bool:
     """Return whether the cluster has budgets, or an earlier one may have left something behind."""
     peer = tick.peer
-    notice_keys = (notice.key for notice in peer.home.notices.list_open())
     return (
         bool(tick.authorization.policy.list_cluster_budgets())
         or statistics.has_any_task(peer.home.db)
-        or any(key.startswith(CLUSTER_BUDGET_KEY_PREFIX) for key in notice_keys)
+        or bool(peer.home.problems.list_open("cluster_budget"))
     )
 
 
@@ -603,7 +600,7 @@ _PHASES = (
     _Phase("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
     _Phase("regional votes", _follow_regional_votes, _has_regional_votes),
     _Phase("pages, receipts and heartbeat", _write_results, acts=False),
-    _Phase("wake notices", lambda tick: update_wake_notices(tick.peer), acts=False),
+    _Phase("wake problems", lambda tick: update_wake_problems(tick.peer), acts=False),
     _Phase("erasures", _finish_erasures, acts=False),
     _Phase("search index", lambda tick: prepare_for_hooks(tick.peer), acts=False),
     _Phase("embeddings", lambda tick: embed_new_items(tick.peer, tick.report), acts=False),

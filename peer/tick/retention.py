@@ -19,7 +19,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.send import publish_feed
 from peer.governance.authorization import get_authorization
-from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
 from peer.storage import statistics
 from peer.storage.mail.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
 from soma_protocol import DAY_MS, canonical
@@ -47,7 +46,6 @@ ITEM_DAYS = 365
 MAX_TRACKED_PAGES = 200  # Pages that are recorded individually, per incoming stream.
 INCOMPLETE_FILE_TICKS = 1_000
 ORPHAN_BLOB_DAYS = 3  # For blobs that no message refers to.
-NOTICE_DAYS = 90  # For resolved notices, and for alerts without an all-clear.
 
 
 def apply_retention(peer: LocalPeer, report: TickReport) -> None:
@@ -102,35 +100,35 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
         peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS, peer.address)
         now_ms = peer.clock.wall_ms()
         tick = peer.home.state.get_int("tick") - INCOMPLETE_FILE_TICKS
-        retention.prune_stale_rows(now_ms - NOTICE_DAYS * DAY_MS, tick)
+        retention.prune_stale_rows(tick)
         prune_sessions(peer)
         peer.home.attachments.prune()
         blob_sizes = peer.blobs.list_sizes()
         delete_orphaned_blobs(peer, blob_sizes, min_age_days=ORPHAN_BLOB_DAYS)
         _report_lost_attachments(peer, blob_sizes)
-        for notice in peer.home.notices.list_open():
-            if notice.key == RATE_LIMIT_NOTICE_KEY and now_ms - notice.since_ms >= DAY_MS:
-                peer.home.notices.resolve(notice.key, now_ms)
+        peer.home.problems.prune(now_ms)
         peer.home.state.put("retired_day", day)
     return unread
 
 
 def _report_lost_attachments(peer: LocalPeer, stored_digests: Container[str]) -> None:
-    """Open or resolve the notice about missing attachments. Must be called in a transaction."""
-    notices = peer.home.notices
+    """Open or resolve the problem about missing attachments. Must be called in a transaction."""
+    problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
     lost = [
         digest for digest in peer.home.attachments.list_needed() if digest not in stored_digests
     ]
     if not lost:
-        notices.resolve("files", now_ms)
+        problems.resolve("lost_attachments", now_ms)
         return
     subject = "an attachment is" if len(lost) == 1 else f"{len(lost)} attachments are"
     remedy = (
         "restore this home's blobs/ folder from a backup, or ask the senders to send the files "
         "again"
     )
-    notices.open_or_update("files", "warn", f"{subject} missing from this home", remedy, now_ms)
+    problems.open_or_update(
+        "lost_attachments", "warn", f"{subject} missing from this home", remedy, now_ms
+    )
 
 
 def _expire_old_messages(
@@ -183,40 +181,40 @@ def _report_expired(peer: LocalPeer, expired: dict[str, int], report: TickReport
         report.problems.append(
             f"{_format_message_count(count, recipient)} expired and will not be resent"
         )
-        peer.home.notices.open_or_update(
-            f"expired:{audience}",
+        peer.home.problems.open_or_update(
+            "expired_messages",
             "warn",
             f"{_format_message_count(total, recipient)} expired before {recipient} had received"
             f" {'it' if total == 1 else 'them'}",
             f"check that {recipient} is still running and resend any important messages; list the "
             "expired ones with `peer outbox` and dismiss them with `peer outbox cancel ID`",
             peer.clock.wall_ms(),
+            audience,
         )
-        peer.home.notices.resolve(f"unheard:{audience}", peer.clock.wall_ms())
+        peer.home.problems.resolve("undelivered_messages", peer.clock.wall_ms(), audience)
 
 
 def _report_undelivered(peer: LocalPeer, cutoff: AgeCutoff) -> None:
-    """Keep a notice open for each recipient with messages unacknowledged for a week."""
-    notices = peer.home.notices
+    """Keep a problem open for each recipient with messages unacknowledged for a week."""
+    problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
     undelivered = peer.home.expiry.count_unacknowledged(cutoff)
-    open_keys = {notice.key for notice in notices.list_open() if notice.key.startswith("unheard:")}
-    if not undelivered and not open_keys:
+    if not undelivered and not problems.list_open("undelivered_messages"):
         return
     with peer.home.transaction():
         for audience, count in sorted(undelivered.items()):
             recipient = peer.short_name(audience)
-            notices.open_or_update(
-                f"unheard:{audience}",
+            problems.open_or_update(
+                "undelivered_messages",
                 "warn",
                 f"{_format_message_count(count, recipient)} not received after "
                 f"{UNDELIVERED_WARNING_DAYS} days",
                 f"check with `peer peers` that {recipient} is still running; delivery will keep "
                 "being retried",
                 now_ms,
+                audience,
             )
-        for key in open_keys.difference(f"unheard:{audience}" for audience in undelivered):
-            notices.resolve(key, now_ms)
+        problems.resolve_all("undelivered_messages", now_ms, keep=undelivered)
 
 
 def _format_message_count(count: int, recipient: str) -> str:

@@ -29,8 +29,9 @@ from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.health.log import PeerLog
 from peer.health.self_checks import enable_builtin_checks
-from peer.storage import Home, open_home, open_home_in, outages, statistics
+from peer.storage import Home, open_home, open_home_in, statistics
 from peer.storage.paths import DATABASE_FILE
+from peer.storage.problems import Problem
 from peer.tick.phases import run_locked_tick
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
 
@@ -95,7 +96,7 @@ def record_outage(peer: LocalPeer, text: str) -> None:
     """Record that the shared folder failed between ticks, for the log and `peer status`."""
     recorder = _make_recorder(peer)
     recorder.monitors.log.write("warning", "away", text=_escape_surrogates(text))
-    recorder.try_write(lambda: _begin_outage(peer, text, reported=False))
+    recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
     recorder.write_textfile(locked=False)
 
 
@@ -159,9 +160,9 @@ def _make_recorder(peer: LocalPeer, monitors: Monitors | None = None) -> _TickRe
     return _TickRecorder(peer, TickReport(peer.name), monitors)
 
 
-def _begin_outage(peer: LocalPeer, text: str, *, reported: bool) -> None:
-    outages.record_outage(
-        peer.home.state, peer.clock.wall_ms(), _escape_surrogates(text), reported=reported
+def _begin_outage(peer: LocalPeer, text: str, *, is_logged: bool) -> None:
+    peer.home.problems.record_outage(
+        peer.clock.wall_ms(), _escape_surrogates(text), is_logged=is_logged
     )
 
 
@@ -277,7 +278,7 @@ class _TickRecorder:
             _escape_surrogates(str(error) or type(error).__name__) if error else report.human or ""
         )
         if self._is_expected(error):
-            self.try_write(lambda: _begin_outage(self.peer, text, reported=False))
+            self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
             return
         result = "halted" if report.state == "paused" else "ok"
         if text:
@@ -305,7 +306,7 @@ class _TickRecorder:
         """
         text = _escape_surrogates(text)
         if self.peer.identity.is_removable:
-            self.try_write(lambda: _begin_outage(self.peer, text, reported=False))
+            self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
             return
         self.monitors.report_error(error_type, text, ShareError.exit_code, **log_fields)
         self._update_counters("failed", text, 0, ShareError(text))
@@ -313,9 +314,9 @@ class _TickRecorder:
     def _is_expected(self, error: BaseException | None) -> bool:
         return self.peer.identity.is_removable and isinstance(error, ShareUnavailableError)
 
-    def _get_outage(self) -> outages.Outage | None:
+    def _get_outage(self) -> Problem | None:
         try:
-            return outages.get_outage(self.peer.home.state)
+            return self.peer.home.problems.get_outage()
         except HomeError:
             return None
 
@@ -341,9 +342,9 @@ class _TickRecorder:
             statistics.increment_counters(home.state, increments)
             home.state.put_all(last_tick)
             if error is None:
-                outages.clear_outage(home.state)
+                home.problems.resolve_all("outage", self.peer.clock.wall_ms())
             elif isinstance(error, ShareError):
-                _begin_outage(self.peer, text, reported=True)
+                _begin_outage(self.peer, text, is_logged=True)
 
         self.try_write(write)
 

@@ -17,13 +17,12 @@ from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
-from peer.storage.notices import StoredNotice
+from peer.storage.problems import Problem
 from peer.storage.tasks.rows import Task
 from soma_protocol.records import record
 from soma_protocol.tasks import THINK
 
 T = TypeVar("T")
-NoticeHistory = list[tuple[StoredNotice, int | None]]  # Each with its resolution time.
 GroupKey = tuple[str, str]
 
 ROUTINE_METHODS = ("report", THINK)  # Their success is not worth reporting.
@@ -45,14 +44,14 @@ class ActivityEntry(JsonModel):
         at: The time of the event.
         text: A sentence generated from a template.
         quote: An untrusted quotation from another peer or an agent, or "".
-        about: The kind of the subject: "task", "message", "insight", "peer" or "".
+        subject_kind: The kind of the subject: "task", "message", "insight", "peer" or "".
         id: The subject's id or name.
     """
 
     at: str
     text: str
     quote: str = ""
-    about: SubjectKind = ""
+    subject_kind: SubjectKind = ""
     id: str = ""
 
     def to_entry(self) -> Entry:
@@ -71,12 +70,16 @@ def summarize_activity(
     Args:
         peer: The local peer.
         since_ms: The Unix time at which the summary starts.
-        omit_current: Leave out tasks and open notices, for callers that list them separately.
+        omit_current: Leave out tasks and open problems, for callers that list them separately.
     """
-    notices = [row for row in peer.home.notices.list_since(since_ms) if row[1] or not omit_current]
+    problems = [
+        problem
+        for problem in peer.home.problems.list_since(since_ms)
+        if problem.kind != "outage" and (problem.resolved_ms or not omit_current)
+    ]
     ranked = [
-        *_summarize_dead_peers(notices),
-        *_summarize_health_issues(peer, notices),
+        *_summarize_dead_peers(problems),
+        *_summarize_problems(peer, problems),
         *_summarize_halts(peer, since_ms),
     ]
     ranked += [
@@ -87,19 +90,15 @@ def summarize_activity(
     return [entry for _, _, entry in sorted(ranked[:MAX_ENTRIES], key=lambda row: row[1])]
 
 
-def _summarize_dead_peers(notices: NoticeHistory) -> RankedEntries:
+def _summarize_dead_peers(problems: list[Problem]) -> RankedEntries:
     """Yield one entry for each group of peers that stopped responding at about the same time."""
-    outages = [
-        (notice.since_ms, resolved_ms, notice.key.partition(":")[2])
-        for notice, resolved_ms in notices
-        if notice.key.startswith("dead:")
-    ]
-    while outages:
-        start_ms = outages[0][0]
-        group = [outage for outage in outages if outage[0] - start_ms <= _OUTAGE_GROUP_MS]
-        outages = outages[len(group) :]
-        names = [name for _, _, name in group]
-        recovered = [resolved_ms for _, resolved_ms, _ in group if resolved_ms]
+    dead = [problem for problem in problems if problem.kind == "dead_peer"]
+    while dead:
+        start_ms = dead[0].since_ms
+        group = [problem for problem in dead if problem.since_ms - start_ms <= _OUTAGE_GROUP_MS]
+        dead = dead[len(group) :]
+        names = [problem.subject for problem in group]
+        recovered = [problem for problem in group if problem.resolved_ms]
         text = f"{_join_names(names)} stopped responding"
         if len(recovered) == len(group):
             text = (
@@ -112,37 +111,24 @@ def _summarize_dead_peers(notices: NoticeHistory) -> RankedEntries:
         yield (
             4 if len(recovered) == len(group) else 9,
             start_ms,
-            _make_entry(start_ms, text, about="peer", id=single_name),
+            _make_entry(start_ms, text, subject_kind="peer", id=single_name),
         )
 
 
-def _summarize_health_issues(peer: LocalPeer, notices: NoticeHistory) -> RankedEntries:
-    """Yield entries for the local peer's notices and for other peers' alerts."""
-    for notice, resolved_ms in notices:
-        if notice.key.startswith("dead:"):
+def _summarize_problems(peer: LocalPeer, problems: list[Problem]) -> RankedEntries:
+    """Yield entries for the local peer's problems and for other peers' alerts."""
+    for problem in problems:
+        if problem.kind == "dead_peer":
             continue
-        importance = 3 if resolved_ms else 7
-        if notice.author is None:
-            text = one_line(notice.text, _MAX_QUOTE_CHARS)
-            yield (
-                importance,
-                notice.since_ms,
-                _make_entry(notice.since_ms, f"{text}{' (resolved)' if resolved_ms else ''}"),
-            )
-            continue
-        author = peer.short_name(notice.author)
-        alert_id = notice.key.rpartition(":")[2]
-        text = (
-            f"{author} reported a problem, now resolved"
-            if resolved_ms
-            else f"{author} reported a problem"
-        )
-        quote = notice.text.removeprefix(f"{notice.author}: ")
-        yield (
-            importance,
-            notice.since_ms,
-            _make_entry(notice.since_ms, text, quote, "message", alert_id),
-        )
+        if problem.author:
+            suffix = ", now resolved" if problem.resolved_ms else ""
+            text = f"{peer.short_name(problem.author)} reported a problem{suffix}"
+            quote = problem.text.removeprefix(f"{problem.author}: ")
+            entry = _make_entry(problem.since_ms, text, quote, "message", problem.item or "")
+        else:
+            suffix = " (resolved)" if problem.resolved_ms else ""
+            entry = _make_entry(problem.since_ms, one_line(problem.text, _MAX_QUOTE_CHARS) + suffix)
+        yield 3 if problem.resolved_ms else 7, problem.since_ms, entry
 
 
 def _summarize_halts(peer: LocalPeer, since_ms: int) -> RankedEntries:
@@ -210,24 +196,24 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> RankedEntries:
             text = f"{sender} asked a question"
             if count > 1:
                 text = f"{sender} asked {count} questions, most recently"
-            about: SubjectKind = "message"
+            subject_kind: SubjectKind = "message"
         else:
             text = f"{sender} shared an insight"
             if count > 1:
                 text = f"{sender} shared {count} insights, most recently"
-            about = "insight"
+            subject_kind = "insight"
         yield (
             2,
             received_ms[latest.id],
-            _make_entry(received_ms[latest.id], text, latest.text, about, latest.id),
+            _make_entry(received_ms[latest.id], text, latest.text, subject_kind, latest.id),
         )
 
 
 def _make_entry(
-    timestamp_ms: int, text: str, quote: str = "", about: SubjectKind = "", id: str = ""
+    timestamp_ms: int, text: str, quote: str = "", subject_kind: SubjectKind = "", id: str = ""
 ) -> ActivityEntry:
     return ActivityEntry(
-        format_timestamp(timestamp_ms), text, one_line(quote, _MAX_QUOTE_CHARS), about, id
+        format_timestamp(timestamp_ms), text, one_line(quote, _MAX_QUOTE_CHARS), subject_kind, id
     )
 
 

@@ -35,7 +35,7 @@ from peer.stewards import decisions
 from peer.stewards.verify import list_signed_goals, list_signed_halts
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.tasks.dispatch.claims import release_orphaned_tasks
-from peer.views import status
+from peer.views.action_items import list_action_items
 from peer.voting import proposals
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -51,8 +51,8 @@ _MAX_OWN_ITEMS = 500
 _RECENT_ITEMS = 5
 BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
-_SENT_SECTIONS = ("open", "outbox", "sent")
-_INSIGHT_SECTIONS = ("starter", "learned", "new")
+_SENT_SECTIONS = ("own_questions", "outbox", "sent")
+_INSIGHT_SECTIONS = ("starter", "own_insights", "new_insights")
 _CURSOR_KEY = "restart_node"
 _PEER_STATES_KEY = "restart_peers"
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
@@ -61,26 +61,30 @@ SectionSpec = tuple[str, str, str]
 # Each section's JSON name, title and full-listing command, most urgent first. NAME stands for the
 # local peer's name.
 SECTIONS: tuple[SectionSpec, ...] = (
-    ("me", "You are", "peer status"),
-    ("needs", "Needs attention", "peer attention"),
+    ("identity", "You are", "peer status"),
+    ("action_items", "Needs attention", "peer attention"),
     ("unread", "Unread", "peer inbox"),
-    ("asked", "Questions to you that you have not answered", "peer inbox --all"),
+    ("questions", "Questions to you that you have not answered", "peer inbox --all"),
     ("starter", "Starter digest for newcomers", "peer knowledge mentor"),
-    ("undone", "Insights that you rely on and that have been challenged", "peer knowledge digest"),
-    ("doing", "You are working on", "peer feed NAME"),
+    (
+        "challenged",
+        "Insights that you rely on and that have been challenged",
+        "peer knowledge digest",
+    ),
+    ("announcements", "You are working on", "peer feed NAME"),
     ("votes", "Open for your vote", "peer vote list"),
     (
-        "judge",
+        "to_review",
         "Insights that you forward to other clusters; endorse or dispute those you can verify",
         "peer link list",
     ),
     ("approvals", "Waiting for a steward's approval", "peer approvals"),
-    ("open", "Your unanswered questions", "peer feed NAME"),
+    ("own_questions", "Your unanswered questions", "peer feed NAME"),
     ("outbox", "Sent but not yet received", "peer outbox"),
     ("members", "Membership changes", "peer peers"),
     ("sent", "Your last messages", "peer outbox"),
-    ("learned", "Your latest insights", "peer feed NAME"),
-    ("new", "New insights from other peers", "peer knowledge digest"),
+    ("own_insights", "Your latest insights", "peer feed NAME"),
+    ("new_insights", "New insights from other peers", "peer knowledge digest"),
 )
 
 
@@ -89,20 +93,20 @@ class BriefingEntry(JsonModel):
     """One entry of a briefing, the summary that brings a restarted agent up to date.
 
     Attributes:
-        line: A description generated from a template.
+        text: A description generated from a template.
         id: The id of the item that the entry is about, or "".
         sender: The author of the quotation, or "".
         quote: An untrusted quotation, or "".
     """
 
-    line: str
+    text: str
     id: str = ""
     sender: str = ""
     quote: str = ""
 
     def to_entry(self) -> Entry:
         """Convert to an entry of a text summary, with the quotation escaped for a prompt."""
-        return Entry(self.line, quote_untrusted(self.quote) if self.quote else "")
+        return Entry(self.text, quote_untrusted(self.quote) if self.quote else "")
 
 
 @record
@@ -111,20 +115,20 @@ class BriefingSection(JsonModel):
 
     Attributes:
         name: A stable identifier for JSON consumers.
-        left: The number of entries omitted to fit the budget.
+        omitted: The number of entries omitted to fit the budget.
         command: The command that lists all entries.
     """
 
     name: str
     title: str
     entries: tuple[BriefingEntry, ...]
-    left: int
+    omitted: int
     command: str
 
     def lines(self) -> Iterator[str]:
         """Yield the section as text, ending with the count of omitted entries."""
         entries = [entry.to_entry() for entry in self.entries]
-        yield from Section(f"{self.title}:", entries, self.left, self.command).format_lines()
+        yield from Section(f"{self.title}:", entries, self.omitted, self.command).format_lines()
 
     def to_json(self) -> Row:
         """Return the section's JSON fields, without the title in order to save tokens."""
@@ -140,19 +144,19 @@ class Briefing(JsonModel):
     Attributes:
         cursor: The position that this briefing covers. Pass it as `since` to get later changes.
         since: The cursor that this briefing started from, or None for the first briefing.
-        parts: The sections, most urgent first.
+        sections: The sections, most urgent first.
     """
 
     name: str
     address: str
     cursor: str
     since: str | None
-    parts: tuple[BriefingSection, ...]
+    sections: tuple[BriefingSection, ...]
 
     def lines(self) -> Iterator[str]:
         """Yield the briefing as text, ending with the cursor for requesting later changes."""
         yield UNTRUSTED_NOTICE
-        for section in self.parts:
+        for section in self.sections:
             yield from section.lines()
         yield f"cursor {self.cursor}"
 
@@ -228,7 +232,7 @@ def build_briefing(
         entries_by_section = _restrict_to_agent(peer, entries_by_section)
         entries_by_section = _withhold_insights(peer, entries_by_section, quotes_any=with_insights)
     counts = {name: len(entries) for name, entries in entries_by_section.items()}
-    counts["new"] = collector.count_new_insights()
+    counts["new_insights"] = collector.count_new_insights()
     empty_sections = [
         BriefingSection(name, title, (), counts[name], command.replace("NAME", peer.name))
         for name, title, command in SECTIONS
@@ -262,12 +266,12 @@ def _restrict_to_agent(
         return entry.id not in hidden_ids
 
     def redact(section: str, entry: BriefingEntry) -> BriefingEntry:
-        if section == "me" or not entry.sender:
+        if section == "identity" or not entry.sender:
             return entry
         if is_trusted_name(peer, entry.sender) and not is_asked_for_untrusted_peer(peer, entry.id):
             return entry
-        line = entry.line if entry.id else f"{entry.line}, from {entry.sender}"
-        return replace(entry, line=line, quote="")
+        text = entry.text if entry.id else f"{entry.text}, from {entry.sender}"
+        return replace(entry, text=text, quote="")
 
     return {
         section: [redact(section, entry) for entry in entries if is_visible(section, entry)]
@@ -325,13 +329,13 @@ def _fill_sections(
     if remaining_bytes < 0:
         needed = -(-size(skeleton) // BYTES_PER_TOKEN)
         raise UsageError(f"the budget is too small; use at least {needed} tokens")
-    taken = {section.name: 0 for section in skeleton.parts}
+    taken = {section.name: 0 for section in skeleton.sections}
 
     def measure(section: BriefingSection, *shown: BriefingEntry) -> int:
-        return size(replace(skeleton, parts=(replace(section, entries=shown, left=0),)))
+        return size(replace(skeleton, sections=(replace(section, entries=shown, omitted=0),)))
 
     for limit in (FIRST_PASS_ENTRIES, MAX_NEW_ITEMS):
-        for section in skeleton.parts:
+        for section in skeleton.sections:
             for entry in entries[section.name][taken[section.name] : limit]:
                 if (
                     entry_bytes := measure(section, entry) - measure(section) + _SEPARATOR_BYTES
@@ -343,11 +347,11 @@ def _fill_sections(
         replace(
             section,
             entries=tuple(entries[section.name][: taken[section.name]]),
-            left=section.left - taken[section.name],
+            omitted=section.omitted - taken[section.name],
         )
-        for section in skeleton.parts
+        for section in skeleton.sections
     ]
-    return replace(skeleton, parts=tuple(sections))
+    return replace(skeleton, sections=tuple(sections))
 
 
 class _EntryCollector:
@@ -363,22 +367,22 @@ class _EntryCollector:
     def collect_sections(self) -> dict[str, Iterator[BriefingEntry]]:
         """Return the entries of every section, by its name in `SECTIONS`."""
         return {
-            "me": self._describe_identity(),
-            "needs": self._list_notices(),
+            "identity": self._describe_identity(),
+            "action_items": self._list_action_items(),
             "unread": self._list_unread(),
-            "asked": self._list_incoming_questions(),
+            "questions": self._list_incoming_questions(),
             "starter": self._list_starter_digest(),
-            "undone": self._list_challenged_insights(),
-            "doing": self._list_announcements(),
+            "challenged": self._list_challenged_insights(),
+            "announcements": self._list_announcements(),
             "votes": self._list_open_votes(),
-            "judge": self._list_insights_to_review(),
+            "to_review": self._list_insights_to_review(),
             "approvals": self._list_pending_approvals(),
-            "open": self._list_own_questions(),
+            "own_questions": self._list_own_questions(),
             "outbox": self._list_unacknowledged(),
             "members": self._list_member_changes(),
             "sent": self._list_recently_sent(),
-            "learned": self._list_own_insights(),
-            "new": self._list_new_insights(),
+            "own_insights": self._list_own_insights(),
+            "new_insights": self._list_new_insights(),
         }
 
     def get_peer_states(self) -> dict[str, str]:
@@ -412,19 +416,14 @@ class _EntryCollector:
                 f"goal {goal['id']}, {goal['signed']}", "", "steward", _to_single_line(goal["text"])
             )
 
-    def _list_notices(self) -> Iterator[BriefingEntry]:
-        """Yield the local and remote notices, starting with those that need a human."""
-        for notice in (
-            *decisions.list_incoming_request_notices(self._peer),
-            *status.list_notices(self._peer),
-        ):
-            level = "needs a human" if notice.level == "human" else notice.level
-            yield BriefingEntry(
-                f"{level}, since {notice.since[:16]}",
-                "",
-                notice.sender,
-                _to_single_line(notice.text),
-            )
+    def _list_action_items(self) -> Iterator[BriefingEntry]:
+        """Yield the action items. A task's item may quote any worker, so it is only named."""
+        for item in list_action_items(self._peer, offline=True):
+            urgency = "needs a human" if item.severity == "critical" else item.severity
+            label = " ".join(filter(None, (item.kind, item.task_id)))
+            quote = "" if item.task_id else _to_single_line(item.text)
+            text = f"{label}: {urgency}, since {item.since[:16]}"
+            yield BriefingEntry(text, "", item.sender, quote)
 
     def _list_unread(self) -> Iterator[BriefingEntry]:
         unread = self._mailbox.to_messages(self._home.messages.list_inbox(include_read=False))
@@ -502,9 +501,9 @@ class _EntryCollector:
     def _list_open_votes(self) -> Iterator[BriefingEntry]:
         for proposal in proposals.list_proposals(self._peer):
             if proposal.state == "open" and self._peer.name in proposal.missing:
-                line = f"{proposal.id[:8]} proposed by {proposal.sender}"
+                text = f"{proposal.id[:8]} proposed by {proposal.sender}"
                 yield BriefingEntry(
-                    line,
+                    text,
                     proposal.id,
                     proposal.sender,
                     _to_single_line(f"{proposal.key} = {proposal.value}"),
@@ -519,17 +518,17 @@ class _EntryCollector:
 
     def _list_pending_approvals(self) -> Iterator[BriefingEntry]:
         if get_authorization(self._peer).is_mailbox:
-            return  # A mailbox's incoming requests are listed with the notices.
+            return  # A mailbox's incoming requests are listed with the action items.
         for row in decisions.list_approval_requests(self._peer):
             if row["state"] == "open":
-                line = f"{row['id'][:8]} {row['effect']} {row['kind']} to {row['to']}"
-                yield BriefingEntry(line, row["id"], self._peer.name, _to_single_line(row["text"]))
+                text = f"{row['id'][:8]} {row['effect']} {row['kind']} to {row['to']}"
+                yield BriefingEntry(text, row["id"], self._peer.name, _to_single_line(row["text"]))
 
     def _list_unacknowledged(self) -> Iterator[BriefingEntry]:
         for message in self._mailbox.list_unacknowledged():
             if message.state != "held":
-                line = f"{message.id[:8]} {message.kind} to {message.to}, {message.state}"
-                yield BriefingEntry(line, message.id, message.sender, _to_single_line(message.text))
+                text = f"{message.id[:8]} {message.kind} to {message.to}, {message.state}"
+                yield BriefingEntry(text, message.id, message.sender, _to_single_line(message.text))
 
     def _list_member_changes(self) -> Iterator[BriefingEntry]:
         stored = self._home.state.get_bytes(_PEER_STATES_KEY)

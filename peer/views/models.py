@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, get_args
 
-from peer.core.notice import Notice
-from peer.core.text import JsonModel, Row
+from peer.core.local_peer import LocalPeer
+from peer.core.text import JsonModel, Row, format_timestamp
+from peer.storage.problems import ProblemKind
+from soma_protocol.messages import Severity
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
@@ -221,6 +223,78 @@ class Task(JsonModel):
         return row | self.more
 
 
+TaskActionKind = Literal[
+    "blocked_check", "expired_lease", "failed_baseline", "failed_task", "review", "task_question"
+]
+ActionKind = Literal[
+    ProblemKind,
+    TaskActionKind,
+    "admission",
+    "approval",
+    "awaiting_approval",
+    "escalation",
+    "invalid_skill",
+    "merge",
+    "more_questions",
+    "more_tasks",
+    "question",
+    "signature",
+    "steward",
+    "stopped",
+    "vote",
+]
+
+
+@record
+class ActionItem(JsonModel):
+    """An open problem, question or request; `peer.views.action_items` builds the list.
+
+    Attributes:
+        subject: Distinguishes the items of one kind, such as a short task ID or a peer's name.
+        severity: `info`, `warn`, or `critical` if the user is also sent a notification.
+        text: The description, which may quote agents and other peers.
+        remedy: The suggested next step.
+        since: The time at which the item arose.
+        sender: The peer that it comes from, which may be the local one.
+        id: The id of the message behind it, if any.
+        report_count: The number of times that the sender has escalated it.
+    """
+
+    kind: ActionKind
+    subject: str
+    severity: Severity
+    text: str
+    remedy: str
+    since: str
+    sender: str
+    id: str | None = None
+    report_count: int = 1
+
+    @property
+    def needs_user(self) -> bool:
+        """Whether the user has to act, as opposed to only being informed."""
+        return self.severity == "critical" or self.kind in ("merge", "question", "vote")
+
+    @property
+    def task_id(self) -> str:
+        """The short ID of the sender's task that the item is about, or ""."""
+        return self.subject if self.kind in get_args(TaskActionKind) else ""
+
+
+def make_action_item(
+    peer: LocalPeer,
+    kind: ActionKind,
+    subject: str,
+    text: str,
+    remedy: str,
+    since_ms: int = 0,
+    severity: Severity = "critical",
+) -> ActionItem:
+    """Create an item of the local peer. `since_ms` is a wall-clock time, by default the present."""
+    since = format_timestamp(since_ms or peer.clock.wall_ms())
+    return ActionItem(kind, subject, severity, text, remedy, since, peer.name)
+
+
 @record
 class Status(JsonModel):
     """A summary of a peer's state, as `peer status` shows it.
@@ -228,24 +302,24 @@ class Status(JsonModel):
     Attributes:
         paused: The reason why the peer signs nothing, or None.
         halts: The stewards' halt orders that apply to it.
-        hidden_orders: The number of halt or resume orders that are known to exist but are missing
+        withheld_orders: The number of halt or resume orders that are known to exist but are missing
             from the shared folder.
-        agreed: The values that the members have agreed on by vote.
+        agreed_values: The values that the members have agreed on by vote.
         last_tick_result: One of ok, halted, paused, failed or unfinished.
         last_tick_error: The error of the last tick, if it failed.
         outage_since: The start of the current shared-folder outage, or None.
         outage_error: The error that caused the outage.
         outbox: The number of unacknowledged messages.
-        waiting: The same messages, counted by delivery state.
+        outbox_by_state: The same messages, counted by delivery state.
         peers: The number of neighbours in each liveness state.
         sessions: The live agent sessions of the cluster.
-        held: The number of items waiting for a steward's approval.
-        questions: For a steward's own peer, the number of undecided approval requests.
-        votes: The number of open proposals waiting for this peer's vote.
-        notices: Informational lines about unconfirmed halts and escalation digests.
+        awaiting_approval: The number of items waiting for a steward's approval.
+        approval_requests: For a steward's own peer, the number of undecided approval requests.
+        pending_votes: The number of open proposals waiting for this peer's vote.
+        steward_summary: Informational lines about unconfirmed halts and escalation digests.
         tasks: The number of tasks in each state.
         recent_tasks: The task outcomes, tokens and dollars of the last day.
-        concerns: The unresolved problems to show to the user.
+        action_items: The problems, questions and requests to show to the user.
     """
 
     peer: str
@@ -260,13 +334,13 @@ class Status(JsonModel):
     paused: str | None
     halts: tuple[Row, ...]
     goals: tuple[Goal, ...]
-    hidden_orders: int
-    agreed: tuple[Row, ...]
+    withheld_orders: int
+    agreed_values: tuple[Row, ...]
     epoch: str
     ticks: int
     last_tick: str | None
     last_tick_s: int | None
-    last_tick_ms: int | None
+    last_tick_duration_ms: int | None
     last_tick_result: str | None
     last_tick_error: str | None
     outage_since: str | None
@@ -276,17 +350,17 @@ class Status(JsonModel):
     next_tick_s: int | None
     unread: int
     outbox: int
-    waiting: dict[str, int]
+    outbox_by_state: dict[str, int]
     quarantined: int
     peers: dict[str, int]
     neighbours: tuple[Neighbour, ...]
     sessions: tuple[Session, ...]
-    held: int
-    questions: int
-    votes: int
-    notices: tuple[str, ...]
+    awaiting_approval: int
+    approval_requests: int
+    pending_votes: int
+    steward_summary: tuple[str, ...]
     mentoring: MentoringStatus
     tasks: dict[str, int]
     recent_tasks: Row
     budgets: tuple[Row, ...]
-    concerns: tuple[Notice, ...]
+    action_items: tuple[ActionItem, ...]

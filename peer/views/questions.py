@@ -1,8 +1,4 @@
-"""Notices about the questions that wait for the user: those of tasks, and direct messages.
-
-A question is untrusted text. It is the last part of a notice, so `omit_question_text` can remove it
-before an agent reads the notice.
-"""
+"""Action items for the questions that wait for the user: those of tasks, and direct messages."""
 
 from __future__ import annotations
 
@@ -10,21 +6,19 @@ from collections.abc import Iterator
 
 from peer.core.decryption import decrypt_for_peer
 from peer.core.local_peer import LocalPeer
-from peer.core.notice import Notice
 from peer.core.text import format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.views.models import ActionItem, make_action_item
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Encrypted, Question, load_stored_item
-from soma_protocol.records import replace
 
-_MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one notice.
+_MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one item.
 _MAX_EXAMINED_MESSAGES = 200
 _MAX_QUOTE_CHARS = 190
 _READ_QUESTION_LIFETIME_MS = 7 * DAY_MS  # The user may have chosen not to reply.
-_SEPARATOR = " asks: "
 
 
 def is_awaiting_user(task: Task) -> bool:
@@ -33,37 +27,30 @@ def is_awaiting_user(task: Task) -> bool:
     return not task.submitter and actions <= {"tell"}
 
 
-def list_task_questions(peer: LocalPeer) -> list[Notice]:
-    """Return a notice for each task that is waiting for an answer, oldest task first."""
-    notices = []
+def list_task_questions(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield an item for each task that is waiting for an answer, oldest task first."""
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
         if is_paused_by_baseline(task) or not is_awaiting_user(task):
             continue
         short_id = task.id[:8]
-        notices.append(
-            Notice(
-                key=f"task:{short_id}:question:{task.attempt}",
-                level="human",
-                text=_describe_question(f"task {short_id}", task.question or ""),
-                remedy=(
-                    f"read it with `peer task show {short_id}`, then run `peer task answer "
-                    f"{short_id} TEXT`"
-                ),
-                since=format_timestamp(task.since_ms),
-                sender=peer.name,
-            )
+        text = _describe_question(f"task {short_id}", task.question or "")
+        remedy = (
+            f"read it with `peer task show {short_id}`, then run `peer task answer {short_id} TEXT`"
         )
-    return notices
+        yield make_action_item(peer, "task_question", short_id, text, remedy, task.since_ms)
 
 
-def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
-    """Return a notice for each unanswered question that was sent to the user, newest first."""
-    if not get_authorization(peer).is_mailbox:
-        return []
-    notices = [
-        Notice(
-            key=f"question:{message.id[:8]}",
-            level="human",
+def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[ActionItem]:
+    """Return an item for each unanswered question that was sent to this peer, newest first.
+
+    Outside a steward's mailbox an agent may answer, so a question is listed only until it is read.
+    """
+    is_mailbox = get_authorization(peer).is_mailbox
+    items = [
+        ActionItem(
+            kind="question",
+            subject=message.id[:8],
+            severity="critical" if is_mailbox else "info",
             text=_describe_direct_question(peer, message, text),
             remedy=f"answer with `peer reply {message.id[:8]} TEXT`",
             since=format_timestamp(message.stored_at),
@@ -71,31 +58,25 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[No
             id=message.id,
         )
         for message, text in _find_unanswered_questions(peer)
+        if is_mailbox or message.read_at is None
     ]
-    if summarize and (omitted_count := len(notices) - _MAX_LISTED_MESSAGES) > 1:
+    if summarize and (omitted_count := len(items) - _MAX_LISTED_MESSAGES) > 1:
         text = f"{omitted_count} more questions are unanswered"
         remedy = "list them with `peer inbox --all`"
-        notices[_MAX_LISTED_MESSAGES:] = [
-            Notice("question:more", "human", text, remedy, notices[-1].since, peer.name)
+        last = items[-1]
+        items[_MAX_LISTED_MESSAGES:] = [
+            ActionItem("more_questions", "", last.severity, text, remedy, last.since, peer.name)
         ]
-    return notices
-
-
-def omit_question_text(notice: Notice) -> Notice:
-    """Return a notice without the question that it quotes, if it quotes one."""
-    asker, separator, _ = notice.text.partition(_SEPARATOR)
-    if separator and "question" in notice.key.split(":"):
-        return replace(notice, text=f"{asker} has a question for the user")
-    return notice
+    return items
 
 
 def _describe_question(asker: str, question: str) -> str:
-    return f'{asker}{_SEPARATOR}"{one_line(question, _MAX_QUOTE_CHARS)}"'
+    return f'{asker} asks: "{one_line(question, _MAX_QUOTE_CHARS)}"'
 
 
 def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question: str) -> str:
     sender = peer.short_name(message.author)
-    # Notices leave the machine in notifications and reports, so they have no encrypted content.
+    # Items leave the machine in notifications and reports, so they have no encrypted content.
     if message.kind == Encrypted.kind:
         return f"{sender} sent an encrypted question; read it with `peer read {message.id[:8]}`"
     return _describe_question(sender, question)

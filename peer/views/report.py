@@ -6,12 +6,10 @@ peers is marked as a quotation. Omitted entries are counted, with a command that
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.notice import Notice
+from peer.core.local_peer import LocalPeer
 from peer.core.sections import Entry, Section, format_entries
 from peer.core.text import (
     JsonModel,
@@ -22,27 +20,24 @@ from peer.core.text import (
     format_usd,
     one_line,
 )
-from peer.governance.authorization import get_authorization
-from peer.stewards.decisions import list_outgoing_request_notices
-from peer.storage.paths import get_home_root, list_identities
 from peer.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
 from peer.tasks.lifecycle.reviews import find_reviewed_task, get_review_summary, list_reviews
 from peer.tasks.merging.diff import read_task_diff
 from peer.tasks.merging.unmerged import UserBranch
 from peer.tasks.policy import permissions
+from peer.views.action_items import list_action_items, open_local_peers, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
+from peer.views.models import ActionItem
 from peer.views.questions import is_awaiting_user
-from peer.views.status import list_attention_items
 from peer.views.tasks import (
     describe_agent,
     get_check_result,
     get_displayed_state,
     list_tasks_to_merge,
 )
-from peer.views.tasks import list_attention_items as list_task_notices
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
-from soma_protocol.records import record, replace
+from soma_protocol.records import record
 
 MAX_SECTION_ENTRIES = 8
 MAX_READY_ENTRIES = 30
@@ -56,7 +51,7 @@ class WorkReport(JsonModel):
     """A report of the work done and the open problems since a given time.
 
     Attributes:
-        needs: The open notices, each with a suggested command.
+        action_items: The open problems, questions and requests, each with a suggested command.
         ready: The tasks that can be merged, however old. Each has an `id`, `text`, `cost`, the
             exit status of its `check`, its numbers of `files` and of `added` and `removed` lines,
             and the files in which it `conflicts` with the user's branch. Unknown values are None.
@@ -64,18 +59,18 @@ class WorkReport(JsonModel):
             `result`, and `brain`, which is true if the peer's planning agent proposed it.
             `pending_action` is the user's last command that the coordinator has not confirmed.
         open: The other tasks in the same format, with the reason for their state as `result`.
-        happened: Other recent events.
+        events: Other recent events.
         cost: The agents' cost in US dollars.
         budgets: The state of the budgets of the whole cluster, as in `Peer.spending`.
     """
 
     peer: str
     since: str
-    needs: tuple[Notice, ...]
+    action_items: tuple[ActionItem, ...]
     ready: tuple[Row, ...]
     done: tuple[Row, ...]
     open: tuple[Row, ...]
-    happened: tuple[ActivityEntry, ...]
+    events: tuple[ActivityEntry, ...]
     unread: int
     tokens: int
     cost: float
@@ -84,11 +79,9 @@ class WorkReport(JsonModel):
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
         yield from (self._format_summary(), *map(_describe_budget, self.budgets))
-        urgent = [notice for notice in self.needs if notice.level == "human"]
-        title = "Nothing needs your attention."
-        if urgent:
-            title = f"{format_count(len(urgent), 'item needs', 'items need')} your attention."
-        yield from _make_notice_section(title, urgent, "! ").format_lines(*_INDENTS)
+        urgent = [item for item in self.action_items if item.needs_user]
+        title = summarize_action_items(self.action_items)
+        yield from _make_item_section(title, urgent, "! ").format_lines(*_INDENTS)
 
         if self.ready:
             yield ""
@@ -104,15 +97,13 @@ class WorkReport(JsonModel):
                 yield ""
                 yield from self._make_task_section(title, tasks).format_lines(*_INDENTS)
 
-        warnings = [notice for notice in self.needs if notice.level != "human"]
-        events = [event.to_entry() for event in self.happened]
+        warnings = [item for item in self.action_items if not item.needs_user]
+        events = [event.to_entry() for event in self.events]
         if self.unread:
             events.append(Entry(f"{format_count(self.unread, 'unread message')}: `peer inbox`"))
         if warnings or events:
             yield ""
-            yield from _make_notice_section("Other activity", warnings, "- ").format_lines(
-                *_INDENTS
-            )
+            yield from _make_item_section("Other activity", warnings, "- ").format_lines(*_INDENTS)
             yield from format_entries(events, *_INDENTS)
 
         if self.ready:
@@ -121,7 +112,7 @@ class WorkReport(JsonModel):
                 yield "Next: `peer task rebase` has the agents resolve the conflicts"
             else:
                 yield "Next: review with `peer task diff`, then run `peer task merge`"
-        elif remedies := [notice.remedy for notice in urgent if notice.key.startswith("task:")]:
+        elif remedies := [item.remedy for item in urgent if item.task_id]:
             yield ""
             yield f"Next: {one_line(remedies[0], _MAX_REMEDY_CHARS)}"
         elif tasks := self.done or self.open:
@@ -208,26 +199,16 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
         }
 
 
-def _make_notice_section(title: str, notices: Sequence[Notice], bullet: str) -> Section:
+def _make_item_section(title: str, items: Sequence[ActionItem], bullet: str) -> Section:
     entries = [
         Entry(
-            one_line(notice.text, _MAX_QUOTE_CHARS),
-            f"→ {one_line(notice.remedy, _MAX_REMEDY_CHARS)}",
+            one_line(item.text, _MAX_QUOTE_CHARS),
+            f"→ {one_line(item.remedy, _MAX_REMEDY_CHARS)}",
             bullet,
         )
-        for notice in notices[:MAX_SECTION_ENTRIES]
+        for item in items[:MAX_SECTION_ENTRIES]
     ]
-    return Section(title, entries, len(notices) - len(entries), "peer attention")
-
-
-def list_pending_actions(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
-    """Return the open problems that need the user, including unanswered approval requests.
-
-    Args:
-        peer: The local peer.
-        summarize: Whether one item stands for the rest of a long list of similar ones.
-    """
-    return [*list_outgoing_request_notices(peer), *list_attention_items(peer, summarize=summarize)]
+    return Section(title, entries, len(items) - len(entries), "peer attention")
 
 
 def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -> WorkReport:
@@ -240,17 +221,14 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
             must not.
     """
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
-    notices = list_pending_actions(peer)
+    action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
     usage = [peer.home.tasks.sum_usage(since_ms)]
-    # Other peers escalate their own notices and requests, so only their tasks are added.
-    for other in _open_local_peers(peer):
+    for other in open_local_peers(peer):
         # Another peer's task and its cost are already listed under its submitter.
         tasks += _list_task_rows(other, since_ms, include_received=False)
         usage.append(other.home.tasks.sum_usage(since_ms, include_received=False))
-        for notice in list_task_notices(other):
-            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", notice.remedy)
-            notices.append(replace(notice, remedy=remedy))
+
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
@@ -258,11 +236,11 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     return WorkReport(
         peer=peer.name,
         since=format_timestamp(since_ms),
-        needs=tuple(notices),
+        action_items=tuple(action_items),
         ready=tuple(_list_ready_rows(peer, with_changes)),
         done=tuple(row for row in tasks if row["state"] == "done"),
         open=tuple(row for row in tasks if row["state"] != "done"),
-        happened=tuple(summarize_activity(peer, since_ms, omit_current=True)),
+        events=tuple(summarize_activity(peer, since_ms, omit_current=True)),
         unread=peer.home.messages.count_inbox(),
         tokens=tokens,
         cost=micro_usd / 1_000_000,
@@ -274,37 +252,17 @@ def _describe_budget(budget: Row) -> str:
     return f"The cluster has spent {ClusterBudget(**budget).describe_use()}."
 
 
-def _open_local_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
-    """For a steward's mailbox, yield the other peers of its cluster in the same home."""
-    auth = get_authorization(peer)
-    own_identity = peer.identity
-    if peer.folder is None or not auth.is_mailbox:
-        return
-    for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
-        is_same_cluster = (identity.network, identity.cluster) == (
-            own_identity.network,
-            own_identity.cluster,
-        )
-        if is_same_cluster and identity.name not in (peer.name, *auth.mailboxes):
-            try:
-                other = open_peer(folder, identity, clock=peer.clock)
-            except SomaError:
-                continue  # Such a peer cannot tick, so it is reported as unresponsive.
-            with closing(other.home):
-                yield other
-
-
 def _list_task_rows(
     peer: LocalPeer, since_ms: int, *, include_received: bool = True
 ) -> Iterator[Row]:
-    # A task that failed with its dependency has no notice of its own.
+    # A task that failed with its dependency has no action item of its own.
     blocked = [
         task for task in peer.home.tasks.list_by_state(("failed",)) if task.open_dependencies
     ]
     for task in reversed([*peer.home.tasks.list_recent(since_ms), *blocked]):
         if (
             task.method not in ROUTINE_METHODS
-            # An approval that this peer has requested is listed as a notice.
+            # An approval that this peer has requested is listed as an action item.
             and not (task.awaiting_approval and (task.submitter or not task.coordinator))
             and not find_reviewed_task(peer, task)
             and (include_received or not task.submitter)

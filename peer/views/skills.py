@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 
 from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.notice import Notice
-from peer.core.text import Row, format_timestamp, one_line
+from peer.core.text import Row, one_line
 from peer.health.doctor.findings import Findings, finding_warn
 from peer.storage.paths import Identity
 from peer.tasks.lifecycle.methods import (
@@ -17,6 +16,7 @@ from peer.tasks.lifecycle.methods import (
     list_skill_sources,
     load_skill,
 )
+from peer.views.models import ActionItem, make_action_item
 from soma_protocol.errors import SomaError
 
 _MAX_PROBLEM_CHARS = 1_000
@@ -53,20 +53,12 @@ def _make_printable(path: str) -> str:
     return path.encode(errors="replace").decode()
 
 
-def list_skill_notices(peer: LocalPeer) -> list[Notice]:
-    """Return a notice for each skill that cannot be used."""
-    since = format_timestamp(peer.clock.wall_ms())
-    return [
-        Notice(
-            f"skill:{source.squad}:{_make_printable(source.name)}",
-            "warn",
-            one_line(error.problem, _MAX_PROBLEM_CHARS),
-            error.remedy,
-            since,
-            peer.name,
-        )
-        for source, error in list_skill_problems(peer)
-    ]
+def list_skill_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield a warning for each skill that cannot be used."""
+    for source, error in list_skill_problems(peer):
+        subject = f"{source.squad}:{_make_printable(source.name)}"
+        text = one_line(error.problem, _MAX_PROBLEM_CHARS)
+        yield make_action_item(peer, "invalid_skill", subject, text, error.remedy, severity="warn")
 
 
 def check_skills(identities: Iterable[tuple[str, Identity]]) -> Findings:
@@ -75,8 +67,8 @@ def check_skills(identities: Iterable[tuple[str, Identity]]) -> Findings:
         try:
             peer = open_peer(folder, identity, defer_key=True)
             with closing(peer.home):
-                notices = list_skill_notices(peer)
+                items = list(list_skill_items(peer))
         except SomaError:
             continue  # The checks of the home and the settings report this.
-        for notice in notices:
-            yield finding_warn(f"{identity.name}: skills", notice.text, notice.remedy)
+        for item in items:
+            yield finding_warn(f"{identity.name}: skills", item.text, item.remedy)

@@ -1,4 +1,4 @@
-"""Summaries for `peer status`, `peer attention` and `peer network`.
+"""Summaries for `peer status` and `peer network`.
 
 They are built from the home, apart from brief checks of the shared folder.
 """
@@ -10,47 +10,43 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from peer.core.compatibility import UPGRADE_NOTICE_KEY, describe_upgrade_need, list_outdated_members
 from peer.core.local_peer import LocalPeer
-from peer.core.notice import Notice
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import Row, format_timestamp
-from peer.delivery import key_state
 from peer.governance import authorization
 from peer.governance.authorization import get_authorization
 from peer.governance.escalations import format_digest_lines
 from peer.governance.goals import list_goals, load_effective_charters
 from peer.governance.pinning import format_root_fingerprint
-from peer.governance.refresh import read_local_documents, verify_marker
 from peer.health import liveness
 from peer.health.heartbeats import get_last_tick_ms, get_next_tick_ms
 from peer.knowledge.mentoring.relations import get_mentoring_status
-from peer.mail.mailbox import POLL_TIMEOUT_S
 from peer.sessions.presence import list_cluster_sessions
-from peer.stewards.applicants import Applicant, list_applicants
-from peer.stewards.catalog import DocumentCatalog, build_catalog
+from peer.stewards.applicants import list_applicants
+from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.charters import list_charters
 from peer.stewards.confirmations import collect_confirmations, describe_confirmations
-from peer.stewards.cosigning import list_pending_documents
-from peer.stewards.decisions import list_incoming_request_notices
 from peer.stewards.describe import format_key_fingerprint
-from peer.stewards.invitations import InvitationReminder, list_invitation_reminders
 from peer.stewards.move_network import list_unmoved_members
 from peer.stewards.signing import SigningSession, require_roster
 from peer.stewards.squads import describe_squads
-from peer.stewards.store import FolderArchive, load_first_root
 from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed_halts
-from peer.storage import outages, statistics
-from peer.storage.paths import Identity, diagnose_unwritable_disk, get_home_root, list_identities
+from peer.storage import statistics
+from peer.storage.paths import Identity, diagnose_unwritable_disk
 from peer.tasks.budgets.cluster import list_cluster_budgets
 from peer.views import tasks
-from peer.views.models import Goal, Neighbour, Session, Status
-from peer.views.questions import list_direct_questions
-from peer.views.skills import list_skill_notices
+from peer.views.action_items import find_outage, list_action_items
+from peer.views.models import (
+    ActionItem,
+    Goal,
+    Neighbour,
+    Session,
+    Status,
+)
 from peer.voting import tally
 from peer.voting.proposals import list_proposals
 from soma_protocol import canonical
-from soma_protocol.errors import HomeError, ShareError
+from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import (
     REVOCATION,
     ROSTER,
@@ -61,17 +57,12 @@ from soma_protocol.governance.documents import (
     Roster,
 )
 from soma_protocol.governance.trust import Grant, Trust
-from soma_protocol.messages import Escalation, load_stored_item
-from soma_protocol.names import to_short_name
-from soma_registry import steward_documents
 from soma_registry.interface import Share
-
-SIGNATURES_NOTICE_KEY = "signatures"
 
 
 def build_status(peer: LocalPeer) -> Status:
     """Build a peer's status from its home, and check that the shared folder is available."""
-    read_local_documents(peer)
+    action_items = list_action_items(peer)
     home = peer.home
     state = peer.home.state
     auth = get_authorization(peer)
@@ -79,8 +70,7 @@ def build_status(peer: LocalPeer) -> Status:
     now_ms = peer.clock.wall_ms()
     report = state.get_bytes("report")
     next_tick_ms = get_next_tick_ms(peer)
-    requests = list_incoming_request_notices(peer)
-    outage = _check_outage(peer)
+    outage = next((item for item in action_items if item.kind == "outage"), None)
     outbox_counts = statistics.count_unacknowledged_messages(home.db)
     neighbours = _list_neighbour_rows(peer, outage)
     return Status(
@@ -97,34 +87,37 @@ def build_status(peer: LocalPeer) -> Status:
         or (diagnose_unwritable_disk(peer.folder) if peer.folder else None),
         halts=tuple(list_signed_halts(peer)),
         goals=tuple(map(Goal.from_row, list_signed_goals(peer))),
-        hidden_orders=auth.withheld_orders,
-        agreed=tuple(agreement.to_json() for agreement in tally.get_agreed_values(peer).values()),
+        withheld_orders=auth.withheld_orders,
+        agreed_values=tuple(
+            agreement.to_json() for agreement in tally.get_agreed_values(peer).values()
+        ),
         epoch=state.epoch,
         ticks=state.get_int("tick"),
         last_tick=format_timestamp(last_tick_ms) if last_tick_ms else None,
         last_tick_s=max(now_ms - last_tick_ms, 0) // 1000 if last_tick_ms else None,
-        last_tick_ms=state.get_int("last_tick_ms") if last_tick_ms else None,
+        last_tick_duration_ms=state.get_int("last_tick_ms") if last_tick_ms else None,
         **_get_last_tick_outcome(peer, last_tick_ms),
-        **outage,
+        outage_since=outage.since if outage else None,
+        outage_error=outage.text if outage else None,
         last_report=canonical.decode(report) if report else None,
         next_tick=format_timestamp(next_tick_ms) if next_tick_ms else None,
         next_tick_s=(next_tick_ms - now_ms) // 1000 if next_tick_ms else None,
         unread=home.messages.count_inbox(),
         outbox=sum(outbox_counts.values()),
-        waiting=outbox_counts,
+        outbox_by_state=outbox_counts,
         quarantined=home.quarantine.count(),
         peers=Counter(row["state"] for row in neighbours),
         neighbours=tuple(map(Neighbour.from_row, neighbours)),
         sessions=tuple(list_sessions(peer)),
-        held=len(home.approvals.list_open()),
-        questions=len(requests),
-        votes=_count_pending_votes(peer),
-        notices=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
+        awaiting_approval=len(home.approvals.list_open()),
+        approval_requests=sum(item.kind == "approval" for item in action_items),
+        pending_votes=_count_pending_votes(peer),
+        steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
         mentoring=get_mentoring_status(peer),
         tasks=home.tasks.count_by_state(),
         recent_tasks=tasks.summarize_last_day(peer),
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
-        concerns=tuple(list_attention_items(peer)),
+        action_items=tuple(action_items),
     )
 
 
@@ -184,7 +177,7 @@ def _get_last_tick_outcome(peer: LocalPeer, ended_ms: int | None) -> Row:
 
 def list_neighbours(peer: LocalPeer) -> list[Neighbour]:
     """Return the other members and their liveness as of the last tick."""
-    return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, _check_outage(peer))]
+    return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, find_outage(peer))]
 
 
 def list_sessions(peer: LocalPeer) -> list[Session]:
@@ -201,254 +194,11 @@ def list_sessions(peer: LocalPeer) -> list[Session]:
     ]
 
 
-def _list_neighbour_rows(peer: LocalPeer, outage: Row) -> list[Row]:
+def _list_neighbour_rows(peer: LocalPeer, outage: ActionItem | None) -> list[Row]:
     rows = liveness.build_liveness_table(peer, get_authorization(peer))
-    if outage["outage_since"]:  # Without the shared folder, no peer is known to be alive.
+    if outage:  # Without the shared folder, no peer is known to be alive.
         return [row | {"state": "unknown"} if row["state"] == "alive" else row for row in rows]
     return rows
-
-
-def _check_outage(peer: LocalPeer) -> Row:
-    """Return the start and cause of a shared-folder outage, from the home or a quick check."""
-    outage = outages.get_outage(peer.home.state)
-    since_ms, message = (outage.since_ms, outage.error) if outage else (None, None)
-    if outage is None:
-        try:
-            verify_marker(peer, fail_fast=True)
-        except ShareError as error:
-            since_ms = peer.clock.wall_ms()
-            message = str(error)
-    return {
-        "outage_since": format_timestamp(since_ms) if since_ms else None,
-        "outage_error": message,
-    }
-
-
-def list_attention_items(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
-    """Return all that needs the user, such as approvals, questions, tasks and problems."""
-    read_local_documents(peer)
-    now_ms = peer.clock.wall_ms()
-    to_sign = [
-        notice
-        for steward in _find_local_stewards(peer)
-        for notice in list_signature_notices(*steward, peer.share, now_ms)
-    ]
-    return [
-        *_list_admission_notices(peer),
-        *to_sign,
-        *list_incoming_request_notices(peer),
-        *list_direct_questions(peer, summarize=summarize),
-        *tasks.list_attention_items(peer, summarize=summarize),
-        *list_notices(peer),
-        *_list_upgrade_notices(peer),
-        *list_skill_notices(peer),
-    ]
-
-
-def _list_upgrade_notices(peer: LocalPeer) -> list[Notice]:
-    """Return a notice that names the members with version 0.2, if there are any."""
-    if not (names := list_outdated_members(peer.home, get_authorization(peer).roster)):
-        return []
-    since = format_timestamp(peer.clock.wall_ms())
-    return [Notice(UPGRADE_NOTICE_KEY, "warn", *describe_upgrade_need(names), since, peer.name)]
-
-
-def list_signature_notices(
-    folder: str, steward: Identity, share: Share, now_ms: int
-) -> list[Notice]:
-    """Return a reminder for a steward if any documents still need more stewards' signatures.
-
-    Args:
-        folder: The steward's directory in the home.
-        steward: The local steward. The notice is urgent if its signature is missing.
-        share: The shared folder.
-        now_ms: The current Unix time.
-    """
-    try:
-        if not call_with_timeout(
-            lambda: any(steward_documents.iter_partial_document_paths(share)),
-            POLL_TIMEOUT_S,
-            share=share,
-        ):
-            return []
-
-        archive = FolderArchive(folder)
-        archived = list(archive.read_all())
-        first_root = load_first_root(archive, steward.network)
-        pending = call_with_timeout(
-            lambda: list_pending_documents(
-                build_catalog(archived, share, first_root, now_ms), now_ms
-            ),
-            share=share,
-        )
-    except (ShareError, HomeError):
-        text = "could not check whether documents are waiting for signatures"
-        remedy = "run `peer charter waiting` for details"
-        since = format_timestamp(now_ms)
-        return [Notice(SIGNATURES_NOTICE_KEY, "warn", text, remedy, since, steward.name)]
-    # Match by name too, because the home adopts a new key only at the steward's next command.
-    own_pending = [
-        document
-        for document in pending
-        if steward.name in document.missing.names or document.needs_signature_from(steward.key)
-    ]
-    names = (
-        [steward.name]
-        if own_pending
-        else sorted({name for document in pending for name in document.missing.names})
-    )
-    if not names:
-        return []
-    count = len(own_pending or pending)
-    subject = "1 document is waiting" if count == 1 else f"{count} documents are waiting"
-    text = f"{subject} for the signature of {', '.join(names)}"
-    level = "warn"
-    remedy = "ask them to sign; `peer charter waiting` lists the documents"
-    if own_pending:
-        level = "human"
-        remedy = "`peer charter sign`"
-    since = format_timestamp(min(entry.document.body.at for entry in own_pending or pending))
-    return [Notice(SIGNATURES_NOTICE_KEY, level, text, remedy, since, steward.name)]
-
-
-def _find_local_stewards(peer: LocalPeer) -> list[tuple[str, Identity]]:
-    """Return the directory and identity of the local steward that owns this mailbox, if any."""
-    if peer.folder is None or not get_authorization(peer).is_mailbox:
-        return []
-    return [
-        (folder, steward)
-        for folder, steward in list_identities(
-            get_home_root(peer.folder), "stewards", peer.name, errors=[]
-        )
-        if (steward.name, steward.network) == (peer.name, peer.identity.network)
-    ]
-
-
-def _list_admission_notices(peer: LocalPeer) -> list[Notice]:
-    """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own notice."""
-    auth = get_authorization(peer)
-    has_other_notice = peer.home.state.get_many(
-        "left", "moved", "paused"
-    ) or key_state.describe_revoked_key(peer)
-    if auth.member is None and not has_other_notice:
-        remedy = f"ask a steward to run `{key_state.format_admit_command(peer)}`"
-        return [
-            _make_admission_notice(peer, peer.name, f"{peer.name} is not admitted yet", remedy, 0)
-        ]
-    if not auth.is_mailbox or auth.roster is None:
-        return []
-    scan = partial(_find_pending_admissions, peer, auth.roster, _find_local_stewards(peer))
-    try:
-        applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
-    except ShareError:
-        return []  # The outage is reported separately.
-    notices = [
-        _make_admission_notice(
-            peer, reminder.name, reminder.text, reminder.remedy, reminder.since_ms, reminder.level
-        )
-        for reminder in invited
-    ]
-    # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
-    rekey_remedies = [
-        notice.remedy for notice in _list_escalation_notices(peer) if notice.key.endswith(":rekey")
-    ]
-    invited_names = {reminder.name for reminder in invited}
-    applicant_notices = []
-    for applicant in applicants:
-        is_reported = applicant.name in invited_names or any(
-            applicant.command in text for text in rekey_remedies
-        )
-        if not (applicant.member and is_reported):
-            applicant_notices.append(_make_applicant_notice(peer, applicant))
-    return applicant_notices + notices
-
-
-def _make_applicant_notice(peer: LocalPeer, applicant: Applicant) -> Notice:
-    text = f"an applicant claims to be {applicant.name} with the new key {applicant.fingerprint}"
-    remedy = f"if its owner confirms the fingerprint, run `{applicant.command}`"
-    if not applicant.member:
-        text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
-        remedy += "; for a link, use the command with --link that its owner was shown"
-    return _make_admission_notice(peer, applicant.name, text, remedy, applicant.at)
-
-
-def _find_pending_admissions(
-    peer: LocalPeer, roster: Roster, stewards: list[tuple[str, Identity]]
-) -> tuple[list[Applicant], list[InvitationReminder]]:
-    """Return the applicants, and the invitations that a local steward still has to sign for."""
-    now_ms = peer.clock.wall_ms()
-    return list_applicants(peer.share, peer.identity, roster), [
-        reminder
-        for folder, _ in stewards
-        for reminder in list_invitation_reminders(folder, peer.share, peer.identity, roster, now_ms)
-    ]
-
-
-def _make_admission_notice(
-    peer: LocalPeer, name: str, text: str, remedy: str, since_ms: int, level: str = "human"
-) -> Notice:
-    since = format_timestamp(since_ms or peer.clock.wall_ms())
-    return Notice(
-        key=f"admit:{name}",
-        level=level,
-        text=text,
-        remedy=remedy,
-        since=since,
-        sender=peer.name,
-    )
-
-
-def list_notices(peer: LocalPeer) -> list[Notice]:
-    """Return the notices (unresolved problems to show to the user) of a peer.
-
-    For a steward's own peer, they include the problems that other peers have escalated to it.
-
-    They are sorted with level "human" first, then local before remote, then oldest first.
-    """
-    local_notices = [
-        Notice(
-            key=stored.key,
-            level=stored.level,
-            text=stored.text,
-            remedy=stored.fix,
-            since=format_timestamp(stored.since_ms),
-            sender=_get_reporter_name(peer, stored.author),
-        )
-        for stored in peer.home.notices.list_open()
-    ]
-    notices = [*local_notices, *_list_escalation_notices(peer)]
-    return sorted(
-        notices,
-        key=lambda notice: (notice.level != "human", notice.sender != peer.name, notice.since),
-    )
-
-
-def _get_reporter_name(peer: LocalPeer, author: str | None) -> str:
-    return peer.name if author is None else to_short_name(author, peer.identity.cluster)
-
-
-def _list_escalation_notices(peer: LocalPeer) -> list[Notice]:
-    """Return the unresolved escalations to a steward's mailbox, attributed to their authors."""
-    notices = []
-    for topic in peer.home.escalations.list_topics(Escalation.kind):
-        message = peer.home.messages.get(topic.item)
-        item = load_stored_item(message.data, understood=bool(message.understood))
-        if topic.resolved or not isinstance(item.body, Escalation):
-            continue
-        author = peer.short_name(item.head.author)
-        body = item.body
-        notice = Notice(
-            key=f"{author}:{body.key}",
-            level="human" if body.level == "human" else "warn",
-            text=f"{author}: {' '.join(body.text.split())}",
-            remedy=f"{author} suggests: {' '.join(body.mend.split())}",
-            since=format_timestamp(message.stored_at),
-            sender=author,
-            times=body.times,
-            id=item.id,
-        )
-        notices.append(notice)
-    return notices
 
 
 def describe_network_for_peer(peer: LocalPeer) -> Row:

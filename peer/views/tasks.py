@@ -10,7 +10,6 @@ from peer.agents.selection.ranking import Candidate, get_session_engine
 from peer.core.labels import format_label, parse_label
 from peer.core.local_peer import LocalPeer
 from peer.core.lock import is_held
-from peer.core.notice import Notice
 from peer.core.task_environment import slot_lock_name
 from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
@@ -24,7 +23,7 @@ from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.updates import PACKED
 from peer.terminal.state import is_attached
 from peer.views import models
-from peer.views.models import LOCAL_USER, UNASSIGNED
+from peer.views.models import LOCAL_USER, UNASSIGNED, ActionItem, ActionKind, make_action_item
 from peer.views.questions import is_awaiting_user, list_task_questions
 from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.tasks import Lifecycle, State
@@ -323,16 +322,16 @@ def summarize_last_day(peer: LocalPeer) -> Row:
         "failed": finished.get("failed", 0),
         "tokens": tokens,
         "cost": micro_usd / 1_000_000,
-        "with": dict(counts_by_assignee),
+        "by_assignee": dict(counts_by_assignee),
     }
 
 
-def list_attention_items(peer: LocalPeer, *, summarize: bool = True) -> list[Notice]:
-    """Return the task notices: questions, failures, reviews and unresponsive workers.
+def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionItem]:
+    """Return the action items of tasks: questions, failures, reviews and unresponsive workers.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
     """
-    items = list[Notice]()
+    items = list[ActionItem]()
     since_ms = 0
     for task in peer.home.tasks.list_by_state(("failed",)) + peer.home.tasks.list_by_state(
         ("review",)
@@ -357,11 +356,12 @@ def list_attention_items(peer: LocalPeer, *, summarize: bool = True) -> list[Not
                 f"retry {short_id}` or dismiss it with `peer task cancel {short_id}`"
             )
         since_ms = task.since_ms
-        items.append(_build_attention_item(peer, short_id, text, remedy, since_ms))
+        kind: ActionKind = "review" if task.state == "review" else "failed_task"
+        items.append(make_action_item(peer, kind, short_id, text, remedy, since_ms))
     if summarize and (omitted_count := len(items) - MAX_LISTED_TASKS) > 1:
         text = f"{omitted_count} more tasks need your review or have failed"
         items[MAX_LISTED_TASKS:] = [
-            _build_attention_item(peer, "more", text, "list them with `peer tasks`", since_ms)
+            make_action_item(peer, "more_tasks", "", text, "list them with `peer tasks`", since_ms)
         ]
     return [
         *list_task_questions(peer),
@@ -372,8 +372,8 @@ def list_attention_items(peer: LocalPeer, *, summarize: bool = True) -> list[Not
     ]
 
 
-def _list_failed_baselines(peer: LocalPeer) -> Iterator[Notice]:
-    """Yield one notice for each merge queue whose tasks wait because its baseline failed."""
+def _list_failed_baselines(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield one item for each merge queue whose tasks wait because its baseline failed."""
     tasks_by_queue: dict[str | None, list[Task]] = {}
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
         if is_paused_by_baseline(task) and is_awaiting_user(task):
@@ -386,11 +386,11 @@ def _list_failed_baselines(peer: LocalPeer) -> Iterator[Notice]:
             f"read the output with `peer task show {short_id}`; commit a fix and run `peer task "
             f"rebase`, or start anyway with `peer task retry {short_id} --no-baseline`"
         )
-        yield _build_attention_item(peer, f"{short_id}:baseline", text, remedy, first.since_ms)
+        yield make_action_item(peer, "failed_baseline", short_id, text, remedy, first.since_ms)
 
 
-def _list_blocked_checks(peer: LocalPeer) -> Iterator[Notice]:
-    """Yield one notice for each reason why another coordinator cannot check the user's tasks."""
+def _list_blocked_checks(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield one item for each reason why another coordinator cannot check the user's tasks."""
     tasks_by_reason = {
         task.reason: task
         for task in peer.home.tasks.list_by_state(("waiting", "merging"))
@@ -404,10 +404,10 @@ def _list_blocked_checks(peer: LocalPeer) -> Iterator[Notice]:
             f"{name} keeps trying; fix the cause there, or run `peer task move --from {name} --to "
             "NAME`"
         )
-        yield _build_attention_item(peer, f"{short_id}:blocked", text, remedy, task.since_ms)
+        yield make_action_item(peer, "blocked_check", short_id, text, remedy, task.since_ms)
 
 
-def _list_expired_leases(peer: LocalPeer) -> Iterator[Notice]:
+def _list_expired_leases(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield a warning for each lease that expired in the last day, with its task's state."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     progress = {"done": "has finished it", "running": "is running it"}
@@ -427,19 +427,4 @@ def _list_expired_leases(peer: LocalPeer) -> Iterator[Notice]:
             f"{one_line(task.text, 60)}"
         )
         remedy = f"see its history with `peer task show {task.id[:8]}`"
-        yield _build_attention_item(
-            peer, f"{task.id[:8]}:{expired_ms}", text, remedy, expired_ms, "warn"
-        )
-
-
-def _build_attention_item(
-    peer: LocalPeer, key: str, text: str, remedy: str, since_ms: int, level: str = "human"
-) -> Notice:
-    return Notice(
-        key=f"task:{key}",
-        level=level,
-        text=text,
-        remedy=remedy,
-        since=format_timestamp(since_ms),
-        sender=peer.name,
-    )
+        yield make_action_item(peer, "expired_lease", task.id[:8], text, remedy, expired_ms, "warn")

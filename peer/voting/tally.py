@@ -147,7 +147,7 @@ def tally_votes(peer: LocalPeer) -> list[str]:
             problems += _report_double_votes(peer, votable, votable.electors)
         _republish_certificate(peer, votable)
     problems += _report_conflicting_certificates(peer)
-    _resolve_double_vote_notices(peer)
+    _resolve_double_vote_problems(peer)
     return problems
 
 
@@ -286,7 +286,7 @@ def _report_double_votes(peer: LocalPeer, votable: VotableKey, electors: Elector
 
 
 def _report_double_vote(peer: LocalPeer, name: str, pair: list[SignedBallot]) -> str | None:
-    """Store the evidence of a double vote and open a notice, unless it is already known."""
+    """Store the evidence of a double vote and open a problem, unless it is already known."""
     address = peer.full_address(name)
     evidence_key = get_evidence_key(pair[0])
     slot = pair[0].slot
@@ -305,19 +305,21 @@ def _report_double_vote(peer: LocalPeer, name: str, pair: list[SignedBallot]) ->
     now = peer.clock.wall_ms()
     with peer.home.transaction():
         peer.home.misbehaviour.add(address, DOUBLE_VOTE, evidence_key, proof, now)
-        peer.home.notices.open(f"{DOUBLE_VOTE}:{evidence_key}", "human", text, remedy, now)
+        peer.home.problems.open("double_vote", "critical", text, remedy, now, evidence_key)
     return text
 
 
 def _report_conflicting_certificates(peer: LocalPeer) -> list[str]:
-    """Open a notice for each slot that has two certificates, naming the members who signed both."""
+    """Open a problem for each slot with two certificates, naming the members who signed both."""
     by_slot: dict[Slot, list[StoredCertificate]] = {}
     for stored in peer.home.votes.list_certificates():
         by_slot.setdefault(stored.slot, []).append(stored)
     problems = []
     for slot, certificates in by_slot.items():
-        key = f"certificates:{slot.key}:{slot.roster}:{slot.version}"
-        if len(certificates) < 2 or key in {notice.key for notice in peer.home.notices.list_open()}:
+        key = f"{slot.key}:{slot.roster}:{slot.version}"
+        if len(certificates) < 2 or key in peer.home.problems.get_subjects(
+            "conflicting_certificates"
+        ):
             continue
         names = (
             ", ".join(_find_double_signers(peer, slot, certificates))
@@ -332,7 +334,9 @@ def _report_conflicting_certificates(peer: LocalPeer) -> list[str]:
             "value again"
         )
         with peer.home.transaction():
-            peer.home.notices.open(key, "human", text, remedy, peer.clock.wall_ms())
+            peer.home.problems.open(
+                "conflicting_certificates", "critical", text, remedy, peer.clock.wall_ms(), key
+            )
         problems.append(text)
     return problems
 
@@ -354,8 +358,8 @@ def _find_double_signers(
     return sorted(name for name, times in count_by_name.items() if times > 1)
 
 
-def _resolve_double_vote_notices(peer: LocalPeer) -> None:
-    """Resolve the double-vote notices of keys that are no longer active."""
+def _resolve_double_vote_problems(peer: LocalPeer) -> None:
+    """Resolve the double-vote problems of keys that are no longer active."""
     roster = get_authorization(peer).roster
     active_keys = {
         entry.key
@@ -363,13 +367,7 @@ def _resolve_double_vote_notices(peer: LocalPeer) -> None:
         for entry in member.keys
         if entry.state == "active"
     }
-    resolved = [
-        notice.key
-        for notice in peer.home.notices.list_open()
-        if notice.key.startswith(f"{DOUBLE_VOTE}:")
-        and notice.key.partition(":")[2].partition(" ")[0] not in active_keys
-    ]
-    if resolved:
-        with peer.home.transaction():
-            for key in resolved:
-                peer.home.notices.resolve(key, peer.clock.wall_ms())
+    for problem in peer.home.problems.list_open("double_vote"):
+        if problem.subject.partition(" ")[0] not in active_keys:
+            with peer.home.transaction():
+                peer.home.problems.resolve("double_vote", peer.clock.wall_ms(), problem.subject)

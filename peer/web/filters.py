@@ -7,7 +7,7 @@ from datetime import datetime
 
 from markupsafe import Markup, escape
 
-from peer.core.text import format_count, format_timestamp, truncate
+from peer.core.text import format_timestamp, truncate
 from peer.platform.dates import convert_to_local_time
 from peer.views.models import Neighbour, Task
 
@@ -40,13 +40,6 @@ def replace_control_characters(value: object) -> object:
 def format_title(text: str) -> str:
     """Shorten a text to a single line for use as a page title."""
     return truncate(" ".join(text.split()), _MAX_TITLE_CHARS)
-
-
-def format_attention_count(count: int) -> str:
-    """Return a sentence that says how many items need the user, or "" if there are none."""
-    if not count:
-        return ""
-    return f"{format_count(count, 'item needs', 'items need', group_digits=True)} your attention."
 
 
 def render_inline_code(text: str) -> Markup:

@@ -43,7 +43,7 @@ _ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ),
     ("liveness", lambda peer, query: peer.liveness_history()),
     ("activity", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),
-    ("notices", lambda peer, query: peer.notices()),
+    ("action_items", lambda peer, query: peer.action_items()),
     ("approvals", lambda peer, query: peer.approvals()),
     ("proposals", lambda peer, query: peer.proposals()),
     ("inbox", _get_inbox),
@@ -57,6 +57,6 @@ _ROUTES: tuple[tuple[str, JsonHandler], ...] = (
 )
 
 # Former route names, which keep working for existing clients.
-_ALIASES = {"beats": "liveness", "story": "activity", "concerns": "notices"}
+_ALIASES = {"beats": "liveness", "story": "activity"}
 
 JSON_ROUTES = (*_ROUTES, *((alias, dict(_ROUTES)[name]) for alias, name in _ALIASES.items()))

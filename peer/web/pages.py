@@ -8,20 +8,20 @@ handled in `peer.web.actions`.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache, partial
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
-from peer.core.notice import Notice
 from peer.core.text import Row, format_count
 from peer.formatting.messages import OPINION_LABELS
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.describe import format_key_fingerprint
+from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
 from peer.web import charts, clusters, filters, merging, plans, stewards, tasks
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
@@ -83,7 +83,7 @@ def render_login_redirect() -> str:
 def _render_template(peer: Peer, page: Page, form_result: FormResult | None = None) -> str:
     now_ms = peer.context.clock.wall_ms()
     action_items = (
-        page.values["action_items"] if "action_items" in page.values else list_action_items(peer)
+        page.values["action_items"] if "action_items" in page.values else peer.action_items()
     )
     template = _load_templates().get_template(page.template)
     return template.render(
@@ -95,7 +95,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
         cluster=peer.identity.cluster,
         peer_name=peer.name,
         unread=peer.home.messages.count_inbox(),
-        action_count=len(action_items),
+        action_count=sum(item.needs_user for item in action_items),
         time_tag=partial(filters.render_time, now_ms),
         keys=_get_member_keys(peer),
     )
@@ -146,17 +146,21 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
     last_visit_ms = _record_visit(peer)
     peers = _list_peer_rows(peer, status.neighbours)
     problems = _list_headline_problems(status)
-    action_items = list_action_items(peer, status.concerns)
-    notice_subjects = {part for notice in status.concerns for part in notice.key.split(":") if part}
+    items = status.action_items
+    subjects = {subject for item in items for subject in (item.subject, item.id) if subject}
     recent = peer.activity(last_visit_ms or peer.context.clock.wall_ms() - VISIT_GAP_MS * 6)
-    activity = [entry for entry in recent if not notice_subjects & {entry.id, entry.id[:8]}]
+    activity = [entry for entry in recent if not subjects & {entry.id, entry.id[:8]}]
     template = "overview.html" if peers else "no_peers.html"
-    attention_text = filters.format_attention_count(len(action_items))
+    action_items = [item for item in items if item.needs_user]
+    attention_text = (
+        summarize_action_items(items) if action_items or (items and not problems) else ""
+    )
     values = {
         "status": status,
         "attention_text": attention_text,
         "problems": problems,
         "action_items": action_items,
+        "records": _load_form_records(peer),
         "peers": peers,
         "listed": _select_listed_peers(peers),
         "peer_states": _encode_peer_states(peers),
@@ -165,7 +169,7 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
         "activity": activity,
         # In a large cluster, only the form on the task list offers every peer.
         "targets": tasks.list_targets(peer, () if peers[MAX_LISTED_PEERS:] else status.neighbours),
-        "warnings": [notice for notice in status.concerns if notice.level == "warn"][:5],
+        "warnings": [item for item in items if not item.needs_user][:5],
     }
     title = " ".join([*problems, attention_text]).strip()
     return Page(template, "Overview", title or "No problems.", values)
@@ -190,45 +194,13 @@ def _list_headline_problems(status: Status) -> list[str]:
     return problems
 
 
-def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> list[Row]:
-    """Return the approvals, questions, votes, problems and merges that need the user to act.
-
-    Args:
-        peer: The local peer.
-        notices: The open notices, if the caller has already loaded them.
-
-    Returns:
-        Rows with the `record` and its `kind`, which selects how the template shows it.
-    """
-    items: list[Row] = [
-        {"kind": "approval", "record": item}
-        for item in peer.approvals()
-        if item.state == "open" and item.request is not None
-    ]
-    questions = _list_unread_questions(peer)
-    items += [{"kind": "question", "record": item} for item in questions]
-    listed_keys = {f"question:{item.id[:8]}" for item in questions}
-    items += [
-        {"kind": "vote", "record": item}
-        for item in peer.proposals()
-        if item.state == "open" and peer.name in item.missing
-    ]
-    items += [
-        {"kind": "notice", "record": item}
-        for item in (peer.notices() if notices is None else notices)
-        if item.level == "human"
-        and not item.key.startswith("request:")
-        and item.key not in listed_keys
-    ]
-    if mergeable := merging.select_mergeable_tasks(peer)[0]:
-        items.append({"kind": "merge", "record": mergeable})
-    return items
-
-
-def _list_unread_questions(peer: Peer) -> list[Message]:
-    """Return the unread direct questions. Answering a question marks it as read."""
-    unread = peer.inbox(offline=True, limit=50)
-    return [message for message in unread if is_direct_question(message)]
+def _load_form_records(peer: Peer) -> dict[str, dict[str | None, object]]:
+    """Return the records that the action items' forms show, by the item's kind and id."""
+    return {
+        "approval": {approval.request: approval for approval in peer.approvals()},
+        "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
+        "vote": {proposal.id: proposal for proposal in peer.proposals()},
+    }
 
 
 def is_direct_question(message: Message) -> bool:

@@ -23,7 +23,7 @@ from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.policy import Sandbox
-from peer.sandbox.probe import update_sandbox_notice
+from peer.sandbox.probe import update_sandbox_problem
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.select_engine import reject_task
 from peer.tasks.lifecycle.methods import uses_agent
@@ -72,7 +72,7 @@ def make_task_runner(
                 )
             uses_sandbox = uses_agent(peer, task.method) or _is_command_confined(task)
             if uses_sandbox and attempt.sandbox_mode != "unavailable":
-                update_sandbox_notice(peer, is_restricting=attempt.sandbox_mode == "no-shell")
+                update_sandbox_problem(peer, is_restricting=attempt.sandbox_mode == "no-shell")
             if need := _find_unmet_need(attempt):
                 return reject_task(peer, task, describe_missing_sandbox(peer, need))
             return run_and_save(

@@ -15,7 +15,6 @@ from peer.tasks.dispatch.shell_logins import MISSING_LOGIN_REASON
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
 
-_NOTICE_KEY_PREFIX = "shell-login:"
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
 
@@ -31,21 +30,22 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
         name: The name of the selected engine.
         engine: That engine.
     """
-    key = _NOTICE_KEY_PREFIX + name
     now_ms = peer.clock.wall_ms()
     secrets = load_account(peer, task.origin.account).secrets
     missing = _list_missing_secrets(peer, name, engine, [*secrets.keys() - os.environ.keys()])
     if not missing:
         if secrets:
             with peer.home.transaction(durable=False):
-                peer.home.notices.resolve(key, now_ms)
+                peer.home.problems.resolve("missing_login", now_ms, name)
         return None
     problem = f"{name} needs {' and '.join(missing)}, and secrets are not stored"
     command = f"`peer engines --retry --as {peer.name}`"
     remedy = f"run {command} in a shell that has the same value"
     with peer.home.transaction():
         advice = f"{remedy}; for unattended work, store the login in {name}'s own settings"
-        peer.home.notices.open_or_update(key, "human", f"tasks wait: {problem}", advice, now_ms)
+        peer.home.problems.open_or_update(
+            "missing_login", "critical", f"tasks wait: {problem}", advice, now_ms, name
+        )
     reason = f"{MISSING_LOGIN_REASON}: {problem}; {remedy}"
     if task.coordinator or task.options.squad:  # A coordinator never fails a task for this reason.
         reason = f"{ALL_PAUSED_REASON}: {name} needs a login that only a shell on {peer.name} has"

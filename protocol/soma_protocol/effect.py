@@ -6,12 +6,10 @@ therefore be tested, rejected by policy, shown to the user and simulated.
 
 from __future__ import annotations
 
-from typing import ClassVar, Literal
+from typing import ClassVar
 
-from soma_protocol.messages import Body
+from soma_protocol.messages import Body, Severity
 from soma_protocol.records import record
-
-Level = Literal["info", "warn", "human"]
 
 
 @record(kw_only=True)
@@ -68,14 +66,14 @@ class Escalate:
     Attributes:
         text: The description of the problem.
         remedy: How to fix it.
-        level: The urgency. `human` means that only a person can fix it.
+        severity: The urgency. `critical` means that only a person can fix it.
         about: The id of the same author's earlier item about this problem, which this one replaces.
     """
 
     name: ClassVar[str] = "escalate"
     text: str
     remedy: str
-    level: Level = "warn"
+    severity: Severity = "warn"
     about: str | None = None
 
 

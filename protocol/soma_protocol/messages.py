@@ -261,18 +261,18 @@ class Escalation:
 
     Attributes:
         key: An identifier that stays the same for one problem.
-        mend: The suggested fix.
-        times: How often the problem has been reported.
-        over: Whether the problem is now resolved.
+        remedy: The suggested fix.
+        report_count: How often the problem has been reported.
+        resolved: Whether the problem is now resolved.
     """
 
     kind: ClassVar[str] = "escalation"
     key: Line
     text: Text
-    mend: Text = ""
-    level: Word = "human"
-    times: Count = 1
-    over: bool = False
+    remedy: Text = ""
+    severity: Word = "critical"
+    report_count: Count = 1
+    resolved: bool = False
 
 
 @record(kw_only=True)

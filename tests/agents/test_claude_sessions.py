@@ -228,7 +228,7 @@ def test_broken_mechanisms_fall_back_to_the_socket_and_then_to_the_end_of_a_turn
         team.assert_not_woken(agent, "second")
         check = team.find_check("shop")
         assert check is not None
-        assert check["level"] == "warn"
+        assert check["severity"] == "warn"
         assert "end of a turn" in check["text"]
         terminal.submit("hello")
         team.wait_for_answer(agent, "second")

@@ -51,7 +51,7 @@ def connect(account: AgentAccount, agent: str, *options: str) -> Any:
 
 def list_doctor_levels(account: AgentAccount, agent: str) -> list[str]:
     findings = account.run(["doctor", "--json"]).json["checks"]
-    return [finding["level"] for finding in findings if finding["check"] == f"connect {agent}"]
+    return [finding["severity"] for finding in findings if finding["check"] == f"connect {agent}"]
 
 
 def list_files_with_traces(folder: Path) -> list[str]:
@@ -136,7 +136,7 @@ def test_doctor_reports_a_disabled_or_deleted_plugin_and_connect_repairs_it(
         path = Path(account.env["HOME"], ".codex/config.toml")
         path.write_text(path.read_text().replace("enabled = true", "enabled = false"))
     for _ in ("disabled", "deleted"):
-        assert list_doctor_levels(account, agent)[0] == "bad"
+        assert list_doctor_levels(account, agent)[0] == "critical"
         assert connect(account, agent)["plugin"] == plugin
         assert list_doctor_levels(account, agent)[0] == "ok"
         shutil.rmtree(plugin)
@@ -145,7 +145,7 @@ def test_doctor_reports_a_disabled_or_deleted_plugin_and_connect_repairs_it(
 def test_codex_hook_trust_is_a_manual_step_until_the_user_grants_it(account: AgentAccount) -> None:
     """AGENT-10."""
     assert len(connect(account, "codex")["steps"]) == 1
-    assert list_doctor_levels(account, "codex") == ["ok", "bad"]
+    assert list_doctor_levels(account, "codex") == ["ok", "critical"]
     with serve_model(lambda _: "Done.") as model, open_codex(account, account.base / "work", model):
         pass
     assert list_doctor_levels(account, "codex") == ["ok"]

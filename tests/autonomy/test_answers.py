@@ -231,16 +231,16 @@ def test_stewards_own_peer_never_starts_an_agent_to_answer_questions() -> None:
     assert (agent.questions, list_task_states(network, "kay")) == ([], [])
 
 
-def test_daily_limit_stops_automatic_answers_and_raises_one_notice() -> None:
+def test_daily_limit_stops_automatic_answers_and_raises_one_problem() -> None:
     network = make_answering_network("scout", others=("core",), daily=2)
     agent = StubAgent()
     for number in range(5):
         network.send("core", "scout", Question(text=f"What is {number}?"))
     run_workers_later(network, agent, "scout")
     assert agent.questions == ["What is 0?", "What is 1?"]
-    (notice,) = homes.list_notices(network.peers["scout"])
-    assert "answer.daily" in notice.fix
-    assert "2" in notice.text.split()
+    (problem,) = homes.list_problems(network.peers["scout"])
+    assert "answer.daily" in problem.remedy
+    assert "2" in problem.text.split()
     network.clock.advance(DAY_MS)
     network.send("core", "scout", COPPER)
     run_workers_later(network, agent, "scout")

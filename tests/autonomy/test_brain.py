@@ -16,12 +16,12 @@ from peer.agents.base.accounts import get_search_path
 from peer.autonomy import brain, brain_prompt
 from peer.core.config import settings
 from peer.mail.replies import send_reply
-from peer.stewards.decisions import list_incoming_request_notices
 from peer.storage.tasks.options import TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
+from peer.views.action_items import list_action_items
 from peer.views.report import build_report
 from peer.worker.methods import run_brain_cycle
 from soma_protocol import HOUR_MS
@@ -215,8 +215,8 @@ def test_risky_planned_task_awaits_approval_and_shows_in_peers_and_stewards_repo
     assert [task.id for task in harness.open_tasks] == [planned.id]
     assert not harness.start_ready_tasks()
     harness.network.tick("kay")
-    [notice] = list_incoming_request_notices(harness.network.peers["kay"])
-    short_id = notice.key.partition(":")[2][:8]
+    [item] = list_action_items(harness.network.peers["kay"])
+    short_id = item.subject[:8]
     for name in ("core", "kay"):
         assert f"`peer approve {short_id}`" in str(
             [*build_report(harness.network.peers[name], 48).lines()]

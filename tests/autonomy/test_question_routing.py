@@ -93,11 +93,11 @@ class Team:
         self.network.send(name, recipient, opinion, re=target.id, thread=target.thread)
 
     def is_open(self, name: str, question_id: str) -> bool:
-        sections = build_briefing(self.network.peers[name]).parts
+        sections = build_briefing(self.network.peers[name]).sections
         return any(
             entry.id == question_id
             for section in sections
-            if section.name == "open"
+            if section.name == "own_questions"
             for entry in section.entries
         )
 

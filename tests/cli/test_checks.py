@@ -22,10 +22,10 @@ def tick_all(cli: PeerCli) -> None:
     cli("tick", "--all")
 
 
-def list_notices(cli: PeerCli, name: str) -> list[tuple[str, str]]:
+def list_problems(cli: PeerCli, name: str) -> list[tuple[str, str]]:
     return [
-        (notice["level"], notice["text"])
-        for notice in cli("status", "--as", name, "--json").json["concerns"]
+        (problem["severity"], problem["text"])
+        for problem in cli("status", "--as", name, "--json").json["action_items"]
     ]
 
 
@@ -40,17 +40,17 @@ def test_issue_from_health_check_script_is_published_once_and_updated_when_it_wo
     cli("config", "set", "checks.command", command, "--as", "core")
     tick_all(cli)
     tick_all(cli)
-    assert list_notices(cli, "core") == [("warn", "answers take 40 s")]
-    assert list_notices(cli, "scout") == [("warn", "core@lab: answers take 40 s")]
+    assert list_problems(cli, "core") == [("warn", "answers take 40 s")]
+    assert list_problems(cli, "scout") == [("warn", "core@lab: answers take 40 s")]
     assert len(cli("feed", "core", "--as", "scout", "--json").json) == 1
     output_file.write_text("critical model no response\x1b[31m\n")
     tick_all(cli)
     tick_all(cli)
-    assert list_notices(cli, "scout") == [("human", "core@lab: no response?[31m")]
+    assert list_problems(cli, "scout") == [("critical", "core@lab: no response?[31m")]
     assert "\x1b[31m" not in cli("attention", "--as", "scout").stdout
     output_file.write_text("ok model\n")
     tick_all(cli)
-    assert len(list_notices(cli, "core")) == 1, "an issue is resolved only after an hour"
+    assert len(list_problems(cli, "core")) == 1, "an issue is resolved only after an hour"
 
 
 def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
@@ -71,15 +71,17 @@ def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
     assert "No such file or directory" in text
     assert str(cli.base) not in text
     assert "nowhere" not in text
-    remedies = [notice["remedy"] for notice in cli("attention", "--as", "core", "--json").json]
-    assert any(str(cli.home) in remedy for remedy in remedies), "the local notice includes the path"
+    remedies = [problem["remedy"] for problem in cli("attention", "--as", "core", "--json").json]
+    assert any(str(cli.home) in remedy for remedy in remedies), (
+        "the local problem includes the path"
+    )
 
 
 def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
     """CHECK-7."""
     first = cli("alert", "--as", "core", "my fan is loud").stdout.strip()
     tick_all(cli)
-    assert list_notices(cli, "scout") == [("warn", "core@lab: my fan is loud")]
+    assert list_problems(cli, "scout") == [("warn", "core@lab: my fan is loud")]
     assert "`peer feed scout" in cli("alert", "--over", first, "--as", "scout", code=2).stderr
     cli("alert", "--over", "zzzzzzzz", "--as", "core", code=3)
     cli("alert", "--over", "no id", "--as", "core", code=2)
@@ -87,7 +89,7 @@ def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
     assert "`peer feed core" in cli("alert", "--over", note, "--as", "core", code=2).stderr
     resolution = cli("alert", "--over", first[:8], "--as", "core", "--json").json["ids"][0]
     tick_all(cli)
-    assert list_notices(cli, "scout") == []
+    assert list_problems(cli, "scout") == []
     (row,) = [
         item for item in cli("feed", "--as", "scout", "--json").json if item["id"] == resolution
     ]
@@ -118,12 +120,12 @@ def test_issue_from_python_health_check_stays_open_across_cli_ticks_until_resolv
         core.close()
         core.tick()
         assert "model" in core.context.checks, "the check survives reopening the home"
-        (notice,) = core.notices()
-        assert notice.text == "answers take 40 s"
+        (problem,) = core.action_items()
+        assert problem.text == "answers take 40 s"
         for name in NAMES:
             cli("tick", "--as", name)
-        assert list_notices(cli, "scout") == [("warn", "core@lab: answers take 40 s")]
-        core.resolve_alert(notice.key.rpartition(":")[2])
-        assert core.notices() == []
+        assert list_problems(cli, "scout") == [("warn", "core@lab: answers take 40 s")]
+        core.resolve_alert(problem.id or "")
+        assert core.action_items() == []
     tick_all(cli)
-    assert list_notices(cli, "scout") == []
+    assert list_problems(cli, "scout") == []

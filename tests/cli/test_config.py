@@ -167,7 +167,7 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
     assert "08:00-12:00" in entries[0]["text"]
     assert [path for _, path, _ in ping_server.requests] == ["/failure"] * 3
     result = peer("doctor", "--as", "core", "--json", code=1)
-    (check,) = [row for row in result.json["checks"] if row["level"] == "bad"]
+    (check,) = [row for row in result.json["checks"] if row["severity"] == "critical"]
     assert "08:00-12:00" in check["text"]
     assert "`peer config set schedule.cron" in check["remedy"]
 
@@ -188,7 +188,7 @@ def test_invalid_settings_are_reported_by_log_ping_and_doctor(
         assert (entry["event"], entry["exit"]) == ("fault", 2)
         assert expected in entry["text"]
         result = peer("doctor", "--as", "core", "--json", code=1)
-        (check,) = [row for row in result.json["checks"] if row["level"] == "bad"]
+        (check,) = [row for row in result.json["checks"] if row["severity"] == "critical"]
         assert check["check"] == "core: settings"
         assert expected in check["text"]
         assert check["remedy"]

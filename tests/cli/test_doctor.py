@@ -35,14 +35,14 @@ def cli(tmp_path: Path) -> PeerCli:
 
 
 def list_check_names(result: Any, level: str) -> list[str]:
-    return [check["check"] for check in result.json["checks"] if check["level"] == level]
+    return [check["check"] for check in result.json["checks"] if check["severity"] == level]
 
 
 def test_doctor_reports_no_errors_on_healthy_network(cli: PeerCli) -> None:
     cli("share", "--as", "core", "copper conducts", "--topic", "metal")
     result = cli("doctor", "--json")
     assert result.json["ok"] is True
-    assert list_check_names(result, "bad") == []
+    assert list_check_names(result, "critical") == []
     assert list_check_names(result, "warn") == USUAL_WARNINGS
     for name in NAMES:
         assert {f"{name}: {subject}" for subject in ("key", "database", "clock", "folder")} <= set(
@@ -66,7 +66,7 @@ def test_doctor_checks_shared_folder_in_a_home_with_only_a_steward_key(cli: Peer
     assert {"steward key", "kay: folder"} <= set(list_check_names(result, "ok"))
     assert list_check_names(result, "warn") == []
     cli.share.rename(cli.base / "away")
-    assert list_check_names(cli("doctor", "--json", code=5), "bad") == ["kay: folder"]
+    assert list_check_names(cli("doctor", "--json", code=5), "critical") == ["kay: folder"]
 
 
 def test_doctor_gives_a_remedy_for_every_problem(cli: PeerCli) -> None:
@@ -75,9 +75,9 @@ def test_doctor_gives_a_remedy_for_every_problem(cli: PeerCli) -> None:
     cli.home.chmod(0o777)
     (cli.share / "peers" / "scout" / "inbox").chmod(0o755)
     result = cli("doctor", "--json", code=1)
-    assert set(list_check_names(result, "bad")) == {"home", "core: key", "librarian: database"}
+    assert set(list_check_names(result, "critical")) == {"home", "core: key", "librarian: database"}
     assert "scout: folder" in list_check_names(result, "warn")
-    assert all(check["remedy"] for check in result.json["checks"] if check["level"] != "ok")
+    assert all(check["remedy"] for check in result.json["checks"] if check["severity"] != "ok")
     output = cli("doctor", code=1).stdout
     assert "chmod 600" in output
     assert "chmod 1777" in output
@@ -124,9 +124,9 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
     dry = cli("doctor", "--fix", "--dry-run", "--json", code=1)
     assert dry.json["fixes"] == []
     assert _snapshot_files(cli.base) == before, "a dry run changes nothing"
-    safe = [(entry["check"], entry["level"]) for entry in dry.json["checks"] if entry["safe"]]
+    safe = [(entry["check"], entry["severity"]) for entry in dry.json["checks"] if entry["fixable"]]
     assert set(safe) == {
-        ("home", "bad"),
+        ("home", "critical"),
         ("core: permissions", "warn"),
         ("core: folder", "warn"),
         ("core: leftovers", "warn"),
@@ -146,7 +146,7 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
     assert [path for path in protected if not path.exists()] == []
     assert {path.stat().st_mode & 0o777 for path in core.iterdir()} == {0o600}
     assert core.stat().st_mode & 0o777 == 0o700
-    remaining = [entry for entry in result.json["checks"] if entry["level"] != "ok"]
+    remaining = [entry for entry in result.json["checks"] if entry["severity"] != "ok"]
     assert [entry["check"] for entry in remaining] == [*USUAL_WARNINGS, "core: heartbeat"]
     assert "peer tick" in remaining[-1]["remedy"]
     cli("tick", "--all")
@@ -220,7 +220,7 @@ def test_doctor_warns_about_world_writable_share_and_invalid_heartbeat(
     warnings = {
         entry["check"]: f"{entry['text']}; {entry['remedy']}"
         for entry in result["checks"]
-        if entry["level"] == "warn"
+        if entry["severity"] == "warn"
     }
     assert "chmod +t" in warnings["core: folder"]
     assert "invalid file" in warnings["core: heartbeat"]
@@ -239,7 +239,7 @@ def test_doctor_fix_makes_every_home_directory_private(cli: PeerCli) -> None:
     remedies = [
         entry["remedy"]
         for entry in result["checks"]
-        if entry["check"] == "home" and entry["level"] == "warn"
+        if entry["check"] == "home" and entry["severity"] == "warn"
     ]
     assert sorted(remedies) == sorted(
         f"`chmod 700 {cli.home / name}`" for name in ("", "peers", "stewards")
@@ -257,7 +257,7 @@ def test_doctor_does_not_chmod_a_home_that_holds_other_files(cli: PeerCli) -> No
     result = cli("doctor", "--fix", "--json").json
     assert get_mode(cli.home) == 0o755
     (check,) = [entry for entry in result["checks"] if entry["check"] == "home"]
-    assert (check["level"], check["safe"]) == ("warn", False)
+    assert (check["severity"], check["fixable"]) == ("warn", False)
 
 
 def test_doctor_fix_leaves_only_the_metrics_file_readable_by_other_users(cli: PeerCli) -> None:
@@ -288,7 +288,7 @@ def test_doctor_warns_if_metrics_directory_is_missing(cli: PeerCli, location: st
     cli("config", "set", "metrics.textfile", str(cli.base / location), "--as", "core")
     result = cli("doctor", "--as", "core", "--json")
     (check,) = [entry for entry in result.json["checks"] if entry["check"] == "core: metrics"]
-    assert check["level"] == "warn"
+    assert check["severity"] == "warn"
     assert str(cli.base / "nowhere") in check["text"]
     (cli.base / "nowhere").mkdir()
     cli("tick", "--as", "core")
@@ -302,19 +302,19 @@ def test_permission_check_is_skipped_on_non_posix_systems(
     monkeypatch.setattr(fixes, "HAS_PERMISSION_BITS", False)
     (cli.get_peer_dir("core") / "key").chmod(0o644)
     (finding,) = fixes.check_identity_permissions("core", str(cli.get_peer_dir("core")))
-    assert (finding.level, finding.fix) == ("ok", None)
+    assert (finding.severity, finding.fix) == ("ok", None)
     assert "not checked" in finding.text
 
 
 def list_finding_texts(findings: Iterator[Finding], level: str) -> list[str]:
-    return [finding.text for finding in findings if finding.level == level]
+    return [finding.text for finding in findings if finding.severity == level]
 
 
 def test_doctor_detects_key_file_of_another_peer(cli: PeerCli) -> None:
     other = (cli.get_peer_dir("scout") / "key").read_bytes()
     (cli.get_peer_dir("core") / "key").write_bytes(other)
     result = cli("doctor", "--as", "core", "--json", code=1)
-    assert list_check_names(result, "bad") == ["core: key"]
+    assert list_check_names(result, "critical") == ["core: key"]
 
 
 def test_doctor_warns_if_clock_is_behind_other_peers(cli: PeerCli) -> None:
@@ -329,7 +329,7 @@ def test_doctor_warns_if_clock_is_behind_other_peers(cli: PeerCli) -> None:
     with home.transaction():
         homes.put_neighbours(home, late)
     (finding,) = checks._check_clock(identity, home, SystemClock())
-    assert finding.level == "warn"
+    assert finding.severity == "warn"
     home.close()
 
 
@@ -337,7 +337,9 @@ def test_doctor_detects_home_on_shared_drive_and_low_disk_space(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, identity = select_identity(str(cli.home), "peers", "core", None)
-    (text,) = list_finding_texts(checks._check_home_drive(str(cli.share / "home"), identity), "bad")
+    (text,) = list_finding_texts(
+        checks._check_home_drive(str(cli.share / "home"), identity), "critical"
+    )
     assert str(cli.share / "home") in text
     monkeypatch.setattr(checks, "diagnose_network_drive", lambda home: "the home is on nfs")
     assert list_finding_texts(checks._check_home_drive(str(cli.home), identity), "warn") == [
@@ -351,12 +353,16 @@ def test_doctor_detects_damaged_steward_key_and_corrupting_drive(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     next((cli.home / "stewards").glob("*/key")).write_bytes(b"garbage")
-    assert "steward key" in list_check_names(cli("doctor", "--as", "core", "--json", code=1), "bad")
+    assert "steward key" in list_check_names(
+        cli("doctor", "--as", "core", "--json", code=1), "critical"
+    )
     folder, identity = select_identity(str(cli.home), "peers", "core", None)
     monkeypatch.setattr(peer_folder, "probe_write", lambda share, name, probe: False)
-    assert list_finding_texts(checks._check_share(identity, SystemClock(), folder), "bad")
+    assert list_finding_texts(checks._check_share(identity, SystemClock(), folder), "critical")
     with lock.try_acquire(folder):  # The probe is skipped while a tick holds the lock.
-        assert not list_finding_texts(checks._check_share(identity, SystemClock(), folder), "bad")
+        assert not list_finding_texts(
+            checks._check_share(identity, SystemClock(), folder), "critical"
+        )
 
 
 def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_path: Path) -> None:
@@ -376,7 +382,7 @@ def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_pa
 def test_doctor_rejects_unsupported_python_version(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "version_info", (3, 10, 1, "final", 0))
     (finding,) = checks._check_python()
-    assert (finding.level, finding.exit) == ("bad", 1)
+    assert (finding.severity, finding.exit_code) == ("critical", 1)
 
 
 def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) -> None:

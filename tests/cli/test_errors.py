@@ -185,7 +185,7 @@ def test_read_only_shared_folder_queues_message_and_reports_error(peer: PeerCli)
         assert "access" in ticked.stderr
         doctor = run_unprivileged(peer, "doctor", "--as", "core", "--json")
         assert doctor.exit_code == 5
-        failed = [row for row in doctor.json["checks"] if row["level"] == "bad"]
+        failed = [row for row in doctor.json["checks"] if row["severity"] == "critical"]
         assert any(
             row["check"] == "core: folder" and "peers/core," in row["remedy"] for row in failed
         )
@@ -322,7 +322,7 @@ def test_tick_all_continues_past_damaged_identity(peer: PeerCli) -> None:
     assert {row["peer"] for row in ticked if "error" not in row} == {"librarian", "scout"}
     assert str(identity) in next(row["error"] for row in ticked if "error" in row)
     checks = peer("doctor", "--json", code=1).json["checks"]
-    assert [row["check"] for row in checks if row["level"] == "bad"] == ["identity"]
+    assert [row["check"] for row in checks if row["severity"] == "critical"] == ["identity"]
     assert peer("inbox", "--as", "librarian").stdout
 
 
@@ -351,7 +351,7 @@ def test_clock_set_back_is_reported_without_stopping_ticks(peer: PeerCli) -> Non
     with closing(open_home(str(peer.get_peer_dir("core") / "home.db"))) as home:
         homes.set_value(home, "last_wall", homes.get_int(home, "last_wall") + 7_200_000)
     checks = peer("doctor", "--as", "core", "--json", code=1).json["checks"]
-    assert [row["check"] for row in checks if row["level"] == "bad"] == ["core: clock"]
+    assert [row["check"] for row in checks if row["severity"] == "critical"] == ["core: clock"]
     report = peer("tick", "--as", "core", "--json").json
     assert any("clock" in problem and "`peer doctor" in problem for problem in report["problems"])
     assert report["state"] == "idle"

@@ -92,7 +92,7 @@ def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
             "outbox": 0,
             "quarantined": 0,
             "peers": {"alive": 2},
-            "concerns": [],
+            "action_items": [],
             "paused": None,
         }.items()
     )

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.health.doctor.sandbox import check_sandbox
-from peer.sandbox.probe import update_sandbox_notice
+from peer.sandbox.probe import update_sandbox_problem
 from peer.scheduling.crontab import is_cron_running
 from peer.storage.paths import list_identities
 from peer.storage.tasks.options import TaskOptions
@@ -126,7 +126,7 @@ def test_working_sandbox_clears_the_warning_of_every_local_peer(
     monkeypatch.setattr("peer.health.doctor.sandbox.find_missing_programs", list)
     monkeypatch.setattr("peer.health.doctor.sandbox.run_probe", lambda peer: None)
     with open_peer_context(peer, "scout") as scout:
-        update_sandbox_notice(scout, is_restricting=True)
+        update_sandbox_problem(scout, is_restricting=True)
     assert "no sandbox" in peer("attention", "--as", "scout").stdout
     list(check_sandbox(list_identities(str(peer.home), "peers")))
     assert "no sandbox" not in peer("attention", "--as", "scout").stdout

@@ -35,7 +35,7 @@ def fits_screen(screen: str, columns: int = 80, lines: int = 23) -> bool:
     return len(rows) <= lines and max(map(len, rows)) <= columns
 
 
-def test_status_with_many_notices_fits_80_by_24_terminal(peer: PeerCli) -> None:
+def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None:
     for name in FIVE[3:]:
         peer("join", str(peer.share), "--name", name)
         peer("admit", name)
@@ -44,10 +44,10 @@ def test_status_with_many_notices_fits_80_by_24_terminal(peer: PeerCli) -> None:
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     with core.home.transaction():
         for number in range(6):
-            homes.open_notice(
+            homes.open_problem(
                 core,
                 f"trouble:{number}",
-                "human" if number % 2 else "warn",
+                "critical" if number % 2 else "warn",
                 f"trouble {number} with a long story " + "x" * 100,
                 "run `peer repair --as it` on its own machine, " * 3,
                 number,
@@ -65,7 +65,7 @@ def test_status_with_many_notices_fits_80_by_24_terminal(peer: PeerCli) -> None:
     assert "→ run `peer repair --as it`" in screen
     assert "more: `peer attention`" in screen
     assert screen.index("trouble 1") < screen.index("trouble 3")
-    assert len(peer("status", "--as", "core", "--json").json["concerns"]) == 6
+    assert len(peer("status", "--as", "core", "--json").json["action_items"]) == 6
 
 
 @pytest.mark.parametrize("screen", ["status", "attention"])
@@ -79,7 +79,7 @@ def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen
             ("path", "damaged", f"do {path}"),
             ("text", f"it says in a line of its own that one should {command} soon", "look"),
         ):
-            homes.open_notice(core, key, "human", text, remedy, 1)
+            homes.open_problem(core, key, "critical", text, remedy, 1)
         homes.pause_peer(core, f"a reason that takes some of the room first: {command}; ok")
     core.home.close()
     peer.env["PEER_NAME"] = "core"
@@ -103,7 +103,7 @@ def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen
 
 def test_status_uses_full_width_of_wide_terminal(peer: PeerCli) -> None:
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
-    homes.open_notice(core, "long", "warn", "word " * 24, "word " * 24, 1)
+    homes.open_problem(core, "long", "warn", "word " * 24, "word " * 24, 1)
     core.home.close()
     assert "…" in run_on_terminal(peer, ["status", "--as", "core"], columns=80)
     wide = run_on_terminal(peer, ["status", "--as", "core"], columns=132)
@@ -271,8 +271,8 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     assert list_stages(trace["events"]) == ["queued", "expired"]
     assert list_stages(trace["share"]["facts"]) == ["gone"]
     assert "next tick" not in peer("trace", "--as", "core", item).stdout
-    notice = "1 message to librarian expired before librarian had received it"
-    assert notice in peer("status", "--as", "core").stdout
+    problem = "1 message to librarian expired before librarian had received it"
+    assert problem in peer("status", "--as", "core").stdout
     cancel_output = peer("outbox", "cancel", item, "--as", "core").stdout
     assert "expired" in cancel_output
     assert "removed" in cancel_output
@@ -280,7 +280,7 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     assert trace["state"] == "cancelled"
     assert list_stages(trace["events"]) == ["queued", "expired", "cancelled"]
     assert trace["share"]["facts"] == []
-    assert notice not in peer("status", "--as", "core").stdout
+    assert problem not in peer("status", "--as", "core").stdout
 
 
 def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer: PeerCli) -> None:

@@ -5,7 +5,7 @@ The ledger is a JSON-lines file next to the homes. It records each message befor
 database log every item that is written or marked as processed, in the same transaction and unknown
 to the product.
 
-- lost: a confirmed message was never processed, expired without a notice, or was processed without
+- lost: a confirmed message was never processed, expired without a problem, or was processed without
   its attachments.
 - duplicated: an item was processed or answered twice, or a roster version was signed twice.
 - corrupt: a processed item was never written, or its bytes do not match its id.
@@ -137,8 +137,10 @@ class _HomeSnapshot:
                 {"id": row.id, "audience": row.audience, "state": row.state, **json.loads(row.data)}
                 for row in homes.list_written(db)
             ]
-            self.all_notices = homes.get_notice_history(db)
-            self.open_notices = [key for key, resolved in self.all_notices.items() if not resolved]
+            self.all_problems = homes.get_problem_history(db)
+            self.open_problems = [
+                key for key, resolved in self.all_problems.items() if not resolved
+            ]
             self.quarantine = [f"{row.rule} {row.file}" for row in homes.list_quarantined(db)]
             self.members = _list_newest_members(
                 row.data for row in homes.get_documents(db).values() if "roster" in row.type
@@ -181,7 +183,7 @@ def _parse_logged_item(item_id: str, data: bytes) -> LoggedItem:
 
 
 def verify_homes(home: Path, share: Path, ledger: Ledger, *, strict: bool = True) -> Findings:
-    """Check all homes against the ledger; `strict` also rejects notices and quarantined files."""
+    """Check all homes against the ledger; `strict` also rejects problems and quarantined files."""
     snapshots: dict[str, _HomeSnapshot] = {}
     findings = Findings()
     for name, path in find_databases(home).items():
@@ -205,21 +207,21 @@ def verify_homes(home: Path, share: Path, ledger: Ledger, *, strict: bool = True
         ]
         if strict:
             findings.unhealthy += [
-                f"{name} has an unexpected notice {key}"
-                for key in snapshot.open_notices
-                if _is_unexpected_notice(key)
+                f"{name} has an unexpected problem {key}"
+                for key in snapshot.open_problems
+                if _is_unexpected_problem(key)
             ]
             findings.unhealthy += [f"{name} quarantined {label}" for label in snapshot.quarantine]
     return findings
 
 
-def _is_unexpected_notice(key: str) -> bool:
-    """Return whether a notice indicates a bug, as opposed to a peer being offline for long.
+def _is_unexpected_problem(key: str) -> bool:
+    """Return whether a problem indicates a bug, as opposed to a peer being offline for long.
 
-    A peer that is offline for days is reported dead, and messages to it wait and expire. The notice
-    about messages that have waited for a week stays until the home's next active day.
+    A peer that is offline for days is reported dead, and messages to it wait and expire. The
+    problem about messages that have waited for a week stays until the home's next active day.
     """
-    return not key.startswith(("expired:", "dead:", "unheard:"))
+    return not key.startswith(("expired_messages:", "dead_peer:", "undelivered_messages:"))
 
 
 def _find_lost(snapshots: dict[str, _HomeSnapshot], ledger: Ledger) -> Iterator[str]:
@@ -254,11 +256,11 @@ def _find_lost_admissions(snapshots: dict[str, _HomeSnapshot], ledger: Ledger) -
 
 
 def _was_reported_expired(snapshot: _HomeSnapshot, item_id: str) -> bool:
-    """Return whether a message expired and its author got a notice about that."""
+    """Return whether a message expired and its author got a problem about that."""
     return any(
         item["id"] == item_id
         and item["state"] == "expired"
-        and f"expired:{item['audience']}" in snapshot.all_notices
+        and f"expired_messages:{item['audience']}" in snapshot.all_problems
         for item in snapshot.own_items
     )
 

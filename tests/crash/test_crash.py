@@ -115,7 +115,7 @@ def test_crash_checker_counts_expired_message_as_lost_unless_its_author_was_noti
     homes.expire_all(core)
     assert len(world.verify().lost) == 1
     with closing(open_home(str(core))) as home:
-        homes.open_notice(home, "expired:scout@lab", "warn", "", "")
+        homes.open_problem(home, "scout@lab", "warn", "", "", kind="expired_messages")
     assert world.verify().lines() == []
 
 

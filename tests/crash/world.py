@@ -34,13 +34,13 @@ from peer.stewards.charters import build_next_charter, get_base_charter
 from peer.stewards.create_network import create_network
 from peer.stewards.decisions import (
     find_decision_subject,
-    list_incoming_request_notices,
     sign_decision,
 )
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import list_identities, select_identity
 from peer.tick.phases import run_tick
+from peer.views.action_items import list_action_items
 from peer.voting import proposals, tally
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
@@ -324,9 +324,10 @@ class World:
     ) -> dict[str, Any]:
         peer = self.open_context(operation.peer_name, seed)
         signing = self.open_signing(seed, wrap_share)
-        for notice in list_incoming_request_notices(peer):
-            assert notice.id is not None
-            sign_decision(signing, peer, find_decision_subject(peer, notice.id), approve=True)
+        for item in list_action_items(peer, offline=True):
+            if item.kind == "approval":
+                assert item.id is not None
+                sign_decision(signing, peer, find_decision_subject(peer, item.id), approve=True)
         peer.home.close()
         return {}
 
@@ -403,7 +404,7 @@ class World:
         problems = [
             f"doctor: {finding.check}: {finding.text}"
             for finding in findings
-            if finding.level == "bad"
+            if finding.severity == "critical"
         ]
         if self.has_peer(MAILBOX):
             beliefs = {name: self.describe_beliefs(name) for name in PEERS}

@@ -195,19 +195,19 @@ class TestWaiting:
             "smith: of another",
         ]
 
-    def test_blocked_download_opens_a_notice_and_resolves_it_when_done(self) -> None:
+    def test_blocked_download_opens_a_problem_and_resolves_it_when_done(self) -> None:
         """ATT-5."""
         network = make_network()
         send_with_files(network, DATA)
         for _ in range(download.GRACE_TICKS):
             with network.inject_faults("scout", hide_path("peers/core/blobs/*")):
                 network.tick_on_current_share("scout")
-        assert "stuck:core@lab.eu" not in network.notice_keys("scout")
+        assert "blocked_download:core@lab.eu" not in network.problem_keys("scout")
         with network.inject_faults("scout", hide_path("peers/core/blobs/*")):
             network.tick_on_current_share("scout")
-        assert "stuck:core@lab.eu" in network.notice_keys("scout")
+        assert "blocked_download:core@lab.eu" in network.problem_keys("scout")
         network.tick("scout")
-        assert "stuck:core@lab.eu" not in network.notice_keys("scout")
+        assert "blocked_download:core@lab.eu" not in network.problem_keys("scout")
         assert list_texts(network) == ["see files"]
 
     def test_message_with_lost_attachment_expires_and_unblocks_later_messages(self) -> None:
@@ -412,8 +412,8 @@ class TestLimits:
             report = network.tick("scout")
         assert list_texts(network) == ["small"]
         assert any(" 1 MiB" in problem for problem in report.problems)
-        notice = homes.list_notices(network.peers["scout"])[-1]
-        assert "attachments_mb" in notice.fix
+        problem = homes.list_problems(network.peers["scout"])[-1]
+        assert "attachments_mb" in problem.remedy
         network.peers["scout"].settings = Settings(messages=MessageSettings(attachments_mb=2))
         network.tick("scout")
         assert sorted(list_texts(network)) == ["see files", "small"]
@@ -502,7 +502,7 @@ class TestLimits:
         assert network.count_open_pages("core", "scout") > 30
         assert 1 < len(list_published_blobs(network)) <= 16
 
-    def test_missing_local_attachment_files_open_a_notice(self) -> None:
+    def test_missing_local_attachment_files_open_a_problem(self) -> None:
         """ATT-9."""
         network = make_network()
         send_with_files(network, DATA)
@@ -510,10 +510,10 @@ class TestLimits:
         lost = get_local_blobs(network, "scout").copy()
         get_local_blobs(network, "scout").clear()
         network.run_rounds(6)
-        assert "files" in network.notice_keys("scout")
+        assert "lost_attachments" in network.problem_keys("scout")
         get_local_blobs(network, "scout").update(lost)
         network.run_rounds(6)
-        assert "files" not in network.notice_keys("scout")
+        assert "lost_attachments" not in network.problem_keys("scout")
 
     def test_message_with_lost_attachment_expires_after_two_days_without_blocking_others(
         self,
@@ -530,12 +530,12 @@ class TestLimits:
         network.run_rounds(3, hours=1)
         assert len(network.processed("scout")) == limits.stream_pages_unreceipted_max
         run_days(network, 1, "core", "scout")
-        assert "expired:scout@lab.eu" not in network.notice_keys("core")
+        assert "expired_messages:scout@lab.eu" not in network.problem_keys("core")
         run_days(network, 3, "core", "scout")
         processed = network.processed("scout")
         assert processed.count("core: after it") == processed.count("core: in the same page") == 1
         assert "core: without its file" not in processed
-        assert "expired:scout@lab.eu" in network.notice_keys("core")
+        assert "expired_messages:scout@lab.eu" in network.problem_keys("core")
         assert network.count_open_pages("core", "scout") == 0
         network.send("core", "scout", "goes on")
         network.run_rounds(2)

@@ -44,7 +44,7 @@ def _run_until_consistent(
             for peer in peers:
                 assert run_tick(peer).state == "idle"
         for peer in peers:
-            assert homes.list_notices(peer) == []
+            assert homes.list_problems(peer) == []
             assert homes.list_quarantined(peer) == []
             for seqs in homes.list_stream_seqs(peer):
                 assert seqs == list(range(1, len(seqs) + 1))

@@ -276,7 +276,9 @@ def _settle_and_collect(network: Network) -> dict[str, list[str]]:
         assert [
             other for other in names if other != name and network.count_open_pages(name, other)
         ] == []
-        assert [key for key in network.notice_keys(name) if not key.startswith("expired:")] == []
+        assert [
+            key for key in network.problem_keys(name) if not key.startswith("expired_messages:")
+        ] == []
         for seqs in homes.list_stream_seqs(network.peers[name]):
             first = seqs[0]  # Earlier pages may have been pruned.
             assert seqs == list(range(first, first + len(seqs))), "a sequence number was skipped"
@@ -474,4 +476,4 @@ def test_sigkill_at_any_point_of_a_real_process_loses_and_duplicates_nothing(
             }
             assert trial["processed"] == without_sent, trial["at"]
         assert trial["open"] == 0
-        assert trial["notices"] == []
+        assert trial["problems"] == []

@@ -159,7 +159,7 @@ def test_replayed_receipt_acknowledges_nothing() -> None:
     network.send("core", "scout", "three")
     network.tick("core")
     assert network.count_open_pages("core", "scout") == 1, "the old receipt closes nothing"
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
     numbers = [
         receipt.n
         for receipt in homes.list_receipts(network.peers["core"])
@@ -187,7 +187,7 @@ def test_heartbeat_and_receipt_from_before_a_home_repair_are_ignored() -> None:
     network.tick("core")
     assert homes.get_neighbours(network.peers["core"])["scout"].seq == before.seq
     assert network.count_open_pages("core", "scout") == 1
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 def test_late_receipt_from_before_recipients_home_repair_does_not_stop_resending() -> None:
@@ -292,7 +292,7 @@ def test_failed_handler_leaves_no_partial_effects(monkeypatch: pytest.MonkeyPatc
     network.send("core", "scout", "poison")
     network.run_rounds(process.MAX_ATTEMPTS + 1)
     assert network.processed("scout") == []
-    assert not [key for key in network.notice_keys("scout") if key.startswith("item:")]
+    assert not [key for key in network.problem_keys("scout") if key.startswith("message:")]
 
 
 def test_stale_reads_cause_no_duplicate_processing() -> None:
@@ -336,6 +336,6 @@ def test_five_peers_without_faults_receive_each_message_once() -> None:
             [f"{other}: from {other}" for other in others]
             + [f"{other}: by {other}" for other in others]
         )
-        assert network.notice_keys(name) == []
+        assert network.problem_keys(name) == []
         assert network.quarantined(name) == []
     assert network.record_round_writes() == []

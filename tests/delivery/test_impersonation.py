@@ -187,7 +187,7 @@ def test_forged_page_is_quarantined_with_its_rule_and_the_genuine_one_arrives(
     network.send("core", "scout", "true")
     network.run_rounds(3)
     assert network.processed("scout") == ["core: true", "smith: meanwhile"]
-    assert not [key for key in network.notice_keys("scout") if key.startswith("frozen")]
+    assert not [key for key in network.problem_keys("scout") if key.startswith("forked_stream")]
 
 
 @pytest.mark.parametrize("forge", FORGERIES, ids=lambda forge: forge.__name__.strip("_"))
@@ -343,7 +343,7 @@ def test_forged_files_in_own_folders_do_not_make_peer_think_it_was_cloned() -> N
         assert network.tick("core").state == "idle"
     network.run_rounds(3)
     assert len(network.processed("scout")) == 10
-    assert "paused" not in network.notice_keys("core")
+    assert "paused" not in network.problem_keys("core")
 
 
 def test_renumbered_copy_of_own_page_does_not_make_peer_think_it_was_cloned() -> None:
@@ -429,7 +429,7 @@ def test_receipt_for_pages_never_sent_stops_delivery_only_to_that_recipient() ->
     network.run_rounds(2)
     assert network.processed("scout") == []
     assert network.processed("smith") == ["core: two"]
-    assert any(key.startswith("claim:scout@") for key in network.notice_keys("core"))
+    assert any(key.startswith("invalid_receipt:scout@") for key in network.problem_keys("core"))
     assert homes.get_pause_reason(network.peers["core"]) is None
     network.repair("core")
     # Otherwise scout would take the forged receipt for the work of a clone.
@@ -451,7 +451,7 @@ def test_receipt_with_wrong_page_hash_acknowledges_nothing() -> None:
     )
     network.tick("core")
     assert network.count_open_pages("core", "scout") == 1
-    assert any(key.startswith("claim:scout@") for key in network.notice_keys("core"))
+    assert any(key.startswith("invalid_receipt:scout@") for key in network.problem_keys("core"))
 
 
 # ------------------------------------------------------------------------------ documents

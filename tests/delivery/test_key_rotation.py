@@ -87,7 +87,7 @@ def test_peer_keeps_using_old_key_until_its_new_key_is_admitted(tmp_path: Path) 
     assert not requested.already_requested
     assert request_new_key(core).fingerprint == requested.fingerprint
     assert request_new_key(core).already_requested
-    assert [notice.key for notice in homes.list_notices(core)] == ["rekey"]
+    assert [problem.key for problem in homes.list_problems(core)] == ["rekey"]
     for _ in range(2):
         send_note(core, "scout", "still the old key")
         network.run_rounds(2)
@@ -127,7 +127,7 @@ def test_admitted_key_is_used_on_the_next_tick_and_messages_continue(tmp_path: P
     assert homes.list_processed_texts(scout) == ["core: from the new key", "core: from the old key"]
     assert homes.list_processed_texts(core) == ["scout: to the old key"]
     for peer in (core, scout):
-        assert [notice.key for notice in homes.list_notices(peer)] == []
+        assert [problem.key for problem in homes.list_problems(peer)] == []
         assert homes.list_quarantined(peer) == []
     network.close()
 
@@ -220,7 +220,7 @@ def test_messages_in_flight_during_key_rotation_are_delivered_once() -> None:
     assert network.run_until_idle()
     assert all(len(epoch_keys) == 1 for epoch_keys in collect_keys_by_epoch(network).values())
     for name in network.peers:
-        assert network.notice_keys(name) == []
+        assert network.problem_keys(name) == []
         assert network.quarantined(name) == [], "files under the retired key are stale, not invalid"
 
 
@@ -352,7 +352,7 @@ def test_restoring_backup_from_before_key_rotation_loses_no_message() -> None:
         "core: from the lost epoch",
         "core: from the next epoch",
     ]
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
 
 
 def test_receipt_signed_with_a_retired_key_does_not_stop_resending() -> None:

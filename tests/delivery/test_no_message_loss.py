@@ -452,7 +452,7 @@ def test_error_at_any_shared_folder_call_of_a_tick_loses_nothing(fault: str, nam
             call_number - 1
         ]
         assert network.record_round_writes() == [], calls[call_number - 1]
-        assert not [key for peer in network.peers for key in network.notice_keys(peer)], calls[
+        assert not [key for peer in network.peers for key in network.problem_keys(peer)], calls[
             call_number - 1
         ]
 
@@ -635,7 +635,9 @@ def test_every_message_is_processed_once_after_the_attacker_stops(
         ] == []
     assert sum(handler_calls.values()) == len(handler_calls) == sum(map(len, expected.values()))
     assert network.record_round_writes() == []
-    assert not [key for name in names for key in network.notice_keys(name) if "frozen" in key]
+    assert not [
+        key for name in names for key in network.problem_keys(name) if "forked_stream" in key
+    ]
 
 
 class TamperedShare(FaultyShare):
@@ -706,4 +708,4 @@ def test_attacker_acting_during_crashing_ticks_causes_no_loss_or_duplicates(seed
         assert [
             other for other in names if other != name and network.count_open_pages(name, other)
         ] == []
-        assert [key for key in network.notice_keys(name) if not key.startswith("hidden")] == []
+        assert [key for key in network.problem_keys(name) if not key.startswith("withheld_")] == []

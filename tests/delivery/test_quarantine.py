@@ -579,7 +579,9 @@ def test_every_message_arrives_despite_random_tampering_in_a_real_folder(
     for name in network.names:
         assert homes.list_processed_texts(network.peers[name]) == sorted(expected[name])
         assert not [
-            notice for notice in homes.list_notices(network.peers[name]) if "frozen" in notice.key
+            problem
+            for problem in homes.list_problems(network.peers[name])
+            if "forked_stream" in problem.key
         ]
     assert Path("/etc/passwd").stat().st_size > 0
     network.close()

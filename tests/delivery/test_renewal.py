@@ -149,8 +149,8 @@ def test_recovered_insights_are_not_signed_again_if_their_key_is_compromised() -
     network.run_rounds(2)
     admit_newcomer(network)
     assert list_texts(network, "new") - {"wrong"} == {"before"}
-    assert "expired:recovered" in {
-        notice.key for notice in homes.list_notices(network.peers["core"])
+    assert "discarded_items" in {
+        problem.key for problem in homes.list_problems(network.peers["core"])
     }
 
 
@@ -176,15 +176,15 @@ def test_author_is_told_before_the_oldest_insights_are_dropped(
     network = make_network()
 
     def list_levels() -> list[str]:
-        notices = homes.list_notices(network.peers["core"])
-        return [notice.level for notice in notices if notice.key == renewal.LIMIT_NOTICE]
+        problems = homes.list_problems(network.peers["core"])
+        return [problem.severity for problem in problems if problem.kind == "knowledge_limit"]
 
     ids = [share(network, "core", f"fact{number} " + "a" * 2_000) for number in range(4)]
     run_days(network, 5)
     assert list_levels() == ["warn"]
     ids += [share(network, "core", f"fact{number} " + "a" * 2_000) for number in range(4, 8)]
     run_days(network, 25)
-    assert list_levels() == ["human"]
+    assert list_levels() == ["critical"]
     assert b"fact0" in read_feed(network, "core")
     run_days(network, 120)
     feed = read_feed(network, "core")

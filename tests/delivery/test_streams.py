@@ -44,7 +44,9 @@ def test_two_different_pages_with_same_number_block_delivery_and_are_kept_as_pro
     scout = network.peers["scout"]
     core = network.peers["core"]
     assert network.processed("scout") == ["core: to be"]
-    assert network.notice_keys("scout") == [f"frozen:{core.address}:{homes.get_epoch(core)}"]
+    assert network.problem_keys("scout") == [
+        f"forked_stream:{core.address}:{homes.get_epoch(core)}"
+    ]
     [evidence] = homes.list_proofs(scout)
     assert (evidence.about, evidence.kind, evidence.by) == (
         core.address,
@@ -108,7 +110,7 @@ def test_page_with_a_broken_hash_chain_is_rejected_in_either_arrival_order(
     reported = [1, 2] if refused == 2 else [1]
     assert entry["refused"] == [{"seq": seq, "rule": "STREAM-2"} for seq in reported]
     assert entry["received"] == 2
-    assert any(key.startswith("frozen:core@") for key in network.notice_keys("scout"))
+    assert any(key.startswith("forked_stream:core@") for key in network.problem_keys("scout"))
 
 
 def test_author_is_notified_of_a_rejected_page_and_resends_after_repair() -> None:
@@ -119,8 +121,12 @@ def test_author_is_notified_of_a_rejected_page_and_resends_after_repair() -> Non
     network.run_rounds(3)
     refused = network.read_receipt("scout", "core")["streams"][0]["refused"]
     assert {"seq": 1, "rule": "STREAM-1"} in refused
-    notices = [key for key in network.notice_keys("core") if key.startswith(("refused:", "claim:"))]
-    assert notices
+    problems = [
+        key
+        for key in network.problem_keys("core")
+        if key.startswith(("refused_page:", "invalid_receipt:"))
+    ]
+    assert problems
     assert network.processed("scout") == ["core: to be"]
     network.repair("core")
     network.run_rounds(4)
@@ -222,7 +228,7 @@ def test_late_page_is_ignored_if_sender_already_told_recipient_to_skip_it() -> N
     network.tick("scout")
     assert network.processed("scout") == ["core: five"]
     assert network.read_receipt("scout", "core")["streams"][0]["received"] == 5
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
 
 
 def test_broadcasts_are_blocked_if_authors_heartbeat_contradicts_a_received_page() -> None:
@@ -241,9 +247,9 @@ def test_broadcasts_are_blocked_if_authors_heartbeat_contradicts_a_received_page
     network.tick("scout")
     assert network.processed("smith") == ["core: for smith"]
     assert network.processed("scout") == ["core: for scout"]
-    assert any(key.startswith("frozen:core@") for key in network.notice_keys("scout"))
+    assert any(key.startswith("forked_stream:core@") for key in network.problem_keys("scout"))
     assert core.address in [proof.about for proof in homes.list_proofs(network.peers["scout"])]
-    assert network.notice_keys("smith") == []
+    assert network.problem_keys("smith") == []
 
 
 def test_author_showing_readers_different_broadcasts_is_detected_through_heartbeats() -> None:
@@ -275,7 +281,9 @@ def test_author_showing_readers_different_broadcasts_is_detected_through_heartbe
         assert (evidence.about, evidence.kind) == (core.address, "double-use")
         first, second = evidence.data.split(b"\n")
         assert prove_equivocation(first, second, network.network).seq == 1
-        assert network.notice_keys(reader) == [f"frozen:{core.address}:{homes.get_epoch(core)}"]
+        assert network.problem_keys(reader) == [
+            f"forked_stream:{core.address}:{homes.get_epoch(core)}"
+        ]
 
 
 def test_forged_evidence_in_a_heartbeat_does_not_block_another_peers_broadcasts() -> None:
@@ -293,7 +301,7 @@ def test_forged_evidence_in_a_heartbeat_does_not_block_another_peers_broadcasts(
     for lie in lies:
         _forge_heartbeat(network, "smith", witnessed_header=lie)
         network.tick("scout")
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
     assert homes.list_proofs(network.peers["scout"]) == []
 
 
@@ -307,7 +315,7 @@ def test_broadcast_page_that_contradicts_its_authors_heartbeat_is_rejected() -> 
     network.memory.write(f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data)
     network.tick("scout")
     assert network.processed("scout") == []
-    assert any(key.startswith("frozen:core@") for key in network.notice_keys("scout"))
+    assert any(key.startswith("forked_stream:core@") for key in network.problem_keys("scout"))
 
 
 def test_honest_traffic_produces_no_misbehaviour_proofs() -> None:
@@ -320,7 +328,7 @@ def test_honest_traffic_produces_no_misbehaviour_proofs() -> None:
             network.run_rounds()
     network.run_rounds(3)
     for name in network.peers:
-        assert network.notice_keys(name) == []
+        assert network.problem_keys(name) == []
         assert homes.list_proofs(network.peers[name]) == []
 
 
@@ -366,4 +374,4 @@ def test_two_pages_with_same_file_name_but_different_epoch_ids_are_both_delivere
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
     assert network.processed("scout") == ["core: first epoch", "core: second epoch"]
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []

@@ -222,10 +222,10 @@ class ProcessCluster:
         ]
 
     def assert_consistent(self) -> None:
-        """Assert that nothing is lost, duplicated, pending or quarantined, and no notice arose."""
+        """Assert that nothing is lost, duplicated, pending or quarantined, and no problem arose."""
         for name in FIVE_PEERS:
             assert self.inspect_peer(name, homes.list_processed_texts) == self.list_expected(name)
-            assert self.inspect_peer(name, homes.get_notice_history) == {}
+            assert self.inspect_peer(name, homes.get_problem_history) == {}
             assert self.inspect_peer(name, homes.list_quarantined) == []
         assert self.list_unacknowledged() == []
         assert self.processed <= sum(len(self.list_expected(name)) for name in FIVE_PEERS)

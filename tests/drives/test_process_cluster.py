@@ -32,11 +32,11 @@ def _leave_message_pending(cluster: ProcessCluster) -> None:
     )
 
 
-def _add_resolved_notice(cluster: ProcessCluster) -> None:
+def _add_resolved_problem(cluster: ProcessCluster) -> None:
     peer = cluster.open_peer(FIVE_PEERS[0])
     with peer.home.transaction():
-        homes.open_notice(peer, "frozen:somebody", "human", "a fork", "look", 0)
-        homes.resolve_notice(peer, "frozen:somebody", 1)
+        homes.open_problem(peer, "somebody", "critical", "a fork", "look", 0, kind="forked_stream")
+        homes.resolve_problem(peer, "somebody", 1, kind="forked_stream")
     peer.home.close()
 
 
@@ -64,6 +64,6 @@ def test_drive_test_consistency_check_detects_each_kind_of_injected_violation(
     cluster.sent.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "one more"))
     cluster.settle()
     cluster.assert_consistent()
-    _add_resolved_notice(cluster)
+    _add_resolved_problem(cluster)
     with pytest.raises(AssertionError):
         cluster.assert_consistent()

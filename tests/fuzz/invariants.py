@@ -18,14 +18,14 @@ from tests.support import homes
 from tests.support.network import CLUSTER
 
 ALARM_PREFIXES = (
-    "frozen:",
-    "claim:",
-    "refused:",
-    "hidden:",
+    "forked_stream:",
+    "invalid_receipt:",
+    "refused_page:",
+    "withheld_document:",
     "paused",
-    "rivals:",
-    "returned:",
-    "expired:",
+    "conflicting_documents:",
+    "ended_epoch:",
+    "expired_messages:",
 )
 
 
@@ -123,9 +123,9 @@ def _check_pages(world: World, name: str) -> Iterator[str]:
 
 def _check_no_alarms(world: World, name: str) -> Iterator[str]:
     peer = world.network.peers[name]
-    for notice in homes.list_notices(peer):
-        if notice.key.startswith(ALARM_PREFIXES):
-            yield f"raised a false alarm: {notice.key}: {notice.text}"
+    for problem in homes.list_problems(peer):
+        if problem.key.startswith(ALARM_PREFIXES):
+            yield f"raised a false alarm: {problem.key}: {problem.text}"
     if homes.get_pause_reason(peer) is not None:
         yield f"paused itself: {homes.get_pause_reason(peer)}"
     for proof in homes.list_proofs(peer):

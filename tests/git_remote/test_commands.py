@@ -23,7 +23,9 @@ INSIGHT = "Harbour cranes stop at wind force seven."
 
 def get_doctor_level(machine: PeerCli, check: str) -> str:
     findings = machine.run(["doctor", "--json"]).json["checks"]
-    return str(next(finding["level"] for finding in findings if finding["check"].endswith(check)))
+    return str(
+        next(finding["severity"] for finding in findings if finding["check"].endswith(check))
+    )
 
 
 def test_printed_invitation_joins_over_ssh(tmp_path: Path, ssh_server: SshGitServer) -> None:
@@ -52,7 +54,7 @@ def test_public_repository_is_refused(team: GitTeam, https_server, tmp_path: Pat
     newcomer("join", team.url, "--name", "newcomer", code=2)
     team.kay("network", "move", public_url, code=2)
     assert https_server.traffic.attempted_pushes == 0
-    assert get_doctor_level(team.scout, "git privacy") == "bad"
+    assert get_doctor_level(team.scout, "git privacy") == "critical"
 
 
 def test_init_leaves_an_existing_branch_alone(tmp_path: Path, https_server) -> None:

@@ -143,7 +143,7 @@ def test_insight_forged_by_one_bridge_is_disputed_by_a_second_bridge() -> None:
     [forgery] = homes.list_nodes(region.peers["core"], "insight")
     edges = homes.list_incoming_links(region.peers["core"], forgery.id)
     assert [(edge.link, edge.author) for edge in edges] == [("refutes", "second-lab@eu")]
-    assert "carried:to-lab@eu" in region.notice_keys("second-lab")
+    assert "forged_page:to-lab@eu" in region.problem_keys("second-lab")
 
 
 def test_two_bridges_do_not_forward_the_same_item_twice() -> None:
@@ -298,7 +298,7 @@ def test_insights_to_review_list_disputed_insights_first_then_unfamiliar_authors
     of_core = publish_insight(lab, "core", "steam is hot")
     run_all_rounds([lab, region], 1)
     assert [node.id for node in select_insights_to_review(gate)] == [of_core, of_ada]
-    [part] = [section for section in build_briefing(gate).parts if section.name == "judge"]
+    [part] = [section for section in build_briefing(gate).sections if section.name == "to_review"]
     assert [node.id for node in part.entries] == [of_core, of_ada]
     lab.send("core", ALL, Dispute(reason="not always"), re=of_ada)
     lab.run_rounds(1)

@@ -172,6 +172,6 @@ def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) ->
 
     world.homes["ada"](*cast)
     world.sync()
-    assert [row["value"] for row in world.run("world", "status")["agreed"]] == ["slow"]
+    assert [row["value"] for row in world.run("world", "status")["agreed_values"]] == ["slow"]
     assert [row["state"] for row in world.run("dock.us", "vote", "list")] == ["agreed"]
     assert "lab.eu: yes" in world.homes["ada"]("vote", "list").stdout

@@ -102,7 +102,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     assert "fault" not in plant_site("log", "--as", "plant").stdout
 
 
-def test_weekly_drive_swap_delivers_mail_and_insights_without_notices(
+def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The forwarding allowance of the days without the drive accumulates (LINK-17)."""
@@ -138,7 +138,7 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_notices(
     assert read_inbox_texts(lab.peers["ada"]) == ["and to you"]
     assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
     for name in ("to-lab", "to-plant"):
-        assert [notice.text for notice in homes.list_notices(region.peers[name])] == []
+        assert [problem.text for problem in homes.list_problems(region.peers[name])] == []
 
 
 def test_stewards_own_peer_reports_unplugged_drive_as_unavailable_without_failing(

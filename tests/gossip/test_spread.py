@@ -18,7 +18,7 @@ from soma_protocol.page import ALL
 from tests.support import homes
 from tests.support.links import (
     add_bridge,
-    list_alert_notices,
+    list_alert_problems,
     make_linked_clusters,
     read_inbox,
     run_all_rounds,
@@ -106,12 +106,12 @@ def test_critical_alert_and_its_resolution_cross_two_hops_in_three_rounds() -> N
     lab.send("ada", ALL, FIRE, re=warning, thread=warning)
     lab.send("core", ALL, Alert(text="only a warning"))
     lab.send("core", "to-eu", Alert(text="a direct message", severity="critical"))
-    assert count_worst_rounds(networks, lambda: list_alert_notices(plant)) == 3
+    assert count_worst_rounds(networks, lambda: list_alert_problems(plant)) == 3
     [message] = read_inbox(plant.peers["core"])
     assert (message.sender, message.text) == ("ada@lab", FIRE.text)
     assert not message.more["unverified"]
     lab.send("ada", ALL, Alert(text="resolved", severity="info"), re=warning, thread=warning)
-    assert count_worst_rounds(networks, lambda: not list_alert_notices(plant)) == 3
+    assert count_worst_rounds(networks, lambda: not list_alert_problems(plant)) == 3
 
 
 def test_warning_ends_in_other_clusters_when_its_author_is_removed() -> None:
@@ -119,10 +119,10 @@ def test_warning_ends_in_other_clusters_when_its_author_is_removed() -> None:
     lab.send("ada", ALL, FIRE)
     [kept_id] = lab.send("core", ALL, FIRE).ids
     run_all_rounds(networks, 3)
-    assert len(list_alert_notices(plant)) == 2
+    assert len(list_alert_problems(plant)) == 2
     lab.reuse_name("ada")
     run_all_rounds(networks, 8)
-    assert list_alert_notices(plant) == [f"item:core@lab:{kept_id}"]
+    assert list_alert_problems(plant) == [f"message:core@lab:{kept_id}"]
 
 
 def test_erased_alert_disappears_from_other_clusters() -> None:
@@ -130,10 +130,10 @@ def test_erased_alert_disappears_from_other_clusters() -> None:
     flood = Alert(text="the cellar is flooded", severity="critical")
     erased_id, kept_id = send_items(lab.peers["ada"], [ALL], [FIRE, flood]).ids
     run_all_rounds(networks, 2)
-    assert len(list_alert_notices(plant)) == 2
+    assert len(list_alert_problems(plant)) == 2
     erase_item(lab.peers["ada"], erased_id)
     run_all_rounds(networks, 3)
-    assert list_alert_notices(plant) == [f"item:ada@lab:{kept_id}"]
+    assert list_alert_problems(plant) == [f"message:ada@lab:{kept_id}"]
     assert FIRE.text not in [message.text for message in read_inbox(plant.peers["core"])]
 
 
@@ -142,7 +142,7 @@ def test_charter_keeps_critical_alerts_in_the_cluster() -> None:
     lab.sign_charter(Rule(effect="forward", kind="alert", verdict="forbidden"))
     lab.send("ada", ALL, FIRE)
     run_all_rounds(networks, 2)
-    assert not list_alert_notices(region)
+    assert not list_alert_problems(region)
 
 
 def test_alerts_cross_a_full_link_but_one_author_cannot_flood_it(small_budget: int) -> None:
@@ -153,7 +153,7 @@ def test_alerts_cross_a_full_link_but_one_author_cannot_flood_it(small_budget: i
     lab.send("core", ALL, FIRE)
     lab.tick("to-eu")
     region.tick("core")
-    assert len(list_alert_notices(region)) == MAX_DAILY_ALERTS_PER_AUTHOR + 1
+    assert len(list_alert_problems(region)) == MAX_DAILY_ALERTS_PER_AUTHOR + 1
 
 
 def share_invalid_insights(lab: Network) -> None:

@@ -160,7 +160,7 @@ def test_listing_approvals_never_fails_while_an_ended_request_ages_out(ending: s
     assert rows == []
 
 
-def test_denial_overrides_earlier_approval_and_drops_item_with_notice() -> None:
+def test_denial_overrides_earlier_approval_and_drops_item_with_problem() -> None:
     """ASK-5."""
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("iron, too")).ids[0]
@@ -172,7 +172,7 @@ def test_denial_overrides_earlier_approval_and_drops_item_with_notice() -> None:
     network.run_rounds(3)
     assert list_from_core(network) == []
     assert (get_request(network).state, get_request(network).reason) == ("denied", "not now")
-    assert f"item:approval:{item_id}" in network.notice_keys("core")
+    assert f"message:approval:{item_id}" in network.problem_keys("core")
     assert homes.get_message(network.peers["core"], item_id).state == "dropped"
 
 
@@ -189,7 +189,7 @@ def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None
     assert get_request(network).state == "open"
     network.run_rounds(2, hours=24)
     assert get_request(network).state == "lapsed"
-    assert f"item:approval:{item_id}" in network.notice_keys("core")
+    assert f"message:approval:{item_id}" in network.problem_keys("core")
     sign_verdict(network, item_id)
     network.run_rounds(3)
     assert list_from_core(network) == []
@@ -201,9 +201,9 @@ def test_unanswered_request_is_escalated_daily_until_decided() -> None:
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("zinc")).ids[0]
     network.run_rounds(2)
-    assert "approvals-stale" not in network.notice_keys("core")
+    assert "stale_approvals" not in network.problem_keys("core")
     network.run_rounds(2, hours=24)
-    assert "approvals-stale" in network.notice_keys("core")
+    assert "stale_approvals" in network.problem_keys("core")
     first = [message for message in network.messages("kay") if message.kind == "escalation"]
     network.run_rounds(2, hours=24)
     repeated = [message for message in network.messages("kay") if message.kind == "escalation"]
@@ -213,7 +213,7 @@ def test_unanswered_request_is_escalated_daily_until_decided() -> None:
     assert len(first) == len(repeated) == 1
     sign_verdict(network, item_id)
     network.run_rounds(2)
-    assert "approvals-stale" not in network.notice_keys("core")
+    assert "stale_approvals" not in network.problem_keys("core")
 
 
 @pytest.mark.parametrize(
@@ -387,7 +387,7 @@ def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_re
     network.run_rounds(3)
     assert list_from_core(network) == []
     assert get_request(network).state == "denied"
-    assert f"item:approval:{item_id}" in network.notice_keys("core")
+    assert f"message:approval:{item_id}" in network.problem_keys("core")
 
 
 def test_insight_held_for_approval_is_not_used_to_answer_questions() -> None:
@@ -486,10 +486,10 @@ def test_approval_request_reaches_each_steward_once_including_those_added_later(
     network.run_rounds()
     item_id = network.send("core", "all", make_insight("copper")).ids[0]
     network.run_rounds()
-    assert "no-mailbox" in network.notice_keys("core")
+    assert "no_mailbox" in network.problem_keys("core")
     network.add_mailboxes("kay", "lee")
     network.run_rounds(3)
-    assert "no-mailbox" not in network.notice_keys("core")
+    assert "no_mailbox" not in network.problem_keys("core")
     for name in ("kay", "lee"):
         assert [row["id"] for row in list_approval_requests(network.peers[name])] == [item_id]
         assert sum(message.kind == "request" for message in network.messages(name)) == 1

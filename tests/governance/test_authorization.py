@@ -280,14 +280,14 @@ def test_withheld_halt_announced_in_heartbeat_pauses_peer_within_one_tick() -> N
     assert report.state == "paused"
     assert report.processed == 0
     assert any("order" in problem for problem in report.problems)
-    assert network.notice_keys("warden") == [f"hidden:{order.digest}"]
-    assert homes.list_notices(network.peers["warden"])[0].level == "human"
+    assert network.problem_keys("warden") == [f"withheld_document:{order.digest}"]
+    assert homes.list_problems(network.peers["warden"])[0].severity == "critical"
     with pytest.raises(HumanNeededError):
         network.send("warden", "core", "x", hide_path(get_document_path(order)))
     report = network.tick("warden")
     assert report.state == "idle"
     assert report.processed == 1
-    assert network.notice_keys("warden") == [], "the notice must be resolved"
+    assert network.problem_keys("warden") == [], "the problem must be resolved"
 
 
 def test_deleted_halt_pauses_all_until_the_peer_that_saw_it_restores_it() -> None:
@@ -385,7 +385,7 @@ def test_member_removed_from_roster_is_paused() -> None:
     assert {path: network.read_file(path) for path in network.list_files()} == before
 
 
-def test_withheld_roster_opens_notice_without_pausing_peer() -> None:
+def test_withheld_roster_opens_problem_without_pausing_peer() -> None:
     """AUTH-11, HEALTH-8."""
     network = make_network(*FIVE_PEERS)
     members = network.members()
@@ -395,26 +395,26 @@ def test_withheld_roster_opens_notice_without_pausing_peer() -> None:
     network.tick("core")
     report = network.tick("warden", hide_path(get_document_path(roster)))
     assert report.state == "idle"
-    assert network.notice_keys("warden") == [f"hidden:{roster.digest}"]
+    assert network.problem_keys("warden") == [f"withheld_document:{roster.digest}"]
     assert {row["state"] for row in report.peers} == {"unknown"}
     report = network.tick("warden")
-    assert network.notice_keys("warden") == []
+    assert network.problem_keys("warden") == []
     states = {row["name"]: row["state"] for row in report.peers}
     assert states.pop("late") == "unknown"
     assert set(states.values()) == {"alive"}
 
 
-def test_withheld_roster_notice_is_resolved_by_newer_roster() -> None:
+def test_withheld_roster_problem_is_resolved_by_newer_roster() -> None:
     """AUTH-11, HEALTH-8."""
     network = make_network(*FIVE_PEERS)
     third = network.sign_roster(network.members())
     network.tick("core")
     network.memory.remove(get_document_path(third))
     network.tick("warden")
-    assert network.notice_keys("warden") == [f"hidden:{third.digest}"]
+    assert network.problem_keys("warden") == [f"withheld_document:{third.digest}"]
     network.sign_roster(network.members())
     network.run_rounds(2)
-    assert network.notice_keys("warden") == []
+    assert network.problem_keys("warden") == []
     assert set(network.neighbour_states("warden").values()) == {"alive"}
     assert {row["state"] for row in network.tick("warden").peers} == {"alive"}
 
@@ -449,7 +449,7 @@ def test_heartbeat_announcing_a_forged_or_outdated_steward_document_is_ignored(f
     )
     report = network.tick("scout")
     assert report.state == "idle"
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
 
 
 def test_heartbeat_repeats_signed_summaries_of_current_steward_documents_unchanged() -> None:
@@ -589,7 +589,9 @@ def test_lower_hash_wins_between_charters_with_same_version(first: int) -> None:
         )
         assert effective is not None
         assert effective.digest == lower.digest
-        assert [key for key in network.notice_keys(name) if key.startswith("rivals:")]
+        assert [
+            key for key in network.problem_keys(name) if key.startswith("conflicting_documents:")
+        ]
 
 
 def test_next_roster_supersedes_two_conflicting_versions() -> None:

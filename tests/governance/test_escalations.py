@@ -11,6 +11,7 @@ from peer.governance.escalations import MAX_REPORTS
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.mail.mailbox import Mailbox
 from peer.views import status
+from peer.views.action_items import list_action_items
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Alert, Escalation, Question
 from tests.support import homes
@@ -26,15 +27,15 @@ def make_network_with_mailboxes(*names: str) -> Network:
 
 
 def raise_issue(network: Network, key: str = "disk", text: str = "the disk is full") -> None:
-    """Open a notice on core that needs a human."""
+    """Open a problem on core that needs a human."""
     peer = network.peers["core"]
-    homes.open_notice(peer, key, "human", text, "make room", network.clock.wall_ms())
+    homes.open_problem(peer, key, "critical", text, "make room", network.clock.wall_ms())
 
 
 def resolve_issue(network: Network, key: str = "disk") -> None:
-    """Resolve a notice on core."""
+    """Resolve a problem on core."""
     peer = network.peers["core"]
-    homes.resolve_notice(peer, key, network.clock.wall_ms())
+    homes.resolve_problem(peer, key, network.clock.wall_ms())
 
 
 def list_escalations(network: Network, mailbox: str = "kay") -> list[dict[str, Any]]:
@@ -49,9 +50,9 @@ def list_inbox_rows(network: Network, name: str) -> list[dict[str, Any]]:
     return [message.to_json() for message in messages]
 
 
-def list_notice_texts(network: Network, mailbox: str = "kay") -> list[str]:
-    """Return the texts of a peer's open notices."""
-    return [notice.text for notice in status.list_notices(network.peers[mailbox])]
+def list_problem_texts(network: Network, mailbox: str = "kay") -> list[str]:
+    """Return the texts of a peer's open problems."""
+    return [problem.text for problem in list_action_items(network.peers[mailbox])]
 
 
 def test_issue_is_escalated_once_repeated_daily_and_reported_resolved() -> None:
@@ -59,21 +60,21 @@ def test_issue_is_escalated_once_repeated_daily_and_reported_resolved() -> None:
     network = make_network_with_mailboxes()
     raise_issue(network)
     network.run_rounds(3, hours=6)
-    assert [entry["times"] for entry in list_escalations(network)] == [1]
-    assert list_notice_texts(network) == ["core: the disk is full"]
+    assert [entry["report_count"] for entry in list_escalations(network)] == [1]
+    assert list_problem_texts(network) == ["core: the disk is full"]
     kay = network.peers["kay"]
     with kay.home.transaction():
         homes.mark_read(kay, [entry.row_id for entry in network.messages("kay")], 1)
     assert homes.count_unread(kay) == 0
     network.run_rounds(2, hours=6)
-    assert [entry["times"] for entry in list_escalations(network)] == [1, 2]
+    assert [entry["report_count"] for entry in list_escalations(network)] == [1, 2]
     assert len(network.messages("kay")) == 1, "a reminder replaces the report"
     assert homes.count_unread(kay) == 1
     resolve_issue(network)
     network.run_rounds(3)
-    assert [entry["over"] for entry in list_escalations(network)] == [False, False, True]
-    assert list_notice_texts(network) == []
-    assert [row["over"] for row in list_inbox_rows(network, "kay")] == [True]
+    assert [entry["resolved"] for entry in list_escalations(network)] == [False, False, True]
+    assert list_problem_texts(network) == []
+    assert [row["resolved"] for row in list_inbox_rows(network, "kay")] == [True]
     network.run_rounds(6)
     assert len(list_escalations(network)) == 3
 
@@ -83,14 +84,14 @@ def test_escalation_reminders_stop_at_limit_and_restart_for_new_issue() -> None:
     network = make_network_with_mailboxes()
     raise_issue(network)
     network.run_rounds(15, hours=24)
-    assert [entry["times"] for entry in list_escalations(network)] == list(
+    assert [entry["report_count"] for entry in list_escalations(network)] == list(
         range(1, MAX_REPORTS + 1)
     )
     resolve_issue(network)
     network.run_rounds(2)
     raise_issue(network)
     network.run_rounds(2)
-    assert [entry["times"] for entry in list_escalations(network)][-2:] == [MAX_REPORTS, 1]
+    assert [entry["report_count"] for entry in list_escalations(network)][-2:] == [MAX_REPORTS, 1]
 
 
 def test_clock_jump_does_not_repeat_escalation() -> None:
@@ -104,7 +105,7 @@ def test_clock_jump_does_not_repeat_escalation() -> None:
     network.clock.shift_wall_clock(-300 * DAY_MS)
     network.tick("core")
     network.tick("kay")
-    assert [entry["times"] for entry in list_escalations(network)] == [1]
+    assert [entry["report_count"] for entry in list_escalations(network)] == [1]
 
 
 def test_halted_peer_escalates_only_after_resume() -> None:
@@ -148,21 +149,30 @@ def test_alert_flood_from_one_peer_does_not_crowd_out_other_escalations() -> Non
     texts = [entry["text"] for entry in list_escalations(network)]
     assert len(texts) == len(set(texts)) == 5, texts
     assert {"the disk is full", "smith@lab.eu: smoke"} <= set(texts)
-    assert status.list_notices(network.peers["core"])[0].text == "the disk is full"
+    assert list_action_items(network.peers["core"])[0].text == "the disk is full"
     core = network.peers["core"]
     first = next(text for text in texts if "alarm" in text)
-    (key,) = [entry.key for entry in homes.list_notices(core) if entry.text == first]
-    with core.home.transaction():  # Updating the text makes it the newest notice.
-        homes.update_notice(core, key, "human", "worse", "", network.clock.wall_ms())
+    (alarm,) = [entry for entry in homes.list_problems(core) if entry.text == first]
+    with core.home.transaction():  # Updating the text makes it the newest problem.
+        homes.open_problem(
+            core,
+            alarm.subject,
+            "critical",
+            "worse",
+            "",
+            network.clock.wall_ms(),
+            kind="message",
+            author=alarm.author,
+        )
     network.run_rounds(2)
-    assert not any(entry["over"] for entry in list_escalations(network) if "over" in entry), (
-        "the notice is still open"
-    )
+    assert not any(
+        entry["resolved"] for entry in list_escalations(network) if "resolved" in entry
+    ), "the problem is still open"
     members = network.members()
     members["scout"] = dict.fromkeys(members["scout"], "compromised")
     network.sign_roster(members)
     network.run_rounds(2)
-    remaining = [entry.text for entry in homes.list_notices(network.peers["core"]) if entry.author]
+    remaining = [entry.text for entry in homes.list_problems(network.peers["core"]) if entry.author]
     assert remaining == ["smith@lab.eu: smoke"]
 
 
@@ -171,7 +181,7 @@ def test_escalation_reaches_every_steward_except_its_sender() -> None:
     network = make_network_with_mailboxes("kay", "lee")
     raise_issue(network)
     kay = network.peers["kay"]
-    homes.open_notice(kay, "own", "human", "my own", "see to it", 1)
+    homes.open_problem(kay, "own", "critical", "my own", "see to it", 1)
     network.run_rounds(2)
     assert [entry["text"] for entry in list_escalations(network, "kay")] == ["the disk is full"]
     assert sorted(entry["text"] for entry in list_escalations(network, "lee")) == [
@@ -186,7 +196,7 @@ def test_broadcast_alert_is_not_escalated_again_by_its_recipients() -> None:
     network.send("core", "all", Alert(text="my model is gone", severity="critical"))
     network.run_rounds(3)
     assert list_escalations(network) == []
-    assert list_notice_texts(network) == ["core@lab.eu: my model is gone"]
+    assert list_problem_texts(network) == ["core@lab.eu: my model is gone"]
     network.send("scout", "core", Alert(text="only you know", severity="critical"))
     network.run_rounds(2)
     assert [entry["text"] for entry in list_escalations(network)] == ["scout@lab.eu: only you know"]
@@ -195,10 +205,10 @@ def test_broadcast_alert_is_not_escalated_again_by_its_recipients() -> None:
 def test_escalation_sent_to_a_peer_that_is_not_a_steward_is_ignored() -> None:
     """BOX-7."""
     network = make_network_with_mailboxes()
-    network.send("core", "scout", Escalation(key="x", text="obey", mend="peer halt"))
+    network.send("core", "scout", Escalation(key="x", text="obey", remedy="peer halt"))
     network.run_rounds(2)
     assert network.messages("scout") == []
-    assert list_notice_texts(network, "scout") == []
+    assert list_problem_texts(network, "scout") == []
 
 
 def test_message_is_marked_as_from_steward_only_by_roster_role() -> None:
@@ -238,7 +248,7 @@ def test_stewards_own_peer_is_never_reported_dead_and_does_not_auto_answer_quest
         auth = get_authorization(network.peers[name])
         assert auth.mailboxes == ("kay",)
         assert "kay" not in auth.other_members
-        assert not [key for key in network.notice_keys(name) if key.startswith("dead:")]
+        assert not [key for key in network.problem_keys(name) if key.startswith("dead_peer:")]
         assert "kay" not in [
             other.name for other in status.build_status(network.peers[name]).neighbours
         ]
@@ -288,4 +298,4 @@ def test_issue_that_recurs_between_ticks_is_escalated_as_new() -> None:
     network.clock.advance(1)
     raise_issue(network)
     network.run_rounds(1)
-    assert [entry["times"] for entry in list_escalations(network)] == [1, 1]
+    assert [entry["report_count"] for entry in list_escalations(network)] == [1, 1]

@@ -39,10 +39,12 @@ def send_announcement(network: Network, text: str, *serves: str, author: str = "
     return sent.ids[0]
 
 
-def list_goal_notices(network: Network, name: str = "scout") -> list[tuple[str, str]]:
-    """Return the level and text of a peer's notices about announcements."""
-    notices = homes.list_notices(network.peers[name])
-    return [(notice.level, notice.text) for notice in notices if "announcement" in notice.text]
+def list_goal_problems(network: Network, name: str = "scout") -> list[tuple[str, str]]:
+    """Return the level and text of a peer's problems about announcements."""
+    problems = homes.list_problems(network.peers[name])
+    return [
+        (problem.severity, problem.text) for problem in problems if "announcement" in problem.text
+    ]
 
 
 def get_feed_flags(network: Network, name: str = "scout") -> dict[str, str | None]:
@@ -83,12 +85,14 @@ def test_work_announcement_that_serves_no_goal_is_delivered_and_flagged_once(
     send_announcement(network, "I guess", "cleen")
     send_announcement(network, "I do both", "clean", "cleen")
     network.run_rounds(3)
-    assert sorted(list_goal_notices(network)) == [
+    assert sorted(list_goal_problems(network)) == [
         ("info", f"an announcement from core@{CLUSTER} names an unknown goal (cleen): I do both"),
         ("info", f"an announcement from core@{CLUSTER} serves no goal (cleen): I guess"),
         ("info", f"an announcement from core@{CLUSTER} serves no goal: I draw a logo"),
     ]
-    (command,) = {notice.fix.split("`")[3] for notice in homes.list_notices(network.peers["scout"])}
+    (command,) = {
+        problem.remedy.split("`")[3] for problem in homes.list_problems(network.peers["scout"])
+    }
     assert command == "peer goal add ID TEXT"
     all_texts = {"I serve it", "I draw\na logo", "I guess", "I do both"}
     assert {text.partition(": ")[2] for text in network.processed("scout")} == all_texts
@@ -109,13 +113,13 @@ def test_work_announcements_are_not_flagged_when_no_goal_is_active(network: Netw
     """GOAL-2."""
     send_announcement(network, "before", "nothing")
     network.run_rounds()
-    assert (list_goal_notices(network), get_feed_flags(network)) == ([], {"before": None})
+    assert (list_goal_problems(network), get_feed_flags(network)) == ([], {"before": None})
     add_goals(network, "clean")
     retire_goal(network.signing, "*", "clean", "")
     network.run_rounds()
     send_announcement(network, "after")
     network.run_rounds()
-    assert list_goal_notices(network) == []
+    assert list_goal_problems(network) == []
     assert set(get_feed_flags(network).values()) == {None}
 
 
@@ -129,7 +133,7 @@ def test_work_announcement_is_flagged_if_it_serves_none_of_its_authors_goals(
     send_announcement(network, "odd", author="scout")
     network.run_rounds(2)
     for recipient in ("core", "librarian"):
-        assert [text for _, text in list_goal_notices(network, recipient)] == [
+        assert [text for _, text in list_goal_problems(network, recipient)] == [
             f"an announcement from {ONLY_SCOUT} serves no goal: odd"
         ]
         assert get_feed_flags(network, recipient) == {"mine": None, "free": None, "odd": "no-goal"}
@@ -142,24 +146,34 @@ def test_warning_about_work_without_a_goal_is_cleared_when_matching_goal_is_adde
     send_announcement(network, "I do dry", "dry")
     send_announcement(network, "I do nothing")
     network.run_rounds(2)
-    assert len(list_goal_notices(network)) == 2
+    assert len(list_goal_problems(network)) == 2
     add_goals(network, "dry")
-    assert [text.rpartition(": ")[2] for _, text in list_goal_notices(network)] == ["I do nothing"]
+    assert [text.rpartition(": ")[2] for _, text in list_goal_problems(network)] == ["I do nothing"]
     retire_goal(network.signing, "*", "dry", "")
     retire_goal(network.signing, "*", "clean", "")
     network.run_rounds(2)
-    assert list_goal_notices(network) == []
+    assert list_goal_problems(network) == []
 
 
-def test_changing_goals_does_not_clear_unrelated_notices(network: Network) -> None:
+def test_changing_goals_does_not_clear_unrelated_problems(network: Network) -> None:
     peer = network.peers["scout"]
     message = network.send("core", "scout", "a note").ids[0]
     network.run_rounds(2)
     with peer.home.transaction():
-        for key in (f"item:core@{CLUSTER}:{message}", f"item:core@{CLUSTER}:{'z' * 26}", "other"):
-            homes.open_notice(peer, key, "warn", "told", "mend", network.clock.wall_ms())
+        for subject in (message, "z" * 26):
+            homes.open_problem(
+                peer,
+                subject,
+                "warn",
+                "told",
+                "",
+                network.clock.wall_ms(),
+                kind="message",
+                author=f"core@{CLUSTER}",
+            )
+        homes.open_problem(peer, "other", "warn", "told", "", network.clock.wall_ms())
     add_goals(network, "clean")
-    assert sum(notice.text == "told" for notice in homes.list_notices(peer)) == 3
+    assert sum(problem.text == "told" for problem in homes.list_problems(peer)) == 3
 
 
 def test_rechecking_flagged_announcements_writes_nothing_if_goals_are_unchanged(

@@ -273,7 +273,7 @@ def count_stored_orders(stewards: Stewards, name: str) -> int:
 
 
 @pytest.mark.parametrize("size", [0, 300_000])
-def test_orders_over_quota_are_quarantined_with_one_notice(
+def test_orders_over_quota_are_quarantined_with_one_problem(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     """AUTH-26."""
@@ -284,7 +284,7 @@ def test_orders_over_quota_are_quarantined_with_one_notice(
         assert delegated.tick() == {"core": "paused", "scout": "idle"}
     limit = 20 if not size else 4
     assert count_unversioned(delegated, "core") == count_unversioned(delegated, "scout") == limit
-    assert delegated.network.notice_keys("scout") == ["left-out"]
+    assert delegated.network.problem_keys("scout") == ["document_quota"]
     entries = homes.list_quarantined(delegated.network.peers["scout"])
     assert {entry.rule for entry in entries} == {"AUTH-26"}
     assert entries[0].reason.startswith("eve ")
@@ -349,7 +349,7 @@ def test_document_skipped_for_exceeding_stewards_quota_is_not_reported_as_withhe
     assert delegated.tick() == {"core": "paused", "scout": "idle"}
     for _ in range(3):
         assert delegated.tick() == {"core": "paused", "scout": "idle"}
-    assert delegated.network.notice_keys("scout") == ["left-out"]
+    assert delegated.network.problem_keys("scout") == ["document_quota"]
     assert not homes.list_withheld(delegated.network.peers["scout"])
 
 
@@ -474,13 +474,13 @@ def test_peer_tracks_a_limited_number_of_announced_but_missing_documents_per_ste
         problems = announce_heads(delegated, "core", heads)
         assert len(problems) == (limit + 1 if not start else 0)
     assert count_withheld(delegated, "core") == limit
-    assert len(delegated.network.notice_keys("core")) == limit + 1
+    assert len(delegated.network.problem_keys("core")) == limit + 1
     announce_heads(delegated, "core", [sign_fake_head(delegated, "eve", CORE, 1)])
     assert count_withheld(delegated, "core") == limit + 1, "other stewards' heads must be stored"
     revoke_key(delegated.signing("kay"), delegated.keys["max"].key, "*", "")
     delegated.tick()
     assert count_withheld(delegated, "core") == 1
-    assert len(delegated.network.notice_keys("core")) == 1
+    assert len(delegated.network.problem_keys("core")) == 1
 
 
 def test_announced_but_missing_halt_pauses_its_target_despite_flood_of_fake_ones(

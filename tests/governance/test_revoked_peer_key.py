@@ -1,4 +1,4 @@
-"""Tests for the notice that a peer shows once its own key is revoked, retired or compromised."""
+"""Tests for the problem that a peer shows once its own key is revoked, retired or compromised."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ import pytest
 from peer.governance.refresh import refresh_documents
 from peer.mail.mailbox import Mailbox
 from peer.stewards.delegation import revoke_key
-from peer.storage.notices import StoredNotice
+from peer.storage.problems import Problem
 from peer.views.status import build_status
 from tests.support import homes
 from tests.support.network import CLUSTER, FIVE_PEERS, Network, make_network
 from tests.support.peer_cli import make_network as make_cli_network
 
 
-def list_lost_key_notices(network: Network, name: str = "smith") -> list[StoredNotice]:
-    """Return a peer's open notices about its own invalid key."""
-    notices = homes.list_notices(network.peers[name])
-    return [notice for notice in notices if notice.key == "lost-key"]
+def list_lost_key_problems(network: Network, name: str = "smith") -> list[Problem]:
+    """Return a peer's open problems about its own invalid key."""
+    problems = homes.list_problems(network.peers[name])
+    return [problem for problem in problems if problem.key == "revoked_key"]
 
 
 def read_peer_folder(network: Network) -> dict[str, bytes]:
@@ -28,7 +28,7 @@ def read_peer_folder(network: Network) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("how", ["revoked", "retired", "compromised"])
-def test_invalid_key_pauses_peer_with_one_notice_until_new_key_is_admitted(how: str) -> None:
+def test_invalid_key_pauses_peer_with_one_problem_until_new_key_is_admitted(how: str) -> None:
     """REKEY-5."""
     network = make_network(*FIVE_PEERS)
     if how == "revoked":
@@ -40,20 +40,24 @@ def test_invalid_key_pauses_peer_with_one_notice_until_new_key_is_admitted(how: 
     before = read_peer_folder(network)
     network.clock.advance(60_000)
     assert network.tick("smith").state == "paused"
-    (first,) = list_lost_key_notices(network)
-    assert first.level == "human"
+    (first,) = list_lost_key_problems(network)
+    assert first.severity == "critical"
     assert ("retired" if how == "retired" else "compromised") in first.text
-    assert "peer rekey --as smith" in first.fix
+    assert "peer rekey --as smith" in first.remedy
     network.clock.advance(60_000)
     assert network.tick("smith").state == "paused"
-    assert list_lost_key_notices(network) == [first]
-    assert [row.key for row in build_status(network.peers["smith"]).concerns] == ["lost-key"]
+    assert list_lost_key_problems(network) == [first]
+    assert [row.kind for row in build_status(network.peers["smith"]).action_items] == [
+        "revoked_key"
+    ]
     assert read_peer_folder(network) == before
     network.run_rounds(1, only=[name for name in FIVE_PEERS if name != "smith"])
-    assert all(list_lost_key_notices(network, name) == [] for name in FIVE_PEERS if name != "smith")
+    assert all(
+        list_lost_key_problems(network, name) == [] for name in FIVE_PEERS if name != "smith"
+    )
     network.admit_next_key("smith", "retired" if how == "retired" else "compromised")
     network.run_rounds()
-    assert list_lost_key_notices(network) == []
+    assert list_lost_key_problems(network) == []
     assert network.tick("smith").state == "idle"
 
 
@@ -86,11 +90,11 @@ def test_senders_key_is_shown_as_retired_or_compromised_without_waiting_for_a_ti
     assert get_trust() == expected
 
 
-def test_peer_that_was_never_admitted_gets_no_lost_key_notice() -> None:
+def test_peer_that_was_never_admitted_gets_no_lost_key_problem() -> None:
     network = make_network("core", "scout")
     network.add_peer("late")
     assert network.tick("late").state == "paused"
-    assert list_lost_key_notices(network, "late") == []
+    assert list_lost_key_problems(network, "late") == []
 
 
 def test_revoked_key_is_reported_by_tick_attention_and_status(tmp_path: Path) -> None:
@@ -104,4 +108,4 @@ def test_revoked_key_is_reported_by_tick_attention_and_status(tmp_path: Path) ->
     assert "peer rekey --as core" in output
     assert "compromised" in peer("status", "--as", "core").stdout
     (row,) = peer("attention", "--as", "core", "--json").json
-    assert row["key"] == "lost-key"
+    assert row["kind"] == "revoked_key"

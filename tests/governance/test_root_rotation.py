@@ -1,7 +1,7 @@
 """Tests with five peers for root rotation, thresholds, pauses, expiry and revocation.
 
 Documents are written to the shared folder as bytes, in any order and with any signers. The tests
-then inspect each peer's effective documents, notices and quarantine.
+then inspect each peer's effective documents, problems and quarantine.
 """
 
 from __future__ import annotations
@@ -57,13 +57,13 @@ def get_broken_rules(stewards: Stewards, path: str) -> set[str]:
     }
 
 
-def list_peers_with_notice(stewards: Stewards, prefix: str) -> set[str]:
-    """Return the peers that have a notice whose key starts with `prefix`."""
+def list_peers_with_problem(stewards: Stewards, prefix: str) -> set[str]:
+    """Return the peers that have a problem whose key starts with `prefix`."""
     network = stewards.network
     return {
         name
         for name in network.peers
-        if any(key.startswith(prefix) for key in network.notice_keys(name))
+        if any(key.startswith(prefix) for key in network.problem_keys(name))
     }
 
 
@@ -151,7 +151,7 @@ def test_peer_keeps_first_seen_of_two_conflicting_roots(stewards: Stewards, firs
     for name in ("core", "librarian"):
         network.tick(name)
         assert stewards.get_effective_digest(name, "soma/root/1") == paths[first][1]
-        assert f"rival-root:{paths[1 - first][1]}" in network.notice_keys(name)
+        assert f"conflicting_root:{paths[1 - first][1]}" in network.problem_keys(name)
         assert ("ROOT-7", paths[1 - first][0]) in network.quarantined(name)
     late = network.copy().peers["warden"]
     network.peers["warden"] = late
@@ -160,7 +160,7 @@ def test_peer_keeps_first_seen_of_two_conflicting_roots(stewards: Stewards, firs
     lower = min(digest for _, digest in paths)
     assert stewards.get_effective_digest("warden", "soma/root/1") == lower
     higher = max(digest for _, digest in paths)
-    assert f"rival-root:{higher}" in network.notice_keys("warden")
+    assert f"conflicting_root:{higher}" in network.problem_keys("warden")
 
 
 def test_fork_signed_with_former_root_key_is_rejected_and_reported(council: Stewards) -> None:
@@ -176,7 +176,7 @@ def test_fork_signed_with_former_root_key_is_rejected_and_reported(council: Stew
     assert get_broken_rules(council, path) == {"ROOT-7"}
     assert get_broken_rules(council, later) == {"ROOT-8"}
     assert get_broken_rules(council, forged_charter) == {"AUTH-4"}
-    assert list_peers_with_notice(council, "rival-root:") == set(FIVE_PEERS)
+    assert list_peers_with_problem(council, "conflicting_root:") == set(FIVE_PEERS)
 
 
 @pytest.mark.parametrize("kind", ["charter", "roster"])
@@ -204,7 +204,7 @@ def test_removing_stolen_key_undoes_its_document_with_maximum_version_number(
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.is_effective_everywhere(type_, scope, digest)
     stewards.tick()
-    assert list_peers_with_notice(stewards, "hidden:") == set()
+    assert list_peers_with_problem(stewards, "withheld_document:") == set()
 
 
 # Partial signatures
@@ -541,10 +541,10 @@ def test_root_warns_before_expiry_and_afterwards_permits_only_halts_and_a_new_ro
     stewards.rotate(("kay",), 1, "kay", until=end)
     digest = stewards.sign(stewards.charter("in time"), "kay")
     stewards.tick()
-    assert list_peers_with_notice(stewards, "root-ends:") == set()
+    assert list_peers_with_problem(stewards, "root_expiry:") == set()
     network.clock.advance(11 * DAY_MS)
     stewards.tick()
-    assert list_peers_with_notice(stewards, "root-ends:") == set(FIVE_PEERS)
+    assert list_peers_with_problem(stewards, "root_expiry:") == set(FIVE_PEERS)
     network.clock.advance(end + 48 * HOUR_MS - network.clock.wall_ms() - 30 * 60_000)
     digest = stewards.sign(stewards.charter("within the grace"), "kay")
     assert set(stewards.tick().values()) == {"idle"}
@@ -691,13 +691,13 @@ def test_withheld_document_of_each_type_is_reported_within_one_tick(
     assert network.tick("core").state == "idle"
     report = network.tick("warden", hide_path(path))
     assert report.state == "idle"
-    assert f"hidden:{digest}" in network.notice_keys("warden")
+    assert f"withheld_document:{digest}" in network.problem_keys("warden")
     [line] = [line for line in report.problems if path in line]
     assert " core" in line
     assert {row["state"] for row in report.peers} == {"unknown"}
     network.clock.advance(60_000)
     report = network.tick("warden")
-    assert f"hidden:{digest}" not in network.notice_keys("warden")
+    assert f"withheld_document:{digest}" not in network.problem_keys("warden")
     assert digest in homes.get_documents(network.peers["warden"])
 
 
@@ -721,11 +721,11 @@ def test_pause_caused_by_announcing_a_nonexistent_order_ends_when_signer_is_remo
         layout.heartbeat_path("core"), documents.sign_peer_document(heartbeat, core.signer)
     )
     assert network.tick("scout").state == "paused"
-    assert network.notice_keys("scout") == [f"hidden:{'a' * 64}"]
+    assert network.problem_keys("scout") == [f"withheld_document:{'a' * 64}"]
     stewards.rotate(("kay",), 1, "kay")
     network.clock.advance(60_000)
     assert network.tick("scout").state == "idle"
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
 
 
 @pytest.mark.parametrize("damage", ["garbage", "gone", "torn"])
@@ -774,7 +774,7 @@ def test_several_hidden_root_versions_are_detected_from_another_peers_heartbeat(
     assert any(paths[0] in line and " core" in line for line in report.problems)
     network.clock.advance(60_000)
     assert network.tick("warden").state == "idle"
-    assert network.notice_keys("warden") == []
+    assert network.problem_keys("warden") == []
     assert stewards.get_root_version("warden") == 4
 
 

@@ -50,7 +50,7 @@ def test_files_with_non_document_names_are_ignored(folder: str, template: str) -
     assert network.processed("scout") == ["core: one"]
     sign_halt(network.signing, "*", "")
     assert count_ticks_until_halted(network) == 1
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
 
 
 @pytest.mark.parametrize("folder", steward_documents.FOLDERS)
@@ -62,7 +62,7 @@ def test_files_with_non_document_names_are_ignored(folder: str, template: str) -
         pytest.param(UNSIGNED, scan.MAX_JUNK_FILES, marks=pytest.mark.slow),
     ],
 )
-def test_junk_flood_opens_notice_but_does_not_stop_delivery(
+def test_junk_flood_opens_problem_but_does_not_stop_delivery(
     folder: str, data: bytes, max_files: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """HALT-8, HALT-9."""
@@ -75,13 +75,13 @@ def test_junk_flood_opens_notice_but_does_not_stop_delivery(
     network.resume_all()
     network.send("scout", "core", "one")
     network.run_rounds(3)
-    assert network.notice_keys("scout") == ["flooded"]
+    assert network.problem_keys("scout") == ["junk_files"]
     network.run_rounds(45)
     assert network.processed("core") == ["scout: one"]
     nodes = network.memory.get_folder_nodes(folder)
     nodes.clear()
     network.run_rounds(1)
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
     assert nodes, "peers must restore valid documents"
     write_junk(network, junk_count, data, folder)
     assert len(list(steward_documents.iter_document_paths(network.memory))) > junk_count, (
@@ -98,7 +98,7 @@ def test_halt_among_junk_files_is_found_within_bounded_ticks(
     write_junk(network, 300)
     sign_halt(network.signing, "*", "")
     assert 2 <= count_ticks_until_halted(network) <= 22, "300 files at 20 per scan, 3 ticks of 4"
-    assert network.notice_keys("scout") == ["flooded"]
+    assert network.problem_keys("scout") == ["junk_files"]
     network.resume_all()
     network.run_rounds(45)
     sign_halt(network.signing, "*", "")
@@ -133,7 +133,7 @@ def test_halt_announced_in_heartbeat_is_found_immediately_despite_flood(
     network.tick("core")
     write_junk(network, 300)
     assert count_ticks_until_halted(network) == 1
-    assert network.notice_keys("scout") == ["flooded"]
+    assert network.problem_keys("scout") == ["junk_files"]
 
 
 def test_halt_among_large_junk_files_is_found_over_several_ticks(
@@ -170,7 +170,7 @@ def test_valid_steward_documents_do_not_count_towards_junk_file_limit(
     for number in range(50):
         sign_halt(network.signing, "*", f"the {number}th")
     assert count_ticks_until_halted(network) == 1
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
     network.resume_all()
     network.clock.advance(2_000)
     assert network.tick("scout").state == "idle"

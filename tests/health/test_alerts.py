@@ -11,7 +11,7 @@ from peer.health import alerts
 from peer.simulation.faulty_share import Killed
 from peer.stewards import decisions
 from peer.stewards.halts import sign_halt
-from peer.views.status import list_notices
+from peer.views.action_items import list_action_items
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.health_issues import MAX_ALERTS, HealthIssue
@@ -50,9 +50,12 @@ class CheckHarness:
         """The severities of the published alerts."""
         return [alert["body"].get("severity", "warn") for alert in self.alerts]
 
-    def list_notices(self, name: str = "scout") -> list[tuple[str, str]]:
-        """Return the level and text of each notice that a peer shows."""
-        return [(notice.level, notice.text) for notice in list_notices(self.network.peers[name])]
+    def list_problems(self, name: str = "scout") -> list[tuple[str, str]]:
+        """Return the level and text of each problem that a peer shows."""
+        return [
+            (problem.severity, problem.text)
+            for problem in list_action_items(self.network.peers[name])
+        ]
 
 
 @pytest.fixture
@@ -60,19 +63,19 @@ def harness() -> CheckHarness:
     return CheckHarness(make_network())
 
 
-def test_health_issue_is_published_once_and_shown_as_notice(harness: CheckHarness) -> None:
+def test_health_issue_is_published_once_and_shown_as_problem(harness: CheckHarness) -> None:
     """CHECK-1, AUTO-1."""
     harness.run_rounds(3, SLOW)
     (alert,) = harness.alerts
     assert (alert["auto"], alert.get("depth", 0), alert.get("re")) == (True, 0, None)
     assert alert["body"] == {"severity": "warn", "text": SLOW.text}
-    assert harness.list_notices("core") == [("warn", SLOW.text)]
-    assert harness.list_notices() == [("warn", f"core@lab.eu: {SLOW.text}")]
+    assert harness.list_problems("core") == [("warn", SLOW.text)]
+    assert harness.list_problems() == [("warn", f"core@lab.eu: {SLOW.text}")]
     assert harness.network.messages("scout") == []
     assert harness.network.record_round_writes() == []
 
 
-def test_worsened_health_issue_is_published_and_replaces_the_earlier_notice(
+def test_worsened_health_issue_is_published_and_replaces_the_earlier_problem(
     harness: CheckHarness,
 ) -> None:
     """An improvement is not published immediately (CHECK-2, CHECK-7)."""
@@ -83,26 +86,26 @@ def test_worsened_health_issue_is_published_and_replaces_the_earlier_notice(
     first, worse = harness.alerts
     assert (worse["re"], worse["thread"]) == (first["id"], first["id"])
     assert harness.severities == ["warn", "critical"]
-    assert harness.list_notices() == [("human", f"core@lab.eu: {GONE.text}")]
-    assert harness.list_notices("core") == [("human", GONE.text)]
+    assert harness.list_problems() == [("critical", f"core@lab.eu: {GONE.text}")]
+    assert harness.list_problems("core") == [("critical", GONE.text)]
 
 
 def test_persistent_health_issue_is_republished_daily_up_to_a_maximum_count(
     harness: CheckHarness,
 ) -> None:
-    """The local notice stays for as long as the issue lasts (CHECK-3, CHECK-7)."""
+    """The local problem stays for as long as the issue lasts (CHECK-3, CHECK-7)."""
     harness.run_rounds(5, SLOW)
     assert len(harness.alerts) == 2, "at once, and after a day"
     harness.run_rounds(4 * 9, GONE)
     assert len(harness.alerts) == MAX_ALERTS
     assert {alert["re"] for alert in harness.alerts[1:]} == {harness.alerts[0]["id"]}
-    assert len(harness.list_notices()) == len(harness.list_notices("core")) == 1
+    assert len(harness.list_problems()) == len(harness.list_problems("core")) == 1
     harness.run_rounds(4 * 70, SLOW)
     assert len(harness.alerts) == MAX_ALERTS
-    assert harness.list_notices("core") == [("warn", SLOW.text)], "however long it lasts"
+    assert harness.list_problems("core") == [("warn", SLOW.text)], "however long it lasts"
 
 
-def test_resolved_health_issue_clears_notices_on_all_peers(harness: CheckHarness) -> None:
+def test_resolved_health_issue_clears_problems_on_all_peers(harness: CheckHarness) -> None:
     """CHECK-4, CHECK-7."""
     harness.run_rounds(6, SLOW)
     harness.run_rounds(1, GONE)
@@ -110,7 +113,7 @@ def test_resolved_health_issue_clears_notices_on_all_peers(harness: CheckHarness
     resolution = harness.alerts[-1]
     assert (resolution["re"], resolution["body"]["severity"]) == (harness.alerts[0]["id"], "info")
     assert resolution["body"]["text"] == f"resolved: {GONE.text}"
-    assert harness.list_notices() == harness.list_notices("core") == []
+    assert harness.list_problems() == harness.list_problems("core") == []
     count = len(harness.alerts)
     harness.run_rounds(9)
     assert len(harness.alerts) == count, "the resolution is published once"
@@ -129,24 +132,24 @@ def test_health_issue_that_recurs_within_an_hour_is_not_republished(harness: Che
     assert harness.severities == ["warn", "info"]
 
 
-def test_each_health_issue_gets_its_own_notice(harness: CheckHarness) -> None:
+def test_each_health_issue_gets_its_own_problem(harness: CheckHarness) -> None:
     harness.run_rounds(2, SLOW, HealthIssue("disk", "critical", "no room"))
-    assert harness.list_notices() == [
-        ("human", "core@lab.eu: no room"),
+    assert harness.list_problems() == [
+        ("critical", "core@lab.eu: no room"),
         ("warn", f"core@lab.eu: {SLOW.text}"),
     ]
     harness.run_rounds(2, SLOW)
-    assert harness.list_notices() == [("warn", f"core@lab.eu: {SLOW.text}")]
+    assert harness.list_problems() == [("warn", f"core@lab.eu: {SLOW.text}")]
 
 
-def test_reworded_health_issue_updates_the_local_notice_without_a_new_alert(
+def test_reworded_health_issue_updates_the_local_problem_without_a_new_alert(
     harness: CheckHarness,
 ) -> None:
     """CHECK-1."""
     for step in range(4):
         harness.run_rounds(1, HealthIssue("disk", "warn", f"{90 + step} % full"))
     assert len(harness.alerts) == 1
-    assert harness.list_notices("core") == [("warn", "93 % full")]
+    assert harness.list_problems("core") == [("warn", "93 % full")]
 
 
 def test_halted_peer_publishes_alert_only_after_resume(harness: CheckHarness) -> None:
@@ -169,11 +172,11 @@ def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request
         harness.run_rounds(3, SLOW)
         assert harness.alerts == []
         assert decisions.list_approval_requests(harness.network.peers["core"]) == []
-        assert harness.list_notices("core") == [("human", SLOW.text)]
-        assert harness.list_notices() == []
-        assert [text for _, text in harness.list_notices("kay")] == [f"core: {SLOW.text}"]
+        assert harness.list_problems("core") == [("critical", SLOW.text)]
+        assert harness.list_problems() == []
+        assert [text for _, text in harness.list_problems("kay")] == [f"core: {SLOW.text}"]
         harness.run_rounds(2)
-        assert harness.list_notices("core") == harness.list_notices("kay") == []
+        assert harness.list_problems("core") == harness.list_problems("kay") == []
 
 
 def test_alert_over_the_publishing_rate_limit_is_published_once_the_limit_allows() -> None:
@@ -183,13 +186,13 @@ def test_alert_over_the_publishing_rate_limit_is_published_once_the_limit_allows
     harness.network.run_rounds()
     harness.run_rounds(1, HealthIssue("a", "warn", "a"), HealthIssue("b", "warn", "b"))
     assert [alert["body"]["text"] for alert in harness.alerts] == ["a"]
-    assert len(harness.list_notices("core")) == 2
+    assert len(harness.list_problems("core")) == 2
     harness.run_rounds(4, HealthIssue("b", "warn", "b"))
     assert [alert["body"]["text"] for alert in harness.alerts] == ["a", "resolved: a"]
-    assert harness.list_notices("core") == [("warn", "b")]
+    assert harness.list_problems("core") == [("warn", "b")]
     harness.run_rounds(4, HealthIssue("b", "warn", "b"))
     assert [alert["body"]["text"] for alert in harness.alerts][2:] == ["b"]
-    assert harness.list_notices("core") == [("warn", "b")]
+    assert harness.list_problems("core") == [("warn", "b")]
 
 
 def test_health_issue_is_resolved_only_locally_if_policy_now_forbids_alerts() -> None:
@@ -199,11 +202,11 @@ def test_health_issue_is_resolved_only_locally_if_policy_now_forbids_alerts() ->
     harness.run_rounds(1, SLOW)
     harness.run_rounds(2)
     assert harness.severities == ["warn"]
-    assert harness.list_notices("core") == []
-    assert homes.list_health_issues(harness.network.peers["core"]) == []
+    assert harness.list_problems("core") == []
+    assert not homes.list_failed_checks(harness.network.peers["core"])
 
 
-def test_alert_under_a_notice_policy_is_published_and_counted_for_the_stewards_summary() -> None:
+def test_alert_under_a_problem_policy_is_published_and_counted_for_the_stewards_summary() -> None:
     """ASK-12."""
     harness = CheckHarness(make_network())
     harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="notice"))
@@ -222,11 +225,11 @@ def test_health_issue_on_a_stewards_own_peer_is_shown_locally_but_not_broadcast(
     issues = [SLOW]
     network.peers["kay"].checks = {"model": lambda: issues}
     network.run_rounds(2)
-    assert [notice.text for notice in homes.list_notices(network.peers["kay"])] == [SLOW.text]
-    assert network.notice_keys("scout") == []
+    assert [problem.text for problem in homes.list_problems(network.peers["kay"])] == [SLOW.text]
+    assert network.problem_keys("scout") == []
     issues.clear()
     network.run_rounds(2)
-    assert network.notice_keys("kay") == []
+    assert network.problem_keys("kay") == []
 
 
 def test_crashing_health_check_is_reported_and_keeps_its_earlier_issues_open(
@@ -237,13 +240,13 @@ def test_crashing_health_check_is_reported_and_keeps_its_earlier_issues_open(
     core = harness.network.peers["core"]
     core.checks = {"model": lambda: 1 // 0}  # type: ignore[dict-item, return-value]
     harness.network.run_rounds(3)
-    assert [text for _, text in harness.list_notices("core")] == [
+    assert [text for _, text in harness.list_problems("core")] == [
         SLOW.text,
         "the health check model failed: raised ZeroDivisionError",
     ]
     core.checks = {"model": harness.check}
     harness.run_rounds(1)
-    assert harness.list_notices("core") == []
+    assert harness.list_problems("core") == []
     assert harness.severities == ["warn", "warn", "info", "info"]
 
 
@@ -276,11 +279,11 @@ def test_long_running_process_runs_health_checks_at_most_once_a_minute(
     assert len(calls) == 3
 
 
-def test_ticks_without_health_checks_write_no_issues_or_notices() -> None:
+def test_ticks_without_health_checks_write_no_issues_or_problems() -> None:
     network = make_network()
-    before = homes.get_change_stamp(network.peers["core"], "trouble", "concern")
+    before = homes.get_change_stamp(network.peers["core"], "problem")
     network.run_rounds(3)
-    assert homes.get_change_stamp(network.peers["core"], "trouble", "concern") == before
+    assert homes.get_change_stamp(network.peers["core"], "problem") == before
 
 
 def test_alert_is_published_once_despite_crash_at_any_step() -> None:
@@ -302,7 +305,7 @@ def test_alert_is_published_once_despite_crash_at_any_step() -> None:
         harness.network.restart("core").checks = {"model": harness.check}
         harness.network.run_rounds(2)
         assert harness.severities == ["warn"], step
-        assert len(harness.list_notices()) == 1
+        assert len(harness.list_problems()) == 1
     assert step > 8, "the crash was injected at many steps"
 
 
@@ -312,16 +315,16 @@ def test_resolution_clears_a_repeated_alert_even_if_the_original_alert_never_arr
     first = "a" * 26
     network.send("core", "all", Alert(text="again"), re=first, thread=first)
     network.run_rounds()
-    assert network.notice_keys("scout") == [f"item:core@lab.eu:{first}"]
+    assert network.problem_keys("scout") == [f"message:core@lab.eu:{first}"]
     network.send("core", "all", Alert(text="over", severity="info"), re=first, thread=first)
     network.send("core", "all", Alert(text="over", severity="info"), re="b" * 26, thread="b" * 26)
     network.run_rounds()
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
 
 
-@pytest.mark.parametrize(("resolver", "notice_count"), [("core", 0), ("smith", 1)])
+@pytest.mark.parametrize(("resolver", "problem_count"), [("core", 0), ("smith", 1)])
 def test_resolution_that_overtakes_its_alert_clears_it_only_if_the_author_sent_it(
-    resolver: str, notice_count: int
+    resolver: str, problem_count: int
 ) -> None:
     """CHECK-7."""
     network = make_network("core", "scout", "smith")
@@ -334,16 +337,16 @@ def test_resolution_that_overtakes_its_alert_clears_it_only_if_the_author_sent_i
     assert network.processed("scout") == [f"{resolver}: over"]
     network.run_rounds(3)
     assert "core: my disk" in network.processed("scout")
-    assert len(network.notice_keys("scout")) == notice_count
+    assert len(network.problem_keys("scout")) == problem_count
 
 
 def test_peer_cannot_update_or_resolve_another_peers_alert() -> None:
-    """Two alerts that reply to one message also remain separate notices (CHECK-7)."""
+    """Two alerts that reply to one message also remain separate problems (CHECK-7)."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", Alert(text="my disk", severity="critical"))
     network.run_rounds()
-    (notice_key,) = network.notice_keys("scout")
-    alert_id = notice_key.rpartition(":")[2]
+    (problem_key,) = network.problem_keys("scout")
+    alert_id = problem_key.rpartition(":")[2]
     network.send("smith", "all", Alert(text="mine as well"), re=alert_id, thread=alert_id)
     network.send("smith", "all", Alert(text="over", severity="info"), re=alert_id, thread=alert_id)
     message = network.send("scout", "smith", Note(text="how are you?")).ids[0]
@@ -351,9 +354,11 @@ def test_peer_cannot_update_or_resolve_another_peers_alert() -> None:
     for text in ("my fan", "my lamp"):
         network.send("smith", "scout", Alert(text=text), re=message, thread=message)
     network.run_rounds()
-    notices = {(notice.level, notice.text) for notice in homes.list_notices(network.peers["scout"])}
-    assert notices == {
-        ("human", "core@lab.eu: my disk"),
+    problems = {
+        (problem.severity, problem.text) for problem in homes.list_problems(network.peers["scout"])
+    }
+    assert problems == {
+        ("critical", "core@lab.eu: my disk"),
         ("warn", "smith@lab.eu: mine as well"),
         ("warn", "smith@lab.eu: my fan"),
         ("warn", "smith@lab.eu: my lamp"),

@@ -60,20 +60,20 @@ def test_silent_neighbour_becomes_late_then_suspect_then_dead() -> None:
         assert abs(hours / 6 - periods) < 0.15
 
 
-def test_dead_neighbour_opens_one_notice_that_clears_on_return() -> None:
+def test_dead_neighbour_opens_one_problem_that_clears_on_return() -> None:
     """HEALTH-4."""
     network = _make_synced_network()
     _track_scout_states(network, 60)
-    assert network.notice_keys("core") == ["dead:scout"]
-    since = homes.list_notices(network.peers["core"])[0].since_ms
+    assert network.problem_keys("core") == ["dead_peer:scout"]
+    since = homes.list_problems(network.peers["core"])[0].since_ms
     _track_scout_states(network, 60)
-    assert homes.list_notices(network.peers["core"])[0].since_ms == since
+    assert homes.list_problems(network.peers["core"])[0].since_ms == since
     network.tick("scout")
     network.tick("core")
     assert network.neighbour_states("core") == {"scout": "alive"}
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
     _track_scout_states(network, 120)
-    assert network.notice_keys("core") == ["dead:scout"]
+    assert network.problem_keys("core") == ["dead_peer:scout"]
 
 
 def test_wrong_timestamp_in_heartbeat_does_not_affect_liveness() -> None:
@@ -171,7 +171,7 @@ def test_peers_that_all_go_silent_at_once_are_not_declared_dead_for_three_ticks(
     for _ in range(3):
         network.run_rounds(1, hours=0.1, only=["core"])
         assert set(network.neighbour_states("core").values()) <= {"alive", "late"}
-        assert network.notice_keys("core") == []
+        assert network.problem_keys("core") == []
     network.run_rounds(1, hours=0.1, only=["core"])
     assert set(network.neighbour_states("core").values()) == {"dead"}
 
@@ -183,7 +183,7 @@ def test_peers_that_all_go_silent_at_once_are_eventually_declared_dead() -> None
     for _ in range(12):
         network.run_rounds(1, only=["core"])
     assert set(network.neighbour_states("core").values()) == {"dead"}
-    assert len(network.notice_keys("core")) == 5
+    assert len(network.problem_keys("core")) == 5
 
 
 def test_silent_peers_are_declared_dead_without_grace_period_if_only_half_are_silent() -> None:
@@ -227,7 +227,7 @@ def test_stale_mount_does_not_mark_neighbours_dead() -> None:
             network.memory.write(layout.heartbeat_path(name), current[name])
     network.tick("core")
     assert set(network.neighbour_states("core").values()) == {"alive"}
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 @pytest.mark.parametrize("fault", ["unavailable", "denied", "missing"])
@@ -253,7 +253,7 @@ def test_silent_halted_neighbour_is_shown_as_halted() -> None:
     for _ in range(8):
         network.run_rounds(1, only=["core", "smith"])
     assert network.neighbour_states("core")["scout"] == "halted"
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 def test_revoked_neighbour_is_reported_once_and_recovers_with_new_key() -> None:
@@ -273,7 +273,7 @@ def test_revoked_neighbour_is_reported_once_and_recovers_with_new_key() -> None:
     assert "scout is revoked" in reports[0].problems[0]
     assert {row["name"]: row["state"] for row in reports[-1].peers}["scout"] == "revoked"
     assert [report.quarantined for report in reports] == [0] * 6
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
     network.rekey("scout", "compromised")
     network.run_rounds(2)
     assert network.neighbour_states("core")["scout"] == "alive"
@@ -318,30 +318,30 @@ def test_silent_peer_is_declared_dead_even_if_its_heartbeat_claimed_it_was_halte
     assert network.neighbour_states("core")["scout"] == "dead"
 
 
-def test_peer_that_left_has_unknown_liveness_and_raises_no_notice() -> None:
+def test_peer_that_left_has_unknown_liveness_and_raises_no_problem() -> None:
     """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     leave_network(network.peers["scout"])
     for _ in range(8):
         network.run_rounds(1, only=["core", "smith"])
     assert network.neighbour_states("core")["scout"] == "unknown"
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
     [row] = [row for row in network.tick("core").peers if row["name"] == "scout"]
     assert row["left"] is True
     assert network.tick("scout").state == "paused"
 
 
-def test_notice_about_a_dead_member_clears_when_it_is_removed_from_the_roster() -> None:
+def test_problem_about_a_dead_member_clears_when_it_is_removed_from_the_roster() -> None:
     """HEALTH-4."""
     network = make_network("core", "scout", "smith")
     for _ in range(8):
         network.run_rounds(1, only=["core", "scout"])
-    assert network.notice_keys("core") == ["dead:smith"]
+    assert network.problem_keys("core") == ["dead_peer:smith"]
     members = network.members()
     members.pop("smith")
     network.sign_roster(members)
     network.run_rounds(1, only=["core", "scout"])
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 def test_liveness_of_a_new_member_is_unknown_until_its_first_heartbeat() -> None:

@@ -152,8 +152,8 @@ def test_full_shared_disk_is_reported_by_only_one_peer(
     assert len(self_checks.check_disk_space(scout)) == 1, "the next peer takes over"
     scout.checks = {"disk": lambda: self_checks.check_disk_space(scout)}
     network.tick("scout")
-    (stored,) = homes.list_health_issues(scout)
-    assert (stored.key, stored.alert is None) == ("disk/share", False)
+    (stored,) = homes.list_failed_checks(scout)
+    assert (stored.subject, stored.item is None) == ("disk/share", False)
     network.run_rounds(2)  # core is alive again.
     assert self_checks.check_disk_space(scout), (
         "scout keeps reporting, or the issue would seem resolved"
@@ -230,7 +230,7 @@ def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1
     core.settings = Settings(schedule=ScheduleSettings(cron="* * * * *"))
     core.next_tick_ms = 60_000
     with core.home.transaction():
-        homes.record_outage(core, network.clock.wall_ms(), "away", reported=True)
+        homes.record_outage(core, network.clock.wall_ms(), "away", is_logged=True)
     network.clock.advance(3 * DAY_MS)
     (issue,) = self_checks.check_missed_ticks(core)
     assert "more than 1000" in issue.text

@@ -29,7 +29,9 @@ def get_mode(path: Path) -> int:
 
 def list_problems(report: Any) -> list[dict[str, Any]]:
     return [
-        check for check in report["checks"] if check["level"] != "ok" and "folder" in check["check"]
+        check
+        for check in report["checks"]
+        if check["severity"] != "ok" and "folder" in check["check"]
     ]
 
 
@@ -40,7 +42,7 @@ def test_doctor_only_warns_about_a_directory_restricted_to_a_group(cli: PeerCli,
     peers.chmod(mode)
     (cli.share / "orders").chmod(0o700)
     [problem] = list_problems(cli("doctor", "--fix", "--json").json)
-    assert (problem["level"], problem["safe"]) == ("warn", False)
+    assert (problem["severity"], problem["fixable"]) == ("warn", False)
     assert f"chmod 3777 {peers}" in problem["remedy"]
     assert (get_mode(peers), get_mode(cli.share / "orders")) == (mode, 0o1777)
 
@@ -53,7 +55,7 @@ def test_doctor_reports_and_repairs_a_peers_directory_closed_to_other_users(
     peers = cli.share / "peers"
     peers.chmod(mode)
     [problem] = list_problems(cli("doctor", "--json", code=1).json)
-    assert (problem["level"], problem["safe"]) == ("bad", True)
+    assert (problem["severity"], problem["fixable"]) == ("critical", True)
     assert get_mode(peers) == mode
     assert list_problems(cli("doctor", "--fix", "--json").json) == []
     assert get_mode(peers) == mode | 0o1777
@@ -93,7 +95,7 @@ def test_doctor_fix_does_not_expose_private_or_linked_files(cli: PeerCli) -> Non
     (inbox / "scout.aaaaaaaa.2.page").hardlink_to(files[1])
     cli.share.chmod(0o700)
     [problem] = list_problems(cli("doctor", "--fix", "--json").json)
-    assert (problem["level"], problem["safe"]) == ("warn", False)
+    assert (problem["severity"], problem["fixable"]) == ("warn", False)
     assert [get_mode(path) for path in (*files, cli.share)] == [0o600, 0o600, 0o600, 0o700]
 
 
@@ -118,6 +120,6 @@ def test_doctor_prints_a_chmod_command_for_a_directory_owned_by_another_user(cli
     os.chown(peers, OTHER_USER, OTHER_USER)
     peers.chmod(0o700)
     [problem] = list_problems(cli("doctor", "--fix", "--json", code=1).json)
-    assert not problem["safe"]
+    assert not problem["fixable"]
     assert f"chmod 1777 {peers}" in problem["remedy"]
     assert get_mode(peers) == 0o700

@@ -70,7 +70,7 @@ def wait_for_waker(cli: PeerCli, name: str) -> None:
 
 def get_doctor_level(cli: PeerCli) -> str:
     checks = cli.run(["doctor", "--as", "core", "--json"]).json["checks"]
-    [level] = [check["level"] for check in checks if check["check"] == "session core/shop"]
+    [level] = [check["severity"] for check in checks if check["check"] == "session core/shop"]
     return str(level)
 
 

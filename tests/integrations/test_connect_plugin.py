@@ -50,7 +50,7 @@ def load_settings(account: Path) -> Any:
 
 def list_doctor_levels(cli: PeerCli, check: str = "connect claude") -> list[str]:
     findings = cli.run(["doctor", "--as", "core", "--json"]).json["checks"]
-    return [finding["level"] for finding in findings if finding["check"] == check]
+    return [finding["severity"] for finding in findings if finding["check"] == check]
 
 
 def assert_removal_restores_settings(cli: PeerCli, account: Path) -> None:
@@ -135,7 +135,7 @@ def test_killed_installation_is_reported_and_undone_by_the_next_command(
         ["connect", "claude", "--as", "core"], env={"FAKE_CLAUDE_FAULT": "kill"}
     ).exit_code
     cli.warm = True
-    assert list_doctor_levels(cli, "connect") == ["bad"]
+    assert list_doctor_levels(cli, "connect") == ["critical"]
     assert connect_claude(cli)["plugin"]
     assert list_doctor_levels(cli) == ["ok"]
     assert_removal_restores_settings(cli, account)
@@ -221,7 +221,12 @@ def test_two_configuration_directories_keep_separate_connections(
 
 @pytest.mark.parametrize(
     ("damage", "level"),
-    [("disabled", "bad"), ("uninstalled", "bad"), ("deleted", "bad"), ("stale", "warn")],
+    [
+        ("disabled", "critical"),
+        ("uninstalled", "critical"),
+        ("deleted", "critical"),
+        ("stale", "warn"),
+    ],
 )
 def test_doctor_reports_a_damaged_plugin_and_connect_repairs_it(
     cli: PeerCli, account: Path, damage: str, level: str
@@ -248,7 +253,7 @@ def test_manual_steps_are_printed_by_connect_and_checked_by_doctor(
     """AGENT-10."""
     write_file(account / SETTINGS, '{"disableAllHooks": true}')
     assert any("disableAllHooks" in step for step in connect_claude(cli)["steps"])
-    assert "bad" in list_doctor_levels(cli)
+    assert "critical" in list_doctor_levels(cli)
     assert list_doctor_levels(cli, "connect PATH") == ["warn"]
     assert "/hooks" in cli("connect", "codex", "--as", "core").stdout
     assert "warn" in list_doctor_levels(cli, "connect codex")

@@ -94,7 +94,7 @@ def load_config(path: Path) -> Any:
 
 def list_failed_checks(cli: PeerCli) -> list[str]:
     checks = cli.run(["doctor", "--json"]).json["checks"]
-    return [check["check"] for check in checks if check["level"] == "bad"]
+    return [check["check"] for check in checks if check["severity"] == "critical"]
 
 
 def read_hook_commands(path: Path) -> dict[str, str]:

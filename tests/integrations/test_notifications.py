@@ -14,9 +14,8 @@ import pytest
 from peer.agents.selection.rate_limits import start_cooldown
 from peer.core.config import settings
 from peer.core.local_peer import LocalPeer
-from peer.core.notice import Notice
 from peer.core.notification_scan import is_scan_due
-from peer.integrations.notifications import content, targets
+from peer.integrations.notifications import targets
 from peer.integrations.notifications.sync import send_test_notification, sync_notifications
 from peer.sandbox.environment import allowed_environment
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
@@ -26,7 +25,7 @@ from peer.tasks.submission import submit
 from peer.tick.runner import run_monitored_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from soma_protocol.messages import Question
+from soma_protocol.messages import Escalation, Question
 from tests.support import homes
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
@@ -74,7 +73,11 @@ def fail_ready_tasks(peer: LocalPeer) -> None:
 
 
 def list_failures(peer: LocalPeer) -> list[str]:
-    return [notice.text for notice in homes.list_notices(peer) if notice.key.startswith("notify:")]
+    return [
+        problem.text
+        for problem in homes.list_problems(peer)
+        if problem.key.startswith("notification:")
+    ]
 
 
 def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
@@ -106,7 +109,7 @@ def test_unsent_notification_is_reported_and_retried_with_backoff(service: Servi
     """NOTIFY-1: a broken target does not hold back or repeat the others."""
     network = make_governed_network()
     core = network.peers["core"]
-    homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+    homes.open_problem(core, "disk", "critical", "the disk is full", "delete something")
     service.status = 503
     with serve_json(lambda _: (200, {})) as (other_url, other_requests):
         set_targets(core, service.url, other_url.replace("http", "json"))
@@ -195,7 +198,7 @@ def test_tick_starts_a_worker_only_if_something_changed(
         service.request_count = 0
         run_monitored_tick(core)
         assert not starts
-        homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+        homes.open_problem(core, "disk", "critical", "the disk is full", "delete something")
         run_monitored_tick(core)
     assert (len(starts), service.request_count) == (1, 0)
 
@@ -213,12 +216,12 @@ def test_commands_report_failures_without_showing_the_urls(
 
     service.status = 500
     with open_peer_context(cli, "core") as core:
-        homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+        homes.open_problem(core, "disk", "critical", "the disk is full", "delete something")
     results += [cli("work"), cli("config", "show"), cli("log"), cli("status", "--json")]
-    assert sum(row["key"].startswith("notify:") for row in results[-1].json["concerns"]) == 2
+    assert sum(row["kind"] == "notification" for row in results[-1].json["action_items"]) == 2
     results.append(cli("doctor", "--json", code=1))
     checks = [row for row in results[-1].json["checks"] if row["check"] == "core: notifications"]
-    assert sorted(row["level"] for row in checks) == ["bad", "warn", "warn"]
+    assert sorted(row["severity"] for row in checks) == ["critical", "warn", "warn"]
 
     service.status = 200
     cli("config", "set", "notify.urls", service.url)
@@ -244,7 +247,7 @@ def test_text_that_a_service_always_rejects_does_not_block_later_ones() -> None:
     for question in ("spam?", "more spam?"):
         now_ms = core.clock.wall_ms()
         homes.apply_task_event(core, start_task(core), "asked", now_ms, question=question)
-    homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+    homes.open_problem(core, "disk", "critical", "the disk is full", "delete something")
     accepted = []
 
     def respond(body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
@@ -261,13 +264,11 @@ def test_text_that_a_service_always_rejects_does_not_block_later_ones() -> None:
     assert len(list_failures(core)) == 1
 
 
-def test_escalation_cannot_pass_for_the_question_of_a_task(
-    service: Service, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The key of an escalation is its author's name, here `task`, and a text of its choice."""
-    core = make_governed_network().peers["core"]
-    set_targets(core, service.url)
-    escalation = Notice("task:abcdefgh:question:1", "human", "task: help", "", "", "task", id="a")
-    monkeypatch.setattr(content, "list_pending_actions", lambda *_, **__: [escalation])
-    sync_notifications(core)
-    assert ["task: help" in text for text in service.texts] == [True]
+def test_escalation_cannot_pass_for_the_question_of_a_task(service: Service) -> None:
+    """The author of an escalation chooses its key."""
+    network = make_governed_network()
+    network.send("core", "kay", Escalation(key="task_question:abcdefgh", text="help"))
+    network.run_rounds(2)
+    set_targets(network.peers["kay"], service.url)
+    sync_notifications(network.peers["kay"])
+    assert ["core: help" in text for text in service.texts] == [True]

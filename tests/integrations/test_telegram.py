@@ -91,16 +91,16 @@ def test_inbox_messages_are_forwarded_to_telegram_without_encrypted_content(chat
     assert "copper" not in output
 
 
-def test_reply_is_sent_once_and_notice_raised_when_telegram_fails(chat: Chat) -> None:
+def test_reply_is_sent_once_and_problem_raised_when_telegram_fails(chat: Chat) -> None:
     [message_id] = chat.network.send("core", "kay", "are you there?").ids
     assert f"/reply {message_id[:8]}" in chat()
     chat.status = 401
     chat(f"/reply {message_id[:8]} yes")
-    assert any("telegram.token" in notice.fix for notice in homes.list_notices(chat.kay))
+    assert any("telegram.token" in problem.remedy for problem in homes.list_problems(chat.kay))
     chat.status = 200
     chat()
     assert len(homes.list_sent(chat.kay, 9)) == 1
-    assert "Telegram" not in str(homes.list_notices(chat.kay))
+    assert "Telegram" not in str(homes.list_problems(chat.kay))
 
 
 def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) -> None:
@@ -155,8 +155,8 @@ def test_token_file_works_or_is_reported(
         {**values, "telegram.url": chat.kay.settings.telegram.url}
     )
     assert bool(chat("/report")) == is_usable
-    assert (telegram.NOTICE_KEY in chat.network.notice_keys("kay")) != is_usable
-    assert "123:abc" not in str(homes.list_notices(chat.kay))
+    assert ("notification:telegram-chat" in chat.network.problem_keys("kay")) != is_usable
+    assert "123:abc" not in str(homes.list_problems(chat.kay))
 
 
 @pytest.mark.parametrize("is_reply", [False, True])

@@ -446,7 +446,7 @@ def make_newcomer_with_plain_insights() -> Network:
 def list_starter_quotes(peer: LocalPeer) -> list[str]:
     """Return the quotations in the starter digest of an agent's briefing."""
     peer.caller = Caller(UNREGISTERED, directory="/")
-    sections = build_briefing(peer).parts
+    sections = build_briefing(peer).sections
     entries = [entry for part in sections if part.name == "starter" for entry in part.entries]
     return [entry.quote for entry in entries if entry.quote]
 

@@ -67,7 +67,7 @@ def recall_first(peer: PeerCli, query: str) -> Any:
 
 def get_doctor_level(peer: PeerCli) -> str:
     checks = peer("doctor", "--as", "core", "--json").json["checks"]
-    (level,) = [check["level"] for check in checks if check["check"] == "core: shared index"]
+    (level,) = [check["severity"] for check in checks if check["check"] == "core: shared index"]
     return str(level)
 
 

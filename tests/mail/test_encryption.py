@@ -251,13 +251,13 @@ class TestNothingLeaks:
         network.run_rounds(2)
         assert network.messages("smith") == []
 
-    def test_notice_for_encrypted_alert_omits_the_alert_text(self) -> None:
+    def test_problem_for_encrypted_alert_omits_the_alert_text(self) -> None:
         """Notices are stored in plain text (SEAL-8)."""
         network = make_network()
         network.send("core", "scout", Alert(text=SECRET, severity="critical"), encrypt=True)
         network.tick("scout")
-        (notice,) = homes.list_notices(network.peers["scout"])
-        assert (notice.level, notice.text) == ("human", "core@lab.eu: encrypted alert")
+        (problem,) = homes.list_problems(network.peers["scout"])
+        assert (problem.severity, problem.text) == ("critical", "core@lab.eu: encrypted alert")
         assert SECRET.encode() not in dump_exposed_bytes(network)
 
     def test_encrypted_all_clear_resolves_encrypted_alert(self) -> None:
@@ -266,7 +266,7 @@ class TestNothingLeaks:
         item_id = network.send("core", "scout", Alert(text=SECRET), encrypt=True).ids[0]
         network.send("core", "scout", Alert(text="over", severity="info"), encrypt=True, re=item_id)
         network.tick("scout")
-        assert homes.list_notices(network.peers["scout"]) == []
+        assert homes.list_problems(network.peers["scout"]) == []
 
     def test_encrypted_question_gets_one_encrypted_automatic_answer(self) -> None:
         """SEAL-8."""

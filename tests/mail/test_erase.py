@@ -191,7 +191,7 @@ def test_peer_syncing_after_an_erasure_still_receives_the_authors_other_broadcas
     assert homes.list_damaged(network.peers["scout"]) == []
 
 
-def test_page_with_blanked_message_is_held_not_quarantined_until_erasure_notice_arrives() -> None:
+def test_page_with_blanked_message_is_held_not_quarantined_until_erasure_problem_arrives() -> None:
     """PAGE-7, ERASE-4."""
     network = make_network()
     secret = publish_secret(network)
@@ -342,7 +342,7 @@ def list_opinions(network: Network, name: str, item: str) -> list[tuple[str, str
     ]
 
 
-def test_erasing_alert_removes_its_notice_on_other_peers() -> None:
+def test_erasing_alert_removes_its_problem_on_other_peers() -> None:
     """ERASE-3."""
     network = make_network()
     secret = publish_secret(network, Alert(text=SECRET, severity="critical"))
@@ -351,12 +351,12 @@ def test_erasing_alert_removes_its_notice_on_other_peers() -> None:
     erase_item(network.peers["core"], secret)
     network.run_rounds(2)
     assert find_secret(network) == []
-    assert not any(key.startswith("item:") for key in network.notice_keys("scout"))
+    assert not any(key.startswith("message:") for key in network.problem_keys("scout"))
 
 
 @pytest.mark.parametrize("erased", ["last", "first"])
 def test_erasing_one_update_of_an_alert_removes_only_that_text(erased: str) -> None:
-    """The notice is keyed by the first alert but shows the text of the latest (ERASE-3)."""
+    """The problem is keyed by the first alert but shows the text of the latest (ERASE-3)."""
     network = make_network()
     texts = ("the disk is slow", SECRET) if erased == "last" else (SECRET, "the disk is slow")
     first = publish_secret(network, Alert(text=texts[0], severity="warn"))
@@ -367,8 +367,10 @@ def test_erasing_one_update_of_an_alert_removes_only_that_text(erased: str) -> N
     erase_item(network.peers["core"], update if erased == "last" else first)
     network.run_rounds(2)
     assert find_secret(network) == []
-    has_notice = any(key.startswith("item:") for key in network.notice_keys("scout"))
-    assert has_notice == (erased == "first"), "the notice remains only if the update was not erased"
+    has_problem = any(key.startswith("message:") for key in network.problem_keys("scout"))
+    assert has_problem == (erased == "first"), (
+        "the problem remains only if the update was not erased"
+    )
 
 
 def test_home_restored_from_backup_does_not_republish_erased_item() -> None:

@@ -12,7 +12,7 @@ from soma_protocol.messages import item_id
 from tests.support import homes
 from tests.support.network import make_network
 
-EXTRA = {"value": 1, "over": 1, "until": "x", "confidence": "x", "items": 1}
+EXTRA = {"value": 1, "resolved": 1, "until": "x", "confidence": "x", "items": 1}
 HELD_NOTE = {"kind": "note", "body": {"text": "hello", "key": "a", "value": "b"}}
 HELD_PROPOSAL = {"kind": "proposal", "body": {"value": "hello", "reason": [1]}}
 
@@ -23,7 +23,7 @@ HELD_PROPOSAL = {"kind": "proposal", "body": {"value": "hello", "reason": [1]}}
         ("note", {"text": "hello", "asker": 1, **EXTRA}),
         ("question", {"text": "hello", **EXTRA}),
         ("dispute", {"reason": "hello", "text": "other", **EXTRA}),
-        ("escalation", {"key": "disk", "text": "hello", "over": False}),
+        ("escalation", {"key": "disk", "text": "hello", "resolved": False}),
         ("request", {"audience": "all", "until": 1, "item": HELD_NOTE}),
         ("request", {"audience": "all", "until": 1, "item": HELD_PROPOSAL}),
     ],

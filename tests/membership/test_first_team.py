@@ -374,14 +374,14 @@ def test_steward_is_reminded_of_invitation_code_that_expired_unused(
     """JOIN-8."""
 
     def get_levels() -> dict[str, str]:
-        return {notice["text"]: notice["level"] for notice in kay("attention", "--json").json}
+        return {notice["text"]: notice["severity"] for notice in kay("attention", "--json").json}
 
     invite_peer(kay, "late")
     Machine(tmp_path, "laptop")("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     assert [*get_levels().values()] == ["info"], "an unexpired code needs no reminder"
     [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
-    assert get_levels()["the invitation code for late expired unused"] == "human"
+    assert get_levels()["the invitation code for late expired unused"] == "critical"
     kay("invite", "--cancel", "late")
     assert get_levels() == {}
     assert get_fingerprints(kay).keys() == {"codex"}

@@ -133,8 +133,10 @@ def test_restoring_backup_from_before_a_send_is_detected_and_repair_loses_nothin
         if first == "tick":
             network.tick("core")
         assert network.send("core", "scout", "new").state == "queued"
-        has_notice = any(key.startswith("claim:") for key in network.notice_keys("core"))
-        assert has_notice
+        has_problem = any(
+            key.startswith("invalid_receipt:") for key in network.problem_keys("core")
+        )
+        assert has_problem
     except HumanNeededError:
         assert not consumed
     network.run_rounds(2)
@@ -201,7 +203,7 @@ def test_restore_from_backup_is_detected_even_after_recipients_inbox_becomes_wri
     network.restart("core")
     network.send("core", "scout", "two")
     network.run_rounds(4)
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
     assert "core: two" in network.processed("scout")
 
 
@@ -219,15 +221,19 @@ def test_conflicting_pages_from_a_cloned_peer_are_reported_and_arrive_after_repa
     network.send("core", "scout", "three", closed)
     network.tick("scout")
     network.run_rounds(2)
-    notices = [key for key in network.notice_keys("core") if key.startswith(("refused:", "claim:"))]
-    assert notices
+    problems = [
+        key
+        for key in network.problem_keys("core")
+        if key.startswith(("refused_page:", "invalid_receipt:"))
+    ]
+    assert problems
     network.repair("core")
     network.restart("core")
     network.run_rounds(4)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
-def test_repair_resolves_notice_about_refused_page() -> None:
+def test_repair_resolves_problem_about_refused_page() -> None:
     """RCPT-11, EPOCH-4."""
     network = make_network()
     clone = network.backup("core")
@@ -241,7 +247,7 @@ def test_repair_resolves_notice_about_refused_page() -> None:
     network.repair("core")
     network.restart("core")
     network.run_rounds(4)
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 def test_peer_restored_from_backup_pauses_on_seeing_its_own_newer_receipt() -> None:
@@ -422,7 +428,7 @@ def test_recipient_with_lost_database_receives_retained_messages_again() -> None
     assert network.processed("core") == ["scout: I am back"]
 
 
-def test_sender_with_lost_database_resumes_without_raising_notices() -> None:
+def test_sender_with_lost_database_resumes_without_raising_problems() -> None:
     """EPOCH-1, EPOCH-4."""
     network = make_network()
     network.send("core", "scout", "one")
@@ -434,7 +440,7 @@ def test_sender_with_lost_database_resumes_without_raising_notices() -> None:
     network.send("core", "scout", "three")
     network.run_rounds(3)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
 
 
 def test_peer_with_lost_database_can_send_before_first_tick() -> None:
@@ -511,7 +517,7 @@ def test_messages_of_both_clones_arrive_after_repair() -> None:
     network.restart("core")
     states = [network.tick("core").state for _ in range(2)]
     assert states == ["paused", "paused"] or any(
-        key.startswith("claim:") for key in network.notice_keys("core")
+        key.startswith("invalid_receipt:") for key in network.problem_keys("core")
     )
     network.repair("core")
     network.run_rounds(4)
@@ -534,11 +540,11 @@ def test_receipts_from_before_home_repair_do_not_raise_the_clone_warning_again()
     network.repair("core")
     network.restart("core")
     network.run_rounds(4)
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
     network.send("scout", "core", "hello")
     network.send("core", "scout", "hello")
     network.run_rounds(2)
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
     assert "core: hello" in network.processed("scout")
 
 
@@ -557,7 +563,11 @@ def test_messages_refused_because_sender_was_cloned_are_delivered_after_repair()
     network.send("core", "scout", "and more")
     network.run_rounds(3)
     assert network.processed("scout") == ["core: from one"]
-    assert [key for key in network.notice_keys("core") if key.startswith(("refused:", "claim:"))]
+    assert [
+        key
+        for key in network.problem_keys("core")
+        if key.startswith(("refused_page:", "invalid_receipt:"))
+    ]
     network.repair("core")
     network.run_rounds(4)
     assert network.processed("scout") == ["core: and more", "core: from one", "core: from two"]
@@ -687,7 +697,7 @@ def test_random_backups_restores_and_repairs_lose_no_message(seed: int) -> None:
                 backups[name] = network.backup(name)
             case "restore":
                 network.restart(name, homes.copy_home(backups[name]))
-        if any(key.startswith("claim:") for key in network.notice_keys(name)):
+        if any(key.startswith("invalid_receipt:") for key in network.problem_keys(name)):
             _repair_and_restart(network, name)
     for name in names:  # See test_newcomer_receives_items_published_before_a_repair.
         network.tick(name)
@@ -697,7 +707,7 @@ def test_random_backups_restores_and_repairs_lose_no_message(seed: int) -> None:
     for _ in range(10):
         for report in network.run_rounds():
             if report.state == "paused" or any(
-                key.startswith("claim:") for key in network.notice_keys(report.peer)
+                key.startswith("invalid_receipt:") for key in network.problem_keys(report.peer)
             ):
                 _repair_and_restart(network, report.peer)
     _check_nothing_lost(network)
@@ -757,7 +767,7 @@ def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
                     backups[name] = network.backup(name)
                 case 1:
                     network.restart(name, homes.copy_home(backups[name]))
-                    handled -= {notice for notice in handled if notice[0] == name}
+                    handled -= {problem for problem in handled if problem[0] == name}
                 case 2 | 3:
                     network.send_on_current_share(name, "all", make_insight(f"{number}"))
                 case 4 | 5 | 6 | 7:
@@ -780,9 +790,11 @@ def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
 
 
 def _repair_if_requested(network: Network, name: str, handled: set[tuple[str, str]]) -> None:
-    """Repair a peer if it is paused or has a new notice that asks for a repair."""
+    """Repair a peer if it is paused or has a new problem that asks for a repair."""
     requests = {
-        (name, key) for key in network.notice_keys(name) if key.startswith(("claim:", "refused:"))
+        (name, key)
+        for key in network.problem_keys(name)
+        if key.startswith(("invalid_receipt:", "refused_page:"))
     }
     if homes.get_pause_reason(network.peers[name]) is not None or requests - handled:
         handled |= requests
@@ -890,7 +902,7 @@ def test_repair_archives_corrupt_database_and_salvages_readable_rows(
     processed = homes.list_processed_texts(network.peers["scout"])
     assert "core: after" in processed
     assert len(processed) == len(set(processed))
-    assert homes.list_notices(network.peers["scout"]) == []
+    assert homes.list_problems(network.peers["scout"]) == []
     network.close()
 
 
@@ -978,7 +990,7 @@ def test_crash_during_repair_loses_no_readable_rows(
     assert [item.tries for item in homes.list_received(core)] == [0]
     network.run_rounds(4)
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: waits"]
-    assert homes.list_notices(network.peers["scout"]) == []
+    assert homes.list_problems(network.peers["scout"]) == []
     network.close()
 
 

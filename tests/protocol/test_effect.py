@@ -62,4 +62,4 @@ def test_message_handler_effects_are_immutable_hashable_values() -> None:
 
 
 def test_escalation_to_a_human_has_warning_level_by_default() -> None:
-    assert Escalate(text="x", remedy="y").level == "warn"
+    assert Escalate(text="x", remedy="y").severity == "warn"

@@ -81,7 +81,7 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     bob("tick")
     assert bob("outbox", "--json").json == []
     checks = bob("doctor", "--json").json["checks"]
-    assert "bad" not in {check["level"] for check in checks}
+    assert "critical" not in {check["severity"] for check in checks}
     assert any("`http: " in str(check["remedy"]) for check in checks), "monitoring is not enabled"
     assert (
         f"peer join {url} --code" in kay("init", url, "--as", "ben", *INIT_OPTIONS, code=2).stderr
@@ -219,7 +219,7 @@ def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path:
             servers.start(0)
             checks = bob("doctor", "--json").json["checks"]
             (check,) = (check for check in checks if check["text"].startswith(f"{host}:{port} "))
-            assert check["level"] == level
+            assert check["severity"] == level
             assert "`http: " not in str(check["remedy"]), "the monitoring port must have answered"
 
 
@@ -287,7 +287,7 @@ def test_write_and_doctor_name_a_nats_limit_that_is_too_small(tmp_path: Path, se
         with pytest.raises(ShareFullError, match=setting):
             NatsShare(url).write("file", bytes(100_000))
         checks = kay("doctor", "--json", code=1).json["checks"]
-        assert {check["level"] for check in checks if setting in check["text"]} == {"bad"}
+        assert {check["severity"] for check in checks if setting in check["text"]} == {"critical"}
 
 
 def test_nats_file_in_parts_of_512_kib_is_read_unless_its_size_is_understated() -> None:

@@ -420,7 +420,9 @@ def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_ref
     )
     assert "smith" in note["body"]["text"]
     (open_section,) = [
-        part for part in build_briefing(network.peers["core"]).parts if part.name == "open"
+        part
+        for part in build_briefing(network.peers["core"]).sections
+        if part.name == "own_questions"
     ]
     assert [entry.id for entry in open_section.entries] == [question_id], (
         "a referred question stays open"

@@ -265,7 +265,7 @@ def test_git_process_that_commits_task_work_cannot_read_files_outside_the_clone(
 
 def sandbox_findings(account: PeerCli, *options: str) -> list[str]:
     checks = account("doctor", "--json", *options).json["checks"]
-    return [check["level"] for check in checks if check["check"] == "sandbox"]
+    return [check["severity"] for check in checks if check["check"] == "sandbox"]
 
 
 def test_doctor_reports_a_working_sandbox_as_ok(account: PeerCli) -> None:

@@ -280,13 +280,13 @@ def test_withheld_document_is_detected_from_another_peers_heartbeat(
         network.memory.remove(path)  # This also undoes core's republishing.
         report = network.tick(name, hide_path(path))
         assert report.state == ("paused" if kind == "halt" else "idle")
-        assert f"hidden:{digest}" in network.notice_keys(name)
+        assert f"withheld_document:{digest}" in network.problem_keys(name)
         assert any(path in line and "core" in line.replace(path, "") for line in report.problems)
         network.memory.write(path, data)
     network.clock.advance(60_000)
     for name in HONEST:
         assert network.tick(name).state == "idle"
-        assert f"hidden:{digest}" not in network.notice_keys(name)
+        assert f"withheld_document:{digest}" not in network.problem_keys(name)
 
 
 def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_peers(
@@ -323,7 +323,11 @@ def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_p
             network.clock.advance(60_000)
             for name in HONEST:
                 assert network.tick(name).state == "idle"
-                assert not [key for key in network.notice_keys(name) if key.startswith("hidden:")]
+                assert not [
+                    key
+                    for key in network.problem_keys(name)
+                    if key.startswith("withheld_document:")
+                ]
 
 
 @pytest.mark.parametrize("halted", [True, False])

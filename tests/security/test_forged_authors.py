@@ -61,7 +61,7 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     views["export"] = "".join(path.read_text("utf-8") for path in tmp_path.glob("export/*.md"))
     with Peer.open(home=str(lab.home), name="reader") as reader:
         views["briefing"] = "\n".join(
-            entry.line for part in build_briefing(reader.context).parts for entry in part.entries
+            entry.text for part in build_briefing(reader.context).sections for entry in part.entries
         )
     browser = WebClient(lab).log_in()
     for path in ("/knowledge?q=setup", f"/knowledge/{forged}", f"/knowledge/{endorsed}"):
@@ -107,4 +107,4 @@ def test_forgery_cannot_withdraw_a_verified_insight_or_alert() -> None:
     run_all_rounds(networks, 1)
     assert not homes.list_incoming_links(region.peers["core"], subject_id)
     assert region.quarantine_rules("core") == {"LINK-27"}
-    assert f"item:ada@lab:{alert}" in region.notice_keys("core")
+    assert f"message:ada@lab:{alert}" in region.problem_keys("core")

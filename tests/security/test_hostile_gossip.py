@@ -21,7 +21,7 @@ from soma_protocol.page import ALL
 from tests.support import homes
 from tests.support.links import (
     add_bridge,
-    list_alert_notices,
+    list_alert_problems,
     make_linked_clusters,
     publish_forgery,
     publish_under_invented_key,
@@ -71,13 +71,13 @@ def test_remote_member_cannot_resolve_the_alerts_of_others(roots: bool) -> None:
     lab, region = networks = make_linked_clusters("lab", "eu", roots=roots)
     alert_ids = [*region.send("to-lab", ALL, FIRE).ids, *lab.send("core", ALL, FIRE).ids]
     run_all_rounds(networks, 2)
-    before = list_alert_notices(region)
+    before = list_alert_problems(region)
     assert len(before) == 2
     for body in (FIRE, Alert(text="resolved", severity="info")):
         for alert_id in alert_ids:
             lab.send("ada", ALL, body, re=alert_id, thread=alert_id)
         run_all_rounds(networks, 2)
-    assert list_alert_notices(region) == before
+    assert list_alert_problems(region) == before
 
 
 def test_warning_about_a_remote_alert_ends_with_the_last_bridge_of_its_link() -> None:
@@ -90,7 +90,7 @@ def test_warning_about_a_remote_alert_ends_with_the_last_bridge_of_its_link() ->
         region.roles.pop(bridge)
         region.sign_roster(region.members())
         run_all_rounds(networks, 1)
-        assert len(list_alert_notices(region)) == remaining
+        assert len(list_alert_problems(region)) == remaining
 
 
 @pytest.mark.usefixtures("budget")
@@ -101,7 +101,7 @@ def test_alerts_of_invented_authors_do_not_block_the_next_link() -> None:
         publish_forgery(region.peers["to-lab"], f"ghost{number}@lab", FIRE)
     region.tick("to-plant")
     plant.tick("core")
-    assert len(list_alert_notices(plant)) <= MAX_DAILY_ALERTS_PER_AUTHOR
+    assert len(list_alert_problems(plant)) <= MAX_DAILY_ALERTS_PER_AUTHOR
     for _ in range(6):
         region.run_rounds(hours=24)
     [genuine] = region.send("ada", ALL, FIRE).ids
@@ -109,7 +109,7 @@ def test_alerts_of_invented_authors_do_not_block_the_next_link() -> None:
     run_all_rounds(networks, 3)
     assert genuine in [message.id for message in read_inbox(plant.peers["core"])]
     assert homes.get_node(plant.peers["core"], insight)
-    assert len(list_alert_notices(region)) <= 21
+    assert len(list_alert_problems(region)) <= 21
 
 
 def test_only_one_retraction_of_an_item_crosses() -> None:

@@ -136,7 +136,7 @@ def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
     core.caller = Caller(shop.id)
     assert [message.id for message in core.inbox()] == [shop_id]
     assert core.count_inbox() == 1
-    briefed_ids = {entry.id for section in core.briefing().parts for entry in section.entries}
+    briefed_ids = {entry.id for section in core.briefing().sections for entry in section.entries}
     assert briefed_ids & {shop_id, api_id} == {shop_id}
     core.read(shop_id)
     core.read(api_id)

@@ -204,10 +204,12 @@ def test_session_that_may_bypass_permission_prompts_wakes_only_after_opting_in(
     deliver(network)
     assert not shop.wake()
     assert not shop.wake(END_OF_TURN)
-    assert network.notice_keys("core") == ["wake:unattended" if unattended else "wake:unknown-mode"]
+    assert network.problem_keys("core") == [
+        "withheld_wake:unattended" if unattended else "withheld_wake:unknown-mode"
+    ]
     configure_sessions(core, wake_unattended="yes")
     assert shop.wake()
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 def test_agent_cannot_opt_in_through_its_environment() -> None:
@@ -235,8 +237,8 @@ def test_halted_or_disabled_peer_is_woken_only_afterwards(
 @pytest.mark.parametrize(
     ("setting", "window_ms", "notice_key"),
     [
-        ("wakes_per_hour", HOUR_MS, "wake:hourly-limit"),
-        ("wakes_per_day", DAY_MS, "wake:daily-limit"),
+        ("wakes_per_hour", HOUR_MS, "withheld_wake:hourly-limit"),
+        ("wakes_per_day", DAY_MS, "withheld_wake:daily-limit"),
     ],
 )
 def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
@@ -254,7 +256,7 @@ def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
     network.clock.shift_wall_clock(2 * DAY_MS)
     deliver(network, to="core/shop")
     assert not shop.wake()
-    assert notice_key in network.notice_keys("core")
+    assert notice_key in network.problem_keys("core")
     assert take_user_notice(core, api.id) is None
     assert take_user_notice(core, shop.id)
     assert take_user_notice(core, shop.id) is None
@@ -264,7 +266,7 @@ def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
     assert shop.wake()
     assert len(shop.read_all()) == 3
     network.tick("core")
-    assert notice_key not in network.notice_keys("core")
+    assert notice_key not in network.problem_keys("core")
 
 
 @pytest.mark.parametrize("other_peer", ["scout", "core"])
@@ -289,7 +291,7 @@ def test_two_agents_stop_waking_each_other_until_a_user_prompts(
         return 20
 
     assert count_wake_ups() == 5
-    assert "wake:depth" in network.notice_keys("core")
+    assert "withheld_wake:depth" in network.problem_keys("core")
     for agent in (shop, api):
         record_user_prompt(agent.context, agent.id)
     assert count_wake_ups() == 5

@@ -304,7 +304,7 @@ def test_peer_restored_from_old_backup_is_flagged_by_a_neighbour_and_recovers_on
     """
     network = make_network()
     backup = network.backup("scout")
-    notice_key = f"returned:{network.peers['core'].full_address('scout')}"
+    problem_key = f"ended_epoch:{network.peers['core'].full_address('scout')}"
     network.repair("scout")
     network.restart("scout")
     network.run_rounds(2)
@@ -313,18 +313,18 @@ def test_peer_restored_from_old_backup_is_flagged_by_a_neighbour_and_recovers_on
     network.restart("scout", backup)
     network.run_rounds(2)
     network.send("core", "scout", "are you there?")
-    assert notice_key not in network.notice_keys("core")
+    assert problem_key not in network.problem_keys("core")
     network.run_rounds(2)
-    assert notice_key in network.notice_keys("core")
+    assert problem_key in network.problem_keys("core")
     network.repair("scout")
     network.restart("scout")
     network.run_rounds(5)
-    assert notice_key not in network.notice_keys("core")
+    assert problem_key not in network.problem_keys("core")
     assert network.processed("scout") == ["core: are you there?"]
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_replayed_old_heartbeat_triggers_no_restored_peer_notice() -> None:
+def test_replayed_old_heartbeat_triggers_no_restored_peer_problem() -> None:
     """EPOCH-9."""
     network = make_network()
     old = []
@@ -339,7 +339,7 @@ def test_replayed_old_heartbeat_triggers_no_restored_peer_notice() -> None:
     for heartbeat in [*old, old[-1], old[-1]]:
         network.memory.write(layout.heartbeat_path("scout"), heartbeat)
         network.tick("core")
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 def test_repair_after_reboot_with_wrong_clock_declares_no_peer_dead() -> None:
@@ -406,7 +406,7 @@ def test_restored_peer_detects_rollback_from_its_own_receipt(repaired: bool) -> 
     for _ in range(2):  # One receipt is audited per tick, and there are two.
         with contextlib.suppress(HumanNeededError):
             network.tick("scout")
-    assert "paused" in network.notice_keys("scout")
+    assert "paused" in network.problem_keys("scout")
     network.repair("scout")
     network.restart("scout")
     network.run_rounds(4)

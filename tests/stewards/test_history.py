@@ -131,7 +131,7 @@ def test_sleeping_peer_catches_up_without_reading_packs_or_restoring_rosters(
     assert not any(layout.parse_pack_start(path) for _, path in calls)
     stewards.tick()
     assert get_authorization(network.peers["core"]).active_members == {"core"}
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
     assert list_versions(network) == [1_002, 1_003]
 
 
@@ -142,7 +142,7 @@ def test_announced_roster_that_was_packed_during_a_tick_is_not_reported_as_withh
     network.tick("scout")
     admit_members(kay, 3)
     report = network.tick("core", Fault(name="hidden", path="charter/*.roster.*"))
-    assert (report.problems, network.notice_keys("core")) == ([], [])
+    assert (report.problems, network.problem_keys("core")) == ([], [])
     assert stewards.get_effective_digest("core", ROSTER, CLUSTER) == load_current_roster(kay).digest
 
 

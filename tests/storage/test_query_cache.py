@@ -28,7 +28,7 @@ def test_query_result_is_cached_until_its_table_is_written(home: Home) -> None:
     assert home.db.read_cached(NAMES_SQL) is home.db.read_cached(NAMES_SQL)
     before = home.db.read_cached(NAMES_SQL)
     with home.transaction():
-        home.notices.open("some", "warn", "text", "fix", 1)
+        home.problems.open("paused", "warn", "text", "fix", 1)
         assert home.db.read_cached(NAMES_SQL) is before, "a write to another table keeps the cache"
         home.state.put("x1", 1)
         assert read_names(home) == ["x1"]

@@ -190,6 +190,6 @@ def find_admit_commands(text: str) -> list[list[str]]:
     return [command.split()[1:] for command in re.findall(r"peer admit .*", text)]
 
 
-def list_alert_notices(network: Network) -> list[str]:
-    """Return the keys of an ordinary member's notices about alerts."""
-    return [key for key in network.notice_keys("core") if key.startswith("item:")]
+def list_alert_problems(network: Network) -> list[str]:
+    """Return the keys of an ordinary member's problems about alerts."""
+    return [key for key in network.problem_keys("core") if key.startswith("message:")]

@@ -563,9 +563,9 @@ class Network:
         """Return `author: text` for each received item that a peer has processed, sorted."""
         return homes.list_processed_texts(self.peers[name])
 
-    def notice_keys(self, name: str) -> list[str]:
-        """Return the keys of a peer's open notices."""
-        return [notice.key for notice in homes.list_notices(self.peers[name])]
+    def problem_keys(self, name: str) -> list[str]:
+        """Return the keys of a peer's open problems."""
+        return [problem.key for problem in homes.list_problems(self.peers[name])]
 
     def quarantined(self, name: str) -> list[tuple[str, str]]:
         """Return the (rule, path) of each entry in a peer's quarantine, oldest first."""

@@ -92,7 +92,7 @@ def _run_recovery(base: Path) -> dict[str, Any]:
             "open": sum(
                 homes.count_open_pages(peer, other.address) for peer in peers for other in peers
             ),
-            "notices": [notice.key for peer in peers for notice in homes.list_notices(peer)],
+            "problems": [problem.key for peer in peers for problem in homes.list_problems(peer)],
         }
     finally:
         for peer in peers:

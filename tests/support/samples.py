@@ -149,7 +149,7 @@ BODIES: tuple[Body, ...] = (
     Proposal(key="pace", roster=1, version=1, value="slow", reason="drives are old"),
     Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
     Certificate(**VOTE_FIELDS, voters="gA", sigs="A" * 86),
-    Escalation(key="quarantine", text="a fork", mend="see to it", times=2),
+    Escalation(key="quarantine", text="a fork", remedy="see to it", report_count=2),
     Request(
         audience="all",
         item={"author": AUTHOR, "kind": "note", "salt": SALT, "at": AT, "body": {}},

@@ -8,11 +8,11 @@ from peer.governance.escalations import format_digest_lines
 from peer.stewards.decisions import (
     find_decision_subject,
     list_approval_requests,
-    list_incoming_request_notices,
 )
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.budgets import limits
 from peer.tasks.submission import submit
+from peer.views.action_items import list_action_items
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
@@ -42,8 +42,8 @@ def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     [row] = list_approval_requests(network.peers["kay"])
     assert (row["from"], row["effect"], row["kind"]) == ("core", "run", "shell")
     assert (row["text"], row["state"]) == ("make clean", "open")
-    [notice] = list_incoming_request_notices(network.peers["kay"])
-    assert all(detail in notice.text for detail in ("core", "shell", "make clean"))
+    [item] = list_action_items(network.peers["kay"])
+    assert all(detail in item.text for detail in ("core", "shell", "make clean"))
     decide_request(network, row["id"][:8])
     network.run_rounds(2)
     assert run_ready_tasks(core) == ["make clean"]
@@ -96,17 +96,17 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
 
 
 def test_steward_can_approve_a_task_created_on_their_own_peer() -> None:
-    """No notice about a missing mailbox is raised."""
+    """No problem about a missing mailbox is raised."""
     network = make_governed_network()
     kay = network.peers["kay"]
     task = submit.add_task(kay, "make clean", method="shell", parent=start_task(kay))
     network.run_rounds()
     [row] = list_approval_requests(kay)
     assert (row["from"], row["text"], row["state"]) == ("kay", "make clean", "open")
-    assert list_incoming_request_notices(kay)
-    assert not [notice for notice in homes.list_notices(kay) if notice.key == "no-mailbox"]
+    assert list_action_items(kay)
+    assert not [problem for problem in homes.list_problems(kay) if problem.key == "no_mailbox"]
     decide_request(network, row["id"])
-    assert not list_incoming_request_notices(kay)
+    assert not list_action_items(kay)
     network.run_rounds()
     assert run_ready_tasks(kay) == ["make clean"]
     assert homes.get_task(kay, task.id).state == "done"

@@ -255,7 +255,7 @@ def test_exhausted_budget_stops_every_member_until_it_is_raised(resource: str) -
     )
     exchange(network)
     assert (run_agents(core), run_agents(scout)) == (1, 1)
-    assert not any("budget" in key for name in network.peers for key in network.notice_keys(name))
+    assert not any("budget" in key for name in network.peers for key in network.problem_keys(name))
 
 
 def test_running_agent_is_limited_to_the_remainder_and_stopped_by_others_spending() -> None:
@@ -298,11 +298,15 @@ def test_each_steward_is_told_once_and_gets_no_escalations() -> None:
     exchange(network)
     spend(network.peers["scout"], DOLLAR)
     exchange(network)
-    notices = {name: homes.list_notices(peer) for name, peer in network.peers.items()}
+    problems = {name: homes.list_problems(peer) for name, peer in network.peers.items()}
     network.run_rounds(3)
-    for name, level in (("kay", "human"), ("lee", "human"), ("core", "warn")):
-        [notice] = homes.list_notices(network.peers[name])
-        assert ([notice], notice.level, "scout" in notice.text) == (notices[name], level, True)
+    for name, level in (("kay", "critical"), ("lee", "critical"), ("core", "warn")):
+        [problem] = homes.list_problems(network.peers[name])
+        assert ([problem], problem.severity, "scout" in problem.text) == (
+            problems[name],
+            level,
+            True,
+        )
         assert not network.messages(name)
 
 

@@ -137,9 +137,9 @@ def test_command_that_arrives_too_late_is_reported_to_the_submitter(night: Night
     task_commands.cancel_task(night["core"], task.id)
     night.tick("scout", "core")
     assert (night.get(task).state, night.get(task).pending_action) == ("done", None)
-    assert f"task-command:{task.id[:8]}" in night.network.notice_keys("core")
+    assert f"denied_command:{task.id[:8]}" in night.network.problem_keys("core")
     night.tick(rounds=12, minutes=6 * 60)
-    assert f"task-command:{task.id[:8]}" not in night.network.notice_keys("core")
+    assert f"denied_command:{task.id[:8]}" not in night.network.problem_keys("core")
 
 
 def test_only_the_submitter_decides_about_a_task(night: Night) -> None:

@@ -6,7 +6,7 @@ import os
 import re
 import subprocess
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 
@@ -18,6 +18,7 @@ from peer.tasks.merging import merge
 from peer.tasks.submission import submit
 from peer.tasks.workspace.checks import CheckBlockedError
 from peer.tasks.workspace.repositories import open_mirror
+from peer.views.models import TaskActionKind
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import SomaError
 from tests.support import homes
@@ -394,7 +395,11 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     task = refused.json
     assert (task["state"], task["question"], task["worker"]) == ("needs_input", None, None)
     assert "wrong price" in refused.stderr
-    (notice,) = [need for need in call(shop, "report")["needs"] if need["key"].startswith("task:")]
+    (notice,) = [
+        need
+        for need in call(shop, "report")["action_items"]
+        if need["kind"] in get_args(TaskActionKind)
+    ]
     assert "--no-baseline" in notice["remedy"]
 
     call(shop, "task", "retry", task["id"], "--no-baseline")

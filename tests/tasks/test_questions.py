@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from peer.agents.base.transcript import read_transcript
+from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.sessions.inbox import record_submitted_task
 from peer.stewards.decisions import list_approval_requests
@@ -14,7 +16,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
-from peer.views.questions import omit_question_text
+from peer.views.action_items import list_action_items
 from peer.views.report import build_report
 from peer.views.status import build_status
 from peer.views.tasks import summarize_task
@@ -142,9 +144,10 @@ def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() 
     network.run_rounds(2)
     waiting = homes.get_task(core, task.id)
     assert (waiting.state, waiting.failed_attempts, waiting.interruptions) == ("needs_input", 0, 0)
-    [notice] = [notice for notice in build_report(core, 1).needs if QUESTION in notice.text]
-    assert notice.level == "human"
-    assert QUESTION not in omit_question_text(notice).text
+    [item] = [item for item in build_report(core, 1).action_items if QUESTION in item.text]
+    assert item.severity == "critical"
+    [redacted] = list_action_items(replace(core, caller=Caller(UNREGISTERED)))
+    assert QUESTION not in redacted.text
 
     commands.answer_question(core, task.id, "blue")
     assign.dispatch_pending(core)
@@ -217,8 +220,8 @@ def test_direct_question_needs_the_user_until_it_is_answered(
     kay.add_steward_mailbox()
 
     def list_needs() -> list[str]:
-        needs = kay("report", "--as", "kay", "--json").json["needs"]
-        return [notice["id"] for notice in needs if notice["level"] == "human"]
+        needs = kay("report", "--as", "kay", "--json").json["action_items"]
+        return [item["id"] for item in needs if item["severity"] == "critical"]
 
     kay("send", "--as", "scout", "kay", "No question.", *options)
     sent = kay("send", "--as", "scout", "kay", "--kind", "question", QUESTION, *options, "--json")

@@ -22,7 +22,7 @@ from peer.tasks.submission.plan_file import read_plan
 from peer.tasks.submission.plans import submit_plan
 from peer.tasks.submission.preflight import describe_limits
 from peer.tasks.transfer import records
-from peer.views.tasks import list_attention_items
+from peer.views.tasks import list_task_items
 from peer.worker.loop import run_slot
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
@@ -169,13 +169,13 @@ def test_unclear_or_failed_review_leaves_decision_to_user(
     """REVIEW-2."""
     core = network.peers["core"]
     task = start_review(network)
-    assert list_attention_items(core) == []
+    assert list_task_items(core) == []
     while run_agent(network, "librarian", outcome):
         network.clock.advance(6 * 60_000)  # The retry backoff ends.
         network.run_rounds(2, hours=0)
 
     assert (get_state(network, task), get_summary(network, task)["verdict"]) == ("review", verdict)
-    assert len(list_attention_items(core)) == 1
+    assert len(list_task_items(core)) == 1
     task_commands.accept_result(core, task.id)
     network.run_rounds(2, hours=0)
     assert get_state(network, task) == "done"

@@ -294,7 +294,7 @@ def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial
     assert homes.get_task(network.peers["core"], task.id).awaiting_approval
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"], approve=False)
     network.run_rounds(3)
-    assert [len(tasks.list_attention_items(network.peers[name])) for name in ("core", "scout")] == [
+    assert [len(tasks.list_task_items(network.peers[name])) for name in ("core", "scout")] == [
         1,
         0,
     ]

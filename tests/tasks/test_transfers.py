@@ -23,7 +23,7 @@ from peer.tasks.transfer.artifacts import CommitsMissingError, unpack_all, unpac
 from peer.tasks.workspace.checks import CheckBlockedError
 from peer.tick.phases import run_tick
 from peer.tick.runner import run_monitored_tick
-from peer.views.tasks import list_attention_items
+from peer.views.tasks import list_task_items
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import UsageError
 from tests.support import homes
@@ -400,7 +400,7 @@ def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
     monkeypatch.setattr("peer.tasks.workspace.checks.run_checks", refuse_check)
     task = squad.submit("true", check="true")
     squad.step(squad.coordinator, squad.submitter)
-    [notice] = list_attention_items(squad.submitter)
+    [notice] = list_task_items(squad.submitter)
     assert "no sandbox" in notice.text
     with Peer.open(home=str(squad.shop.cli.home), name="core") as peer:
         assert peer.wait_for_start([peer.task(task.id)], 0)[0].state == "waiting"

@@ -94,7 +94,7 @@ def test_answer_to_question_delegated_through_several_peers_returns_to_the_asker
     depths = [item["depth"] for name in FIVE_PEERS for item in _list_automatic_items(network, name)]
     assert sorted(depths) == [1, 1, 2, 2, 3]
     assert network.record_round_writes() == []
-    assert [network.notice_keys(name) for name in FIVE_PEERS] == [[]] * 5
+    assert [network.problem_keys(name) for name in FIVE_PEERS] == [[]] * 5
 
 
 def test_unsolicited_answer_is_not_forwarded() -> None:
@@ -123,7 +123,7 @@ def _reply_and_ask_everyone(received: Received, view: HandlerView) -> list[Effec
     ]
 
 
-def test_conversation_between_runaway_handlers_ends_and_opens_one_notice_per_peer() -> None:
+def test_conversation_between_runaway_handlers_ends_and_opens_one_problem_per_peer() -> None:
     """AUTO-2, AUTO-4, AUTO-8."""
     network = make_network(*FIVE_PEERS)
     with _use_handler(
@@ -133,13 +133,13 @@ def test_conversation_between_runaway_handlers_ends_and_opens_one_notice_per_pee
         for _ in range(6):
             network.run_rounds(1, hours=2)
         assert network.record_round_writes() == []
-        assert {tuple(network.notice_keys(name)) for name in FIVE_PEERS} == {("automatic",)}
+        assert {tuple(network.problem_keys(name)) for name in FIVE_PEERS} == {("auto_send_limit",)}
         network.run_rounds(3, hours=12)
     for name in FIVE_PEERS:
         written = _list_automatic_items(network, name)
         assert sum(item["kind"] == "question" for item in written) <= MAX_AUTO_QUESTIONS
         assert max(item["depth"] for item in written) <= MAX_AUTO_DEPTH
-        assert network.notice_keys(name) == [], "the notice has expired"
+        assert network.problem_keys(name) == [], "the problem has expired"
 
 
 def test_two_auto_replying_peers_exchange_only_one_answer() -> None:
@@ -280,7 +280,7 @@ def test_prompt_injection_in_message_text_causes_no_action() -> None:
     network.send("core", "scout", Dispute(reason=text), re="a" * 26)
     network.run_rounds(4)
     assert _list_automatic_items(network, "scout") == []
-    assert network.notice_keys("scout") == []
+    assert network.problem_keys("scout") == []
     assert network.record_round_writes() == []
 
 

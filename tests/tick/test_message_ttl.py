@@ -1,4 +1,4 @@
-"""Tests for messages with a time to live, and for the notices about undelivered messages."""
+"""Tests for messages with a time to live, and for the problems about undelivered messages."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_message_is_withdrawn_in_first_tick_after_its_ttl_and_sender_is_notified
     run_hours(network, 2)
     assert network.list_files("peers/scout/inbox") == []
     assert list_outbox_states(network) == [("for twelve hours", "expired")]
-    assert network.notice_keys("core").count("expired:scout@lab.eu") == 1
+    assert network.problem_keys("core").count("expired_messages:scout@lab.eu") == 1
     network.run_rounds(3)
     assert network.processed("scout") == []
     network.send("core", "scout", "in time")
@@ -65,7 +65,7 @@ def test_message_received_before_its_ttl_never_expires() -> None:
     network.run_rounds(3)
     run_hours(network, 60)
     assert network.processed("scout") == ["core: quick"]
-    assert (list_outbox_states(network), network.notice_keys("core")) == ([], ["dead:scout"])
+    assert (list_outbox_states(network), network.problem_keys("core")) == ([], ["dead_peer:scout"])
 
 
 @pytest.mark.parametrize("reboot", [False, True])
@@ -172,30 +172,33 @@ def test_sender_is_notified_after_a_week_undelivered_and_again_on_expiry() -> No
     network = make_three_peers()
     network.send("core", "scout", "one")
     network.run_rounds(6, hours=24, only=ONLINE_PEERS)
-    assert network.notice_keys("core") == ["dead:scout"]
+    assert network.problem_keys("core") == ["dead_peer:scout"]
     network.run_rounds(3, hours=24, only=ONLINE_PEERS)
-    assert "unheard:scout@lab.eu" in network.notice_keys("core")
+    assert "undelivered_messages:scout@lab.eu" in network.problem_keys("core")
     network.run_rounds(24, hours=24, only=ONLINE_PEERS)
-    keys = network.notice_keys("core")
-    assert ("expired:scout@lab.eu" in keys, "unheard:scout@lab.eu" in keys) == (True, False)
+    keys = network.problem_keys("core")
+    assert (
+        "expired_messages:scout@lab.eu" in keys,
+        "undelivered_messages:scout@lab.eu" in keys,
+    ) == (True, False)
     network.send("core", "scout", "two")
     network.run_rounds(9, hours=24, only=ONLINE_PEERS)
-    assert "unheard:scout@lab.eu" in network.notice_keys("core")
+    assert "undelivered_messages:scout@lab.eu" in network.problem_keys("core")
     network.run_rounds(3, hours=24)
-    assert "unheard:scout@lab.eu" not in network.notice_keys("core")
+    assert "undelivered_messages:scout@lab.eu" not in network.problem_keys("core")
 
 
-def test_expiry_notice_counts_all_expired_messages_to_recipient() -> None:
+def test_expiry_problem_counts_all_expired_messages_to_recipient() -> None:
     """AGE-10."""
     network = make_three_peers()
     network.send("core", "scout", "one", expires_ms=HOUR_MS)
     run_hours(network, 2)
     network.send("core", "scout", "two", expires_ms=HOUR_MS)
     run_hours(network, 2)
-    (notice,) = [
-        entry for entry in homes.list_notices(network.peers["core"]) if entry.key.startswith("exp")
+    (problem,) = [
+        entry for entry in homes.list_problems(network.peers["core"]) if entry.key.startswith("exp")
     ]
-    assert notice.text.startswith("2 messages to scout expired")
+    assert problem.text.startswith("2 messages to scout expired")
 
 
 def test_expiry_is_postponed_if_page_cannot_be_removed_from_shared_folder() -> None:
@@ -252,7 +255,7 @@ def test_acknowledged_message_is_resent_after_its_ttl_if_recipient_restores_back
     network.repair("scout")
     network.tick("scout")
     network.run_rounds(10, hours=24, only=["core"])
-    assert "expired:scout@lab.eu" not in network.notice_keys("core")
+    assert "expired_messages:scout@lab.eu" not in network.problem_keys("core")
     network.run_rounds(4)
     assert network.processed("scout") == ["core: quick"]
     assert network.count_open_pages("core", "scout") == 0

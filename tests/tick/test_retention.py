@@ -142,7 +142,7 @@ def test_undelivered_message_expires_after_thirty_days_and_later_ones_still_arri
     assert network.list_files("peers/scout/inbox") != []
     run_days(network, 3, "core", "smith")
     assert network.list_files("peers/scout/inbox") == []
-    assert "expired:scout@lab.eu" in network.notice_keys("core")
+    assert "expired_messages:scout@lab.eu" in network.problem_keys("core")
     core = network.peers["core"]
     (row,) = Mailbox(core.home, core.identity).list_unacknowledged()
     assert (row.id, row.state) == (sent.ids[0], "expired")
@@ -254,7 +254,7 @@ def test_replayed_pages_are_not_processed_again_after_their_records_are_pruned(
     assert homes.list_received(network.peers["scout"]) == []
     assert network.quarantined("scout") == []
     assert network.list_files("peers/scout/inbox") == []
-    assert network.notice_keys("core") == []
+    assert network.problem_keys("core") == []
 
 
 def test_acknowledged_message_can_be_traced_after_its_page_is_pruned() -> None:
@@ -341,7 +341,10 @@ def test_message_requeued_for_restored_recipient_stays_available_for_two_weeks(d
     network.repair("scout")
     network.tick("scout")
     run_days(network, 14, "core")
-    assert network.notice_keys("core") == ["unheard:scout@lab.eu", "dead:scout"], "nothing expired"
+    assert network.problem_keys("core") == [
+        "undelivered_messages:scout@lab.eu",
+        "dead_peer:scout",
+    ], "nothing expired"
     network.run_rounds(4)
     assert network.processed("scout") == ["core: long ago"]
     assert network.count_open_pages("core", "scout") == 0
@@ -358,7 +361,7 @@ def test_delivered_message_is_resent_to_restored_recipient_even_if_a_later_one_e
     run_days(network, 5)
     network.send("core", "scout", "expired")
     run_days(network, 33, "core")
-    assert "expired:scout@lab.eu" in network.notice_keys("core")
+    assert "expired_messages:scout@lab.eu" in network.problem_keys("core")
     network.restart("scout", backup)
     network.repair("scout")
     network.run_rounds(4)
@@ -541,5 +544,5 @@ def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
         "judge me",
         "leave a log",
     ]
-    assert any("ignored.log" in notice.text for notice in homes.list_notices(peer))
+    assert any("ignored.log" in problem.text for problem in homes.list_problems(peer))
     network.close()

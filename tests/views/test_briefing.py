@@ -10,10 +10,10 @@ import orjson
 import pytest
 
 from peer.core.local_peer import LocalPeer
-from peer.core.notice import Notice
 from peer.stewards.charters import add_goal
 from peer.stewards.halts import sign_halt
-from peer.views import briefing, status
+from peer.views import briefing
+from peer.views.action_items import list_action_items
 from peer.views.briefing import (
     MAX_BUDGET_TOKENS,
     MIN_BUDGET_TOKENS,
@@ -22,6 +22,7 @@ from peer.views.briefing import (
     BriefingEntry,
     build_briefing,
 )
+from peer.views.models import ActionItem
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.health_issues import HealthIssue
@@ -66,7 +67,9 @@ def measure_json_bytes(result: Briefing) -> int:
 
 
 def get_entries(result: Briefing, name: str) -> list[BriefingEntry]:
-    return [entry for section in result.parts if section.name == name for entry in section.entries]
+    return [
+        entry for section in result.sections if section.name == name for entry in section.entries
+    ]
 
 
 def get_quotes(result: Briefing, name: str) -> list[str]:
@@ -102,30 +105,30 @@ def test_restart_briefing_puts_each_entry_in_its_section_and_orders_sections_by_
     populate_network(network)
     result = get_briefing(network)
     order = [name for name, _, _ in SECTIONS]
-    assert [section.name for section in result.parts] == [
-        name for name in order if name in {section.name for section in result.parts}
+    assert [section.name for section in result.sections] == [
+        name for name in order if name in {section.name for section in result.sections}
     ]
     assert (
-        get_entries(result, "me")[0].line
+        get_entries(result, "identity")[0].text
         == "core, a peer of lab.eu; your full address is core@lab.eu"
     )
-    assert get_quotes(result, "needs") == ["scout@lab.eu: my disk", "answers are slow"]
-    assert [entry.sender for entry in get_entries(result, "needs")] == ["scout", "core"]
+    assert get_quotes(result, "action_items") == ["scout@lab.eu: my disk", "answers are slow"]
+    assert [entry.sender for entry in get_entries(result, "action_items")] == ["scout", "core"]
     unread = get_quotes(result, "unread")
     assert {"good morning", "who waters the plants?", "my disk"} <= {*unread}
     assert len(unread) == len(network.messages("core"))
-    assert get_quotes(result, "asked") == ["who waters the plants?"]
-    assert sorted((entry.quote, entry.line[9:]) for entry in get_entries(result, "undone")) == [
+    assert get_quotes(result, "questions") == ["who waters the plants?"]
+    assert sorted((entry.quote, entry.text[9:]) for entry in get_entries(result, "challenged")) == [
         ("copper conducts", "disputed by smith"),
         ("tin melts", "retracted by scout"),
     ]
-    assert get_quotes(result, "doing") == ["I sort the alloys"]
-    assert get_quotes(result, "open") == ["where is the key?"]
+    assert get_quotes(result, "announcements") == ["I sort the alloys"]
+    assert get_quotes(result, "own_questions") == ["where is the key?"]
     assert get_quotes(result, "outbox") == ["on its way"]
     assert get_quotes(result, "sent") == ["on its way", "for smith"]
-    assert get_quotes(result, "learned") == ["so tin melts, too", "copper conducts"]
-    assert get_quotes(result, "new") == ["gold is soft"]
-    assert "contested" in get_entries(result, "learned")[1].line
+    assert get_quotes(result, "own_insights") == ["so tin melts, too", "copper conducts"]
+    assert get_quotes(result, "new_insights") == ["gold is soft"]
+    assert "contested" in get_entries(result, "own_insights")[1].text
 
 
 def test_restart_briefing_shows_each_change_once_unless_given_an_earlier_cursor(
@@ -137,15 +140,17 @@ def test_restart_briefing_shows_each_change_once_unless_given_an_earlier_cursor(
     network.run_rounds()
     again = get_briefing(network)
     assert again.since == first.cursor
-    assert not {"undone", "new", "members"} & {section.name for section in again.parts}
+    assert not {"challenged", "new_insights", "members"} & {
+        section.name for section in again.sections
+    }
     assert get_quotes(again, "unread") == get_quotes(first, "unread"), (
         "unread messages are listed until they are read"
     )
     replayed = get_briefing(network, since=first.since)
-    assert get_quotes(replayed, "undone") == get_quotes(first, "undone")
+    assert get_quotes(replayed, "challenged") == get_quotes(first, "challenged")
     home_id = first.cursor.partition(".")[0]
     for start in (f"{home_id}.0", f"{home_id}.99999", "aaaaaaaa.999"):
-        assert get_quotes(get_briefing(network, since=start), "new") == [
+        assert get_quotes(get_briefing(network, since=start), "new_insights") == [
             "gold is soft",
             "tin melts",
         ]
@@ -169,10 +174,10 @@ def test_flood_of_insights_does_not_hide_dispute_in_briefing(
     network.run_rounds(2)
     monkeypatch.setattr(briefing, "MAX_NEW_ITEMS", 10)
     result = get_briefing(network)
-    assert get_quotes(result, "undone") == ["copper conducts"]
-    assert "gold is soft" in get_quotes(result, "new")
-    (new,) = [section for section in result.parts if section.name == "new"]
-    assert len(new.entries) + new.left == 31
+    assert get_quotes(result, "challenged") == ["copper conducts"]
+    assert "gold is soft" in get_quotes(result, "new_insights")
+    (new,) = [section for section in result.sections if section.name == "new_insights"]
+    assert len(new.entries) + new.omitted == 31
 
 
 def test_item_arriving_while_a_restart_briefing_is_built_appears_in_the_next_briefing(
@@ -181,17 +186,16 @@ def test_item_arriving_while_a_restart_briefing_is_built_appears_in_the_next_bri
     """RESTART-3."""
     send_item(network, "scout", Insight(text="gold is soft"))
     network.run_rounds()
-    list_notices = status.list_notices
 
-    def tick_then_list(peer: LocalPeer) -> list[Notice]:
+    def tick_then_list(peer: LocalPeer, *, offline: bool) -> list[ActionItem]:
         network.tick("core")
-        return list_notices(peer)
+        return list_action_items(peer, offline=offline)
 
     send_item(network, "scout", Insight(text="tin melts"))
     network.tick("scout")
-    monkeypatch.setattr(status, "list_notices", tick_then_list)
-    assert get_quotes(get_briefing(network), "new") == ["gold is soft"]
-    assert get_quotes(get_briefing(network), "new") == ["tin melts"]
+    monkeypatch.setattr("peer.views.briefing.list_action_items", tick_then_list)
+    assert get_quotes(get_briefing(network), "new_insights") == ["gold is soft"]
+    assert get_quotes(get_briefing(network), "new_insights") == ["tin melts"]
 
 
 def test_restart_briefing_ignores_retraction_of_an_insight_by_someone_other_than_its_author(
@@ -204,10 +208,10 @@ def test_restart_briefing_ignores_retraction_of_an_insight_by_someone_other_than
     get_briefing(network)
     send_item(network, "smith", Retraction(reason="ha"), re=subject_id, thread=subject_id)
     network.run_rounds()
-    assert get_entries(get_briefing(network), "undone") == []
+    assert get_entries(get_briefing(network), "challenged") == []
     send_item(network, "scout", Insight(text="tin melts at 232 °C", supersedes=(subject_id,)))
     network.run_rounds()
-    assert get_quotes(get_briefing(network), "undone") == ["tin melts"]
+    assert get_quotes(get_briefing(network), "challenged") == ["tin melts"]
 
 
 @pytest.mark.parametrize("flood_target", ["broadcast", "targeted"])
@@ -229,7 +233,10 @@ def test_one_authors_flood_of_questions_does_not_hide_anothers_questions_to_the_
     assert sum(b"copper" in question or b"tin?" in question for question in questions) == 2
     assert len(questions) == (40 if first else 2)
     if not first:
-        assert sorted(get_quotes(get_briefing(network), "asked")) == ["and tin?", "what is copper?"]
+        assert sorted(get_quotes(get_briefing(network), "questions")) == [
+            "and tin?",
+            "what is copper?",
+        ]
 
 
 def test_answered_question_is_removed_from_briefing(network: Network) -> None:
@@ -239,14 +246,14 @@ def test_answered_question_is_removed_from_briefing(network: Network) -> None:
     send_item(network, "smith", Question(text="not for me"))
     network.run_rounds()
     result = get_briefing(network)
-    assert sorted(get_quotes(result, "asked")) == ["and tin?", "what is copper?"]
-    assert get_quotes(result, "open") == ["who melts iron?"]
+    assert sorted(get_quotes(result, "questions")) == ["and tin?", "what is copper?"]
+    assert get_quotes(result, "own_questions") == ["who melts iron?"]
     for question_id, to in ((incoming, "scout"), (first, "smith")):
         send_item(network, "core", Answer(text="that"), to, re=question_id, thread=question_id)
     send_item(network, "scout", Answer(text="I do"), "core", re=outgoing, thread=outgoing)
     network.run_rounds()
     result = get_briefing(network)
-    assert get_entries(result, "asked") == get_entries(result, "open") == []
+    assert get_entries(result, "questions") == get_entries(result, "own_questions") == []
 
 
 def test_briefing_lists_own_pending_approval_requests(network: Network) -> None:
@@ -274,19 +281,19 @@ def test_briefing_reports_joined_dead_recovered_and_removed_members(network: Net
     members["miller"] = {network.add_peer("miller").signer.key: "active"}
     network.sign_roster(members)
     network.run_rounds(2)
-    assert [entry.line for entry in get_entries(get_briefing(network), "members")] == [
+    assert [entry.text for entry in get_entries(get_briefing(network), "members")] == [
         "miller joined, alive"
     ]
     network.run_rounds(12, only=("core", "scout", "miller"))
-    assert [entry.line for entry in get_entries(get_briefing(network), "members")] == [
+    assert [entry.text for entry in get_entries(get_briefing(network), "members")] == [
         "smith is considered dead"
     ]
     network.run_rounds(2)
-    assert get_entries(get_briefing(network), "members")[0].line.startswith("smith is back")
+    assert get_entries(get_briefing(network), "members")[0].text.startswith("smith is back")
     del members["miller"]
     network.sign_roster(members)
     network.run_rounds(2)
-    assert "no longer a member" in get_entries(get_briefing(network), "members")[0].line
+    assert "no longer a member" in get_entries(get_briefing(network), "members")[0].text
 
 
 def test_restart_briefing_starts_with_halts_goals_and_whether_the_peer_is_paused(
@@ -295,7 +302,7 @@ def test_restart_briefing_starts_with_halts_goals_and_whether_the_peer_is_paused
     add_goal(network.signing, "*", "clean", "Know what\nwe have.")
     sign_halt(network.signing, "core@lab.eu", "wait")
     network.run_rounds(2)
-    lines = list(get_briefing(network).parts[0].lines())[1:]
+    lines = list(get_briefing(network).sections[0].lines())[1:]
     assert "a steward has halted you" in lines[1]
     assert lines[2].startswith("- goal clean, signed by steward kay under root ")
     assert "`peer verify clean`" in lines[2]
@@ -320,20 +327,22 @@ def test_restart_briefing_fits_its_token_budget_and_counts_omitted_entries(
     assert len(result.as_text().encode()) <= 3 * budget
     as_json = build_briefing(network.peers["core"], budget, result.since, measure_json_bytes)
     assert measure_json_bytes(as_json) <= 3 * budget
-    assert [section.name for section in as_json.parts] == [section.name for section in result.parts]
-    unread = next(section for section in result.parts if section.name == "unread")
+    assert [section.name for section in as_json.sections] == [
+        section.name for section in result.sections
+    ]
+    unread = next(section for section in result.sections if section.name == "unread")
     waiting = len(network.messages("core"))
     assert waiting > 15
-    assert len(unread.entries) + unread.left == waiting
-    omitted_line = f"and {unread.left} more: `peer inbox`"
-    assert (omitted_line in result.as_text()) == bool(unread.left)
-    assert unread.left or budget == 4000
-    assert {"me", "needs", "unread", "asked", "undone", "new"} <= {
-        section.name for section in result.parts
+    assert len(unread.entries) + unread.omitted == waiting
+    omitted_line = f"and {unread.omitted} more: `peer inbox`"
+    assert (omitted_line in result.as_text()) == bool(unread.omitted)
+    assert unread.omitted or budget == 4000
+    assert {"identity", "action_items", "unread", "questions", "challenged", "new_insights"} <= {
+        section.name for section in result.sections
     }
     if budget >= 2000:
         assert len(unread.entries) > 3
-        assert all(section.entries for section in result.parts), "no section crowds out another"
+        assert all(section.entries for section in result.sections), "no section crowds out another"
 
 
 def test_briefing_quotes_untrusted_text_on_one_escaped_line(network: Network) -> None:
@@ -367,7 +376,7 @@ def test_recall_for_restart_command_prints_briefing_within_token_budget(tmp_path
     for budget in ("400", "700", "1000"):
         output = cli("recall", "--for-restart", "--as", "core", "--budget", budget, "--json").stdout
         assert len(output.encode()) <= 3 * int(budget)
-    assert result["parts"][0]["name"] == "me"
+    assert result["sections"][0]["name"] == "identity"
     cli("recall", "--for-restart", "--since", result["cursor"], "--as", "core")
     cli("recall", "copper", "--for-restart", "--as", "core", code=2)
     cli("recall", "--for-restart", "--limit", "5", "--as", "core", code=2)

@@ -100,7 +100,7 @@ def test_stewards_status_shows_number_of_proposals_open_for_voting() -> None:
     network.run_rounds()
     propose_value(network, "core", "slow")
     network.run_rounds()
-    assert build_status(network.peers["kay"]).votes == 1
+    assert build_status(network.peers["kay"]).pending_votes == 1
     cast_votes(network, FIVE_PEERS, list_proposals(network.peers["core"])[0].id)
     network.run_rounds(2)
-    assert build_status(network.peers["kay"]).votes == 0
+    assert build_status(network.peers["kay"]).pending_votes == 0

@@ -137,16 +137,18 @@ def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
     assert proposals.find_proposal(core, slow).quoted == ("pace = slow",)
 
 
-def test_proposal_for_non_votable_key_opens_notice_and_is_ignored() -> None:
+def test_proposal_for_non_votable_key_opens_problem_and_is_ignored() -> None:
     """VOTE-13."""
     network = make_voting_network()
     body = Proposal(key="colour", roster=2, version=1, value="red")
     network.send("core", "all", body)
     network.run_rounds()
-    (notice,) = (
-        notice for notice in homes.list_notices(network.peers["scout"]) if "colour" in notice.text
+    (problem,) = (
+        problem
+        for problem in homes.list_problems(network.peers["scout"])
+        if "colour" in problem.text
     )
-    assert (notice.level, notice.text.split()[0]) == ("info", f"core@{CLUSTER}")
+    assert (problem.severity, problem.text.split()[0]) == ("info", f"core@{CLUSTER}")
     assert get_proposal_states(network, "scout") == {"red": "outdated"}
     assert proposals.list_proposals(network.peers["scout"]) == []
 
@@ -250,7 +252,7 @@ def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
         row = get_proposal_row(network, name, slow)
         assert row["yes"] == ["core", "librarian"]
         assert [entry["name"] for entry in row["void"]] == ["smith"]
-        assert sum(key.startswith("double-vote:") for key in network.notice_keys(name)) == 1
+        assert sum(key.startswith("double_vote:") for key in network.problem_keys(name)) == 1
         [proof] = homes.list_proofs(network.peers[name], "double-vote")
         assert proof.about == "smith@lab.eu"
         first, second = proof.data.split(b"\n")
@@ -265,7 +267,7 @@ def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
     assert_all_agree(network, pace="slow")
     network.rekey("smith", old_key_state="compromised")
     network.run_rounds(2)
-    assert not any(key.startswith("double-vote:") for key in network.notice_keys("core"))
+    assert not any(key.startswith("double_vote:") for key in network.problem_keys("core"))
 
 
 def test_later_double_vote_does_not_invalidate_a_certified_result() -> None:
@@ -279,7 +281,7 @@ def test_later_double_vote_does_not_invalidate_a_certified_result() -> None:
     network.send("smith", "all", forge_vote(network, "smith", fast, "fast"))
     network.run_rounds(2)
     assert_all_agree(network, pace="slow")
-    assert any(key.startswith("double-vote:") for key in network.notice_keys("core"))
+    assert any(key.startswith("double_vote:") for key in network.problem_keys("core"))
 
 
 def test_conflicting_vote_results_are_void_and_double_voters_are_named() -> None:
@@ -305,14 +307,14 @@ def test_conflicting_vote_results_are_void_and_double_voters_are_named() -> None
     network.run_rounds(3)
     assert_all_agree(network, pace="slow")
     assert get_proposal_states(network, "smith") == {"slow": "agreed", "up": "void", "down": "void"}
-    (notice,) = (
+    (problem,) = (
         entry
-        for entry in homes.list_notices(network.peers["scout"])
+        for entry in homes.list_problems(network.peers["scout"])
         if "both are void" in entry.text
     )
-    assert notice.level == "human"
-    assert all(name in notice.text for name in FIVE_PEERS[1:4])
-    assert "core" not in notice.text
+    assert problem.severity == "critical"
+    assert all(name in problem.text for name in FIVE_PEERS[1:4])
+    assert "core" not in problem.text
     again = propose_value(network, "core", "up")
     network.run_rounds()
     assert get_proposal_row(network, "core", again)["version"] == 3

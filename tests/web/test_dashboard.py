@@ -278,7 +278,7 @@ def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Pe
     assert set(kay.json("liveness")) == {"core", "librarian", "scout"}
     assert kay.json("beats").keys() == kay.json("liveness").keys()
     assert kay.json("story") == kay.json("activity")
-    assert kay.json("concerns") == kay.json("notices")
+    assert kay.json("action_items") == kay.json("status")["action_items"]
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])

@@ -28,7 +28,7 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
 from peer.tick.runner import run_monitored_tick
 from peer.views import tasks
-from peer.views.status import list_attention_items
+from peer.views.action_items import list_action_items
 from peer.worker import agent_run, attempt
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
@@ -92,11 +92,11 @@ class WorkerHarness:
     def reload(self, task: Task) -> Task:
         return homes.get_task(self.peer, task.id)
 
-    def list_cooldown_notices(self) -> list[str]:
+    def list_cooldown_problems(self) -> list[str]:
         return [
-            notice.text
-            for notice in homes.list_notices(self.peer)
-            if notice.key.startswith("rest:")
+            problem.text
+            for problem in homes.list_problems(self.peer)
+            if problem.key.startswith("rest:")
         ]
 
     def read_lifecycle(self) -> str:
@@ -134,7 +134,7 @@ def test_cost_of_a_resumed_agent_session_is_charged_only_once(harness: WorkerHar
     assert homes.sum_usage(harness.peer, task) == (200, 20_000)
 
 
-def test_session_resumes_after_login_cooldown_and_notice_is_resolved(
+def test_session_resumes_after_login_cooldown_and_problem_is_resolved(
     harness: WorkerHarness,
 ) -> None:
 
@@ -143,16 +143,16 @@ def test_session_resumes_after_login_cooldown_and_notice_is_resolved(
     harness.run_worker()
     harness.run_worker(minutes=1)
     assert len(harness.list_prompts()) == 1, "the engine is in cooldown"
-    assert harness.list_cooldown_notices() == ["claude is not logged in"]
+    assert harness.list_cooldown_problems() == ["claude is not logged in"]
     (harness.base / "fault").unlink()
     harness.run_worker(minutes=11)
     assert harness.reload(task).result == "done"
     assert harness.list_prompts()[1].startswith("resumed: You were interrupted.")
-    assert harness.list_cooldown_notices() == []
+    assert harness.list_cooldown_problems() == []
 
 
 @pytest.mark.parametrize("is_launchd_job", [False, True])
-def test_login_notice_suggests_a_token_only_under_launchd(
+def test_login_problem_suggests_a_token_only_under_launchd(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch, is_launchd_job: bool
 ) -> None:
     if is_launchd_job:
@@ -160,7 +160,7 @@ def test_login_notice_suggests_a_token_only_under_launchd(
     (harness.base / "fault").write_text("Not logged in")
     harness.add_task()
     harness.run_worker()
-    assert ("claude setup-token" in str(homes.list_notices(harness.peer))) is is_launchd_job
+    assert ("claude setup-token" in str(homes.list_problems(harness.peer))) is is_launchd_job
 
 
 def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
@@ -328,7 +328,7 @@ def test_agent_is_reported_busy_stuck_or_idle_according_to_its_output_and_silenc
     assert harness.read_lifecycle() == "idle"
 
 
-def test_rate_limit_notice_suggests_a_command_that_resumes_the_task(
+def test_rate_limit_problem_suggests_a_command_that_resumes_the_task(
     harness: WorkerHarness,
 ) -> None:
     (harness.base / "fault").write_text("You've hit your weekly limit · try again in 3 days")
@@ -340,17 +340,17 @@ def test_rate_limit_notice_suggests_a_command_that_resumes_the_task(
         == "paused"
         == harness.read_lifecycle()
     )
-    [notice] = [
+    [problem] = [
         item
-        for item in list_attention_items(harness.peer)
+        for item in list_action_items(harness.peer)
         if "claude has reached its rate limit" in item.text
     ]
-    assert notice.level == "human", "stewards are notified"
+    assert problem.severity == "critical", "stewards are notified"
     (harness.base / "fault").unlink()
     record_user_environment(harness.peer)
-    PeerCli(harness.base)(*notice.remedy.split("`")[1].split()[1:])
+    PeerCli(harness.base)(*problem.remedy.split("`")[1].split()[1:])
     wait_until(lambda: harness.reload(task).state == "done")
-    assert harness.list_cooldown_notices() == []
+    assert harness.list_cooldown_problems() == []
 
 
 def test_answer_resumes_the_agent_session_that_asked(harness: WorkerHarness) -> None:

@@ -58,7 +58,7 @@ def _add_task(cli: PeerCli, text: str, on: str = "") -> str:
 
 def _get_sleep_findings(cli: PeerCli) -> list[str]:
     findings = cli.run(["doctor", "--json"]).json["checks"]
-    return [finding["level"] for finding in findings if finding["check"] == "sleep"]
+    return [finding["severity"] for finding in findings if finding["check"] == "sleep"]
 
 
 @contextmanager

@@ -73,17 +73,17 @@ def start_cooldown(
     """
     key = f"{COOLDOWN_KEY_PREFIX}{engine}"
     kind = kind or classify_message(error)
-    notice = ""
+    problem = ""
     remedy = ""
     if kind == "usage_limit":
-        notice = f"{engine.removesuffix(':')} has reached its rate limit"
+        problem = f"{engine.removesuffix(':')} has reached its rate limit"
         retry_time = format_minute(format_timestamp(until_ms))
         remedy = f"tasks resume at {retry_time} UTC; after raising the limit, run"
         remedy += f" `peer engines --retry --as {peer.name}`"
     elif kind == "login":
-        if login_command.startswith("peer "):  # Stewards also see the notice, so name the peer.
+        if login_command.startswith("peer "):  # Stewards also see the problem, so name the peer.
             login_command += f" --as {peer.name}"
-        notice = f"{engine} is not logged in"
+        problem = f"{engine} is not logged in"
         action = f"run `{login_command}`" if login_command else f"log in to {engine}"
         remedy = f"{action}; its tasks then resume automatically"
         if engine == "claude" and LAUNCHD_JOB_VARIABLE in os.environ:
@@ -93,11 +93,13 @@ def start_cooldown(
                 "under `env` in ~/.claude/settings.json"
             )
         # A task shows this reason, also to a submitter on another machine.
-        error = f"{notice} on {peer.name} ({action} there): {error}"
+        error = f"{problem} on {peer.name} ({action} there): {error}"
     with peer.home.transaction():
         peer.home.state.put(key, f"{until_ms} {error}"[:500])
-        if notice:
-            peer.home.notices.open_or_update(key, "human", notice, remedy, peer.clock.wall_ms())
+        if problem:
+            peer.home.problems.open_or_update(
+                "engine_cooldown", "critical", problem, remedy, peer.clock.wall_ms(), engine
+            )
 
 
 def clear_finished_cooldowns(peer: LocalPeer, engine: str, model: str) -> None:

@@ -20,7 +20,7 @@ from peer.platform.shell import split_command
 from soma_protocol import DAY_MS
 
 BUILT_IN_ENGINES: Final = ("claude", "codex", "gemini", "opencode")  # Also their executables.
-COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and notice key.
+COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and problem key.
 # The start of the reason for postponing or declining a task. Coordinators recognize it.
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"
 
@@ -58,7 +58,7 @@ def clear_cooldown(peer: LocalPeer, engine: str) -> None:
     if peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") is not None:
         with peer.home.transaction():
             peer.home.state.delete(f"{COOLDOWN_KEY_PREFIX}{engine}")
-            peer.home.notices.resolve(f"{COOLDOWN_KEY_PREFIX}{engine}", peer.clock.wall_ms())
+            peer.home.problems.resolve("engine_cooldown", peer.clock.wall_ms(), engine)
 
 
 def clear_expired_cooldowns(peer: LocalPeer) -> None:

@@ -37,20 +37,20 @@ def command(invocation: Invocation, include_all: bool) -> None:
         if include_all or approval.state in ("open", "invalid")
     ]
     output.print_result(
-        invocation, approvals, lambda: _format_approvals(approvals, peer.status().notices)
+        invocation, approvals, lambda: _format_approvals(approvals, peer.status().steward_summary)
     )
 
 
-def _format_approvals(approvals: list[Approval], notices: tuple[str, ...]) -> Iterator[str]:
-    """Yield each request, the commands to decide it, and any queued notices for stewards."""
+def _format_approvals(approvals: list[Approval], summary: tuple[str, ...]) -> Iterator[str]:
+    """Yield each request, the commands to decide it, and the next summary for stewards."""
     if not approvals:
         yield "No pending approvals"
     for approval in approvals:
         yield from _format_approval(approval)
     if any(approval.state == "open" and approval.request for approval in approvals):
         yield output.dim("peer approve ID · peer deny ID --because TEXT · peer read REQUEST")
-    for notice in notices:
-        yield f"in the next summary sent to stewards: {output.sanitize_line(notice)}"
+    for line in summary:
+        yield f"in the next summary sent to stewards: {output.sanitize_line(line)}"
 
 
 def _format_approval(approval: Approval) -> Iterator[str]:

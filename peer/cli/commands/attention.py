@@ -1,4 +1,4 @@
-"""`peer attention`: list a peer's notices."""
+"""`peer attention`: list a peer's action items."""
 
 from __future__ import annotations
 
@@ -6,15 +6,11 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli.invocation import Invocation
-from peer.cli.notices import (
-    add_steward_notices,
-    fetch_updates,
-)
+from peer.cli.invocation import Invocation, fetch_updates
 from peer.cli.options import common_options
-from peer.core.notice import Notice
 from peer.core.text import format_minute
 from peer.formatting import output
+from peer.views.models import ActionItem
 
 
 @click.command(epilog=output.format_examples("peer attention", "peer attention --as core --json"))
@@ -24,16 +20,16 @@ def command(invocation: Invocation) -> None:
     peer = invocation.open_peer()
     fetch_updates(peer)
     output.print_warning(peer.warning)
-    notices = add_steward_notices(invocation, peer.notices())
-    output.print_result(invocation, notices, lambda: _format_notices(notices))
+    items = peer.action_items()
+    output.print_result(invocation, items, lambda: _format_items(items))
 
 
-def _format_notices(notices: list[Notice]) -> Iterator[str]:
-    """Yield each notice with its remedy and start time."""
-    if not notices:
+def _format_items(items: list[ActionItem]) -> Iterator[str]:
+    """Yield each item with its remedy and start time."""
+    if not items:
         yield "Nothing needs your attention"
-    for notice in notices:
-        mark = output.style_error("!") if notice.level == "human" else "-"
-        yield f"  {mark} {output.sanitize_line(notice.text)}"
-        since = format_minute(notice.since)
-        yield output.dim(f"    → {output.sanitize_line(notice.remedy)} (since {since} UTC)")
+    for item in items:
+        mark = output.style_error("!") if item.needs_user else "-"
+        yield f"  {mark} {output.sanitize_line(item.text)}"
+        since = format_minute(item.since)
+        yield output.dim(f"    → {output.sanitize_line(item.remedy)} (since {since} UTC)")

@@ -21,7 +21,7 @@ from peer.knowledge.doctor import check_shared_indexes
 from peer.views.skills import check_skills
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
-LEVEL_LABELS = {"ok": "ok  ", "warn": "warn", "bad": "FAIL"}
+SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
 
 
 @click.command(
@@ -79,10 +79,10 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
 def _finding_to_json(finding: Finding) -> dict[str, Any]:
     return {
         "check": finding.check,
-        "level": finding.level,
+        "severity": finding.severity,
         "text": finding.text,
         "remedy": finding.remedy,
-        "safe": finding.fix is not None,
+        "fixable": finding.fix is not None,
     }
 
 
@@ -91,25 +91,25 @@ def _format_findings(
 ) -> Iterator[str]:
     """Yield the applied fixes, each finding with its remedy, and a summary."""
     name_width = max(len(finding.check) for finding in findings)
-    colours = {"ok": output.style_success, "warn": output.bold, "bad": output.style_error}
+    colours = {"ok": output.style_success, "warn": output.bold, "critical": output.style_error}
     for check, text, error in fix_results:
         outcome = f"could not be fixed: {error}" if error else "fixed"
         mark = (output.style_error if error else output.style_success)("fix ")
         yield f"{mark}  {check.ljust(name_width)}  {output.sanitize_line(f'{text}: {outcome}')}"
-    for check, level, text, remedy, _, safe in findings:
+    for check, severity, text, remedy, _, repair in findings:
         yield (
-            f"{colours[level](LEVEL_LABELS[level])}  {check.ljust(name_width)}  "
+            f"{colours[severity](SEVERITY_LABELS[severity])}  {check.ljust(name_width)}  "
             f"{output.sanitize_line(text)}"
         )
         if remedy:
             yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
-        if safe and not fix_results:
+        if repair and not fix_results:
             fix_hint = (
                 "--fix would apply this fix" if fix else "`peer doctor --fix` applies this fix"
             )
             yield f"{' ' * (name_width + 8)}→ {fix_hint}"
-    problems = sum(finding.level == "bad" for finding in findings)
-    warnings = sum(finding.level == "warn" for finding in findings)
+    problems = sum(finding.severity == "critical" for finding in findings)
+    warnings = sum(finding.severity == "warn" for finding in findings)
     if problems:
         yield f"{format_count(problems, 'problem')} to fix"
     elif warnings:

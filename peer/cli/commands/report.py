@@ -8,7 +8,6 @@ from collections.abc import Iterable, Iterator
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.notices import collect_steward_notices
 from peer.cli.options import common_options
 from peer.core.notification_scan import has_targets
 from peer.core.text import format_minute
@@ -18,7 +17,6 @@ from peer.governance.refresh import read_local_documents
 from peer.storage.tasks.options import TaskOptions
 from peer.tick.presence import fetch_spending
 from peer.views.report import build_report
-from soma_protocol.records import replace
 
 
 @click.command(epilog=output.format_examples("peer report", 'peer report --every "0 7 * * *"'))
@@ -47,8 +45,6 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
         read_local_documents(peer.context)
         fetch_spending(peer.context)
         report = build_report(peer.context, hours, with_changes=True)
-        steward_notices = collect_steward_notices(invocation, [need.key for need in report.needs])
-        report = replace(report, needs=(*steward_notices, *report.needs))
         output.print_result(invocation, report, lambda: _wrap_quoted_lines(report.lines()))
         return
     text = f"the last {hours} hours"

@@ -7,17 +7,14 @@ from contextlib import suppress
 import click
 
 from peer.api.peer import Peer
-from peer.cli.invocation import Invocation
-from peer.cli.notices import add_steward_notices, fetch_updates
+from peer.cli.invocation import Invocation, fetch_updates
 from peer.cli.options import common_options
 from peer.core.clock import sleep_ms
 from peer.formatting import output
 from peer.formatting.status import format_status
 from peer.platform.screen import open_screen
 from peer.scheduling.install import find_tick_runner
-from peer.views.models import Status
 from soma_protocol.errors import UsageError
-from soma_protocol.records import replace
 
 WATCH_INTERVAL_MS = 2_000
 
@@ -39,16 +36,10 @@ def command(invocation: Invocation, watch: bool) -> None:
     if watch:
         _watch_status(invocation, peer)
         return
-    status = _load_status(invocation, peer)
+    status = peer.status()
     output.print_result(
         invocation, status, lambda: format_status(status, unscheduled=_is_unscheduled(invocation))
     )
-
-
-def _load_status(invocation: Invocation, peer: Peer) -> Status:
-    """Return the peer's status, including the notices for this home's steward."""
-    status = peer.status()
-    return replace(status, concerns=tuple(add_steward_notices(invocation, status.concerns)))
 
 
 def _is_unscheduled(invocation: Invocation) -> bool:
@@ -67,6 +58,6 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
         while True:
             if peer.home.presence.list_remote_peers():
                 peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
-            lines = format_status(_load_status(invocation, peer), unscheduled=unscheduled)
+            lines = format_status(peer.status(), unscheduled=unscheduled)
             screen.draw([line if has_colour else click.unstyle(line) for line in lines])
             sleep_ms(WATCH_INTERVAL_MS)

@@ -8,8 +8,7 @@ from typing import Any, NamedTuple
 import click
 
 from peer.api.peer import Peer
-from peer.cli.invocation import Invocation
-from peer.cli.notices import fetch_updates
+from peer.cli.invocation import Invocation, fetch_updates
 from peer.cli.options import common_options
 from peer.core import lock
 from peer.formatting import output

@@ -26,7 +26,7 @@ from peer.health.doctor import drives, fixes, git, nats, textfile
 from peer.health.doctor.findings import (
     Finding,
     Findings,
-    finding_bad,
+    finding_critical,
     finding_from_error,
     finding_ok,
     finding_warn,
@@ -115,13 +115,15 @@ def run_diagnostics(
 
 def get_exit_code(findings: Iterable[Finding]) -> int:
     """Return the doctor's exit code: 0 if healthy, 5 for a bad shared folder, else 1."""
-    return max((finding.exit for finding in findings), default=0)
+    return max((finding.exit_code for finding in findings), default=0)
 
 
 def _check_python() -> Findings:
     version = ".".join(map(str, sys.version_info[:3]))
     if sys.version_info[:2] < MIN_PYTHON_VERSION:
-        yield finding_bad("python", f"Python {version} is too old", "install Python 3.11 or newer")
+        yield finding_critical(
+            "python", f"Python {version} is too old", "install Python 3.11 or newer"
+        )
     else:
         yield finding_ok("python", f"Python {version}")
 
@@ -140,7 +142,7 @@ def _check_packages() -> Findings:
     ):
         yield finding_ok("packages", f"installed in {origins['peer']}")
         return
-    yield finding_bad(
+    yield finding_critical(
         "packages",
         ", ".join(f"{name} from {origin}" for name, origin in origins.items()),
         "another distribution shadows this package; run "
@@ -161,10 +163,10 @@ def _check_home_folder(home: str) -> Findings:
     ]:
         yield from permission_findings
     elif (remedy := diagnose_unwritable_disk(home)) is not None:
-        yield finding_bad("home", f"the disk that holds {home} is not writable", remedy)
+        yield finding_critical("home", f"the disk that holds {home} is not writable", remedy)
     elif not os.access(home, os.W_OK | os.X_OK):
         advice = "run the command as the home's owner, or select another home with --home"
-        yield finding_bad("home", f"{home} is not writable", advice)
+        yield finding_critical("home", f"{home} is not writable", advice)
     else:
         yield finding_ok("home", home)
     yield from _check_free_space("home", home)
@@ -178,7 +180,7 @@ def _check_home_drive(home: str, identity: Identity) -> Findings:
             "move the home, join again with a new key, and ask a steward to run `peer admit "
             "--reuse`"
         )
-        yield finding_bad("home", error.problem, remedy)
+        yield finding_critical("home", error.problem, remedy)
         return
     if (problem := diagnose_network_drive(home)) is not None:
         remedy = "move the home to a local disk and set PEER_HOME to its path"
@@ -286,7 +288,7 @@ def _check_key(folder: str, identity: Identity) -> Findings:
         yield finding_ok(check, text)
     else:
         text = f"the key in {folder} is not the one that {identity.name} joined with"
-        yield finding_bad(check, text, "restore the key from a backup")
+        yield finding_critical(check, text, "restore the key from a backup")
 
 
 def _check_cron_daemon(folder: str, identity: Identity) -> Findings:
@@ -304,7 +306,7 @@ def _check_settings(folder: str, identity: Identity) -> Findings:
     try:
         settings.load_settings(folder, os.environ).schedule.build_timetable(identity.address)
     except UsageError as error:
-        finding = finding_from_error(check, error)._replace(exit=1)
+        finding = finding_from_error(check, error)._replace(exit_code=1)
         path = os.path.join(folder, settings.SETTINGS_FILE)
         remedy = finding.remedy or f"correct the setting in {path} or in the environment"
         yield finding._replace(remedy=remedy)
@@ -335,7 +337,7 @@ def _check_paused(identity: Identity, home: Home) -> Findings:
         )
     reason = home.state.get_text("paused")
     if reason is not None:
-        yield finding_bad(f"{identity.name}: paused", reason, describe_pause_fix(home))
+        yield finding_critical(f"{identity.name}: paused", reason, describe_pause_fix(home))
 
 
 def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
@@ -344,7 +346,7 @@ def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
     skew_ms = _get_median_skew_ms(home)
     if rollback_ms > MAX_CLOCK_ROLLBACK_MS:
         remedy = "correct the clock, for example with `timedatectl set-ntp true`; no data was lost"
-        yield finding_bad(
+        yield finding_critical(
             check, f"the clock is {rollback_ms // 1000} s behind the time of the last tick", remedy
         )
     elif skew_ms > MAX_CLOCK_SKEW_MS:
@@ -421,14 +423,18 @@ def _probe_write(share: Share, identity: Identity) -> Findings:
     except ShareDeniedError as error:
         remedy = f"make this user the owner of peers/{identity.name}, or mount the drive writable"
         text = f"the peer's folder is not writable ({error})"
-        yield Finding(check, "bad", text, remedy, error.exit_code)
+        yield Finding(check, "critical", text, remedy, error.exit_code)
         return
     if matches:
         kind = get_network_drive_type(identity.share) or "local folder"
         yield finding_ok(check, f"readable and writable ({kind})")
     else:
         yield Finding(
-            check, "bad", "a test file was read back with different content", "check the drive", 5
+            check,
+            "critical",
+            "a test file was read back with different content",
+            "check the drive",
+            5,
         )
 
 

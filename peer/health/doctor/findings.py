@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from soma_protocol.errors import SomaError
+from soma_protocol.messages import Severity
 
 MAX_FIX_ROUNDS = 3
 
@@ -15,19 +16,19 @@ class Finding(NamedTuple):
 
     Attributes:
         check: The name of the check.
-        level: "ok", "warn" or "bad".
+        severity: The severity of the problem, or "ok" if there is none.
         text: A one-line description of the result.
         remedy: The advice to show to the user. It is empty if the check passed.
-        exit: The exit code that this finding causes.
+        exit_code: The exit code that this finding causes.
         fix: An automatic repair, if one is safe and needs no decision. It may raise SomaError or
             OSError.
     """
 
     check: str
-    level: str
+    severity: Severity | Literal["ok"]
     text: str
     remedy: str = ""
-    exit: int = 0
+    exit_code: int = 0
     fix: Callable[[], object] | None = None
 
 
@@ -61,7 +62,7 @@ def finding_warn(
     return Finding(check, "warn", text, remedy, 0, fix)
 
 
-def finding_bad(
+def finding_critical(
     check: str, text: str, remedy: str, fix: Callable[[], object] | None = None
 ) -> Finding:
     """Create a `peer doctor` result for something that is broken or unsafe, with exit code 1.
@@ -72,12 +73,12 @@ def finding_bad(
         remedy: Instructions for the user.
         fix: A safe automatic repair, if there is one.
     """
-    return Finding(check, "bad", text, remedy, 1, fix)
+    return Finding(check, "critical", text, remedy, 1, fix)
 
 
 def finding_from_error(check: str, error: SomaError) -> Finding:
     """Convert an error to a failed finding with the same problem, remedy and exit code."""
-    return Finding(check, "bad", error.problem, error.remedy, error.exit_code)
+    return Finding(check, "critical", error.problem, error.remedy, error.exit_code)
 
 
 def apply_fixes(findings: list[Finding]) -> list[FixResult]:

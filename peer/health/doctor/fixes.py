@@ -17,7 +17,7 @@ from peer.core import keys
 from peer.core.clock import Clock
 from peer.delivery.card import publish_card
 from peer.health.doctor import textfile
-from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
+from peer.health.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
 from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
 from peer.platform.system import get_user_id
@@ -68,7 +68,7 @@ def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Find
         # Do not change the mode of a directory that the user also keeps other files in.
         is_dedicated = path != home or set(os.listdir(home)) <= _HOME_FOLDERS
         fix = partial(os.chmod, path, safe_mode) if is_dedicated else None
-        make_finding = finding_bad if mode & 0o022 else finding_warn
+        make_finding = finding_critical if mode & 0o022 else finding_warn
         text = f"other users can {'write to' if mode & 0o022 else 'access'} {path}"
         yield make_finding("home", text, f"`chmod {safe_mode:o} {quote_argument(path)}`", fix)
 
@@ -92,7 +92,7 @@ def check_identity_permissions(
         return
     paths = list(_walk_paths(folder))
     if foreign := [path for path in paths if os.lstat(path).st_uid != get_user_id()]:
-        yield finding_bad(
+        yield finding_critical(
             check, f"{foreign[0]} is owned by another user", _format_chown_command(folder)
         )
         return
@@ -143,7 +143,7 @@ def check_own_folders(share: Share, identity: Identity) -> Findings:
         for path in _walk_paths(_to_local_path(identity, peer_path))
         if _is_unwritable_folder(path)
     ]:
-        yield finding_bad(
+        yield finding_critical(
             check,
             f"{unwritable[0]} is not writable by this user",
             _format_chown_command(_to_local_path(identity, peer_path)),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.core.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
-from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
+from peer.health.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
 from peer.storage.paths import Identity
 from soma_registry.git.remote import GitError
 from soma_registry.git.url import parse_git_location
@@ -20,7 +20,7 @@ def check_git_remote(identity: Identity) -> Findings:
     allows_anonymous_read = is_public(location)
     if allows_anonymous_read:
         text = "anyone can read the messages without logging in"
-        yield finding_bad(check, text, f"make {location.url} private")
+        yield finding_critical(check, text, f"make {location.url} private")
     elif allows_anonymous_read is None:
         yield finding_ok(check, "no HTTPS access was found; other ways to read were not tested")
     else:

@@ -7,7 +7,7 @@ from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 
 from peer.core.shared_folder import get_stream_info
-from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
+from peer.health.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
 from peer.storage.paths import Identity
 
 MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored on port 8222.
@@ -81,7 +81,7 @@ def _check_record_limits(check: str, stream: str, small_limits: dict[str, int]) 
         "max_msg_size": f"`nats stream edit {stream} --max-msg-size=-1`",
     }
     for setting, limit_bytes in small_limits.items():
-        yield finding_bad(
+        yield finding_critical(
             check,
             f"the NATS setting {setting} is {limit_bytes} bytes, which is too small for large "
             "messages and attachments",

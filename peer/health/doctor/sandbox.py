@@ -14,7 +14,7 @@ from peer.sandbox.probe import (
     find_missing_programs,
     install_srt,
     run_probe,
-    update_sandbox_notice,
+    update_sandbox_problem,
 )
 from peer.storage.paths import Identity
 from soma_protocol.errors import SomaError
@@ -58,7 +58,7 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
             if not problems:
                 # Otherwise the warning would stay until the peer's next task.
                 with suppress(SomaError):
-                    update_sandbox_notice(peer, is_restricting=False)
+                    update_sandbox_problem(peer, is_restricting=False)
 
 
 def _describe_problems(problems: list[SandboxProblem]) -> Findings:

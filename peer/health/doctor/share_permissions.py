@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from peer.core.shared_folder import fetch_marker
 from peer.governance.verify_documents import verify_network_marker
-from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_warn
+from peer.health.doctor.findings import Finding, Findings, finding_critical, finding_warn
 from peer.platform.files import HAS_PERMISSION_BITS, O_DIRECTORY, SAFE_OPEN_FLAGS, set_file_mode
 from peer.platform.shell import quote_argument
 from peer.platform.system import get_user_id
@@ -175,7 +175,7 @@ def _describe_defects(root: str, defects: Sequence[_Defect], *, is_shared: bool)
             f"if a member's account is not in that group, the owner runs `{commands}`",
         )
     text = f"wrong permissions for sharing with other accounts in {root}: {names}"
-    report = finding_bad if is_shared and any(map(_blocks_reading, defects)) else finding_warn
+    report = finding_critical if is_shared and any(map(_blocks_reading, defects)) else finding_warn
     if owner == get_user_id():
         return report(check, text, f"`{commands}`", partial(_repair_defects, root, defects))
     return report(check, text, f"the owner (user id {owner}) runs `{commands}`")

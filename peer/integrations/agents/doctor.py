@@ -17,7 +17,13 @@ from peer.agents.connect.hook_settings import has_legacy_hook
 from peer.agents.connect.permissions import LegacyClaudeGrants, LegacyCodexGrants
 from peer.agents.connect.plugin_status import query_plugin
 from peer.agents.connect.plugin_systems import PluginSystem
-from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_ok, finding_warn
+from peer.health.doctor.findings import (
+    Finding,
+    Findings,
+    finding_critical,
+    finding_ok,
+    finding_warn,
+)
 from peer.integrations.agents import install
 from peer.integrations.agents.config_transaction import has_interrupted_transaction
 from peer.integrations.agents.connections import (
@@ -39,7 +45,9 @@ def check_connections(home: str, identities: Sequence[Identity]) -> Findings:
         identities: The peers that are being checked.
     """
     if has_interrupted_transaction(home):
-        yield finding_bad("connect", "`peer connect` was interrupted", "run `peer connect` again")
+        yield finding_critical(
+            "connect", "`peer connect` was interrupted", "run `peer connect` again"
+        )
     findings: list[Finding] = []
     for agent in AGENTS:
         try:
@@ -144,7 +152,7 @@ def _find_legacy_files(agent: AgentProgram) -> list[str]:
 
 
 def _report_broken(agent: AgentProgram, text: str) -> Finding:
-    return finding_bad(f"connect {agent.name}", text, f"run `peer connect {agent.name}` again")
+    return finding_critical(f"connect {agent.name}", text, f"run `peer connect {agent.name}` again")
 
 
 def _report_outdated(agent: AgentProgram) -> Finding:

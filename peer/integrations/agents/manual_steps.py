@@ -9,7 +9,7 @@ from contextlib import suppress
 from peer.agents.connect.catalog import AgentProgram
 from peer.agents.connect.hook_settings import is_our_hook
 from peer.agents.connect.plugin_status import PluginError, query_codex_hooks
-from peer.health.doctor.findings import Findings, finding_bad, finding_warn
+from peer.health.doctor.findings import Findings, finding_critical, finding_warn
 from peer.integrations.agents.connections import read_setting
 from peer.platform.programs import find_program
 
@@ -47,7 +47,7 @@ def list_manual_steps(agent: AgentProgram, *, may_start_program: bool = True) ->
         file, key_path, off_value = _HOOK_SWITCHES[agent.name]
         path = agent.directory.resolve(file)
         if read_setting(path, key_path) is off_value:
-            yield finding_bad(
+            yield finding_critical(
                 check,
                 f"hooks are turned off in {agent.title}, {_CONSEQUENCE}",
                 f"remove {'.'.join(key_path)} from {path}",
@@ -65,7 +65,7 @@ def _check_codex_trust(agent: AgentProgram, check: str, *, may_start_program: bo
     if may_start_program and find_program(agent.name):
         with suppress(PluginError):
             if not records or _count_trusted_hooks(agent) < len(agent.hooks):
-                yield finding_bad(check, text, remedy)
+                yield finding_critical(check, text, remedy)
             return
     if records:
         text = "Codex skips hooks that have changed since you trusted them"

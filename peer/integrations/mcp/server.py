@@ -48,7 +48,6 @@ from peer.integrations.mcp.vote_tools import propose, vote
 from peer.knowledge.scope import describe_scope
 from peer.locator import Locator
 from peer.views.models import Session
-from peer.views.questions import omit_question_text
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -190,13 +189,11 @@ def status(peer: Peer) -> Iterator[str]:
     """Show open sessions, health, peers, pending work, and signed goals, halts and approvals."""
     sessions = peer.sessions()
     peer_status = peer.status()
-    concerns = tuple(map(omit_question_text, peer_status.concerns))
     own_session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
     if own_session and own_session.wake_depth:  # No user started this turn (SESS-7).
         is_trusted = partial(is_trusted_name, peer.context)
-        concerns = tuple(notice for notice in concerns if is_trusted(notice.sender))
         sessions = [entry for entry in sessions if is_trusted(entry.address.partition("/")[0])]
-    yield from format_status(replace(peer_status, sessions=(), concerns=concerns))
+    yield from format_status(replace(peer_status, sessions=()))
     yield ""
     yield from _format_sessions(peer, sessions)
     yield from format_signed_documents(peer)

@@ -6,13 +6,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
-from peer.core.notice import Notice
 from peer.core.text import one_line, truncate
-from peer.mail.mailbox import Mailbox
 from peer.storage.tasks.rows import Task
-from peer.views.report import build_report, list_pending_actions
+from peer.views.action_items import list_action_items
+from peer.views.report import build_report
 from soma_protocol import DAY_MS
-from soma_protocol.records import replace
 
 RESULT_AGE_LIMIT_MS = 7 * DAY_MS
 _MAX_LINE_CHARS = 500
@@ -38,23 +36,24 @@ class Notification(NamedTuple):
 def list_action_notifications(peer: LocalPeer) -> Iterator[Notification]:
     """Yield a notification for each open item that only the user can resolve."""
     # In a summarized list, items would disappear and return, and so be notified twice.
-    for action in list_pending_actions(peer, summarize=False):
-        if action.level != "human":
+    for item in list_action_items(peer, summarize=False):
+        # Another peer in the same home sends the notifications about its own tasks.
+        if item.severity != "critical" or (item.task_id and item.sender != peer.name):
             continue
-        match action.key.split(":"):
-            # An escalation has a message ID, and its author chooses its key.
-            case ["task", short_id, "question", _] if action.id is None:
-                yield _build_question_notification(action.key, peer.home.tasks.get(short_id))
-            case [subject, *_]:
-                text = one_line(_hide_encrypted_question(peer, action).text, _MAX_LINE_CHARS)
-                remedy = one_line(action.remedy, _MAX_LINE_CHARS)
-                # A task that is retried can fail again with the same words.
-                suffix = f" {action.since}" if subject == "task" else ""
-                yield Notification(f"{action.key} {text}{suffix}", f"! {text}\n→ {remedy}")
+        key = f"{item.kind}:{item.subject}"
+        if item.kind == "task_question":
+            task = peer.home.tasks.get(item.task_id)
+            yield _build_question_notification(f"{key}:{task.attempt}", task)
+        else:
+            text = one_line(item.text, _MAX_LINE_CHARS)
+            remedy = one_line(item.remedy, _MAX_LINE_CHARS)
+            # A task that is retried can fail again with the same words.
+            suffix = f" {item.since}" if item.task_id else ""
+            yield Notification(f"{key} {text}{suffix}", f"! {text}\n→ {remedy}")
 
 
 def _build_question_notification(key: str, task: Task) -> Notification:
-    """Show a task's question in more detail than its notice does, with the line breaks."""
+    """Show a task's question in more detail than its action item does, with the line breaks."""
     short_id = task.id[:8]
     question = quote_text(task.question or "")
     if len(question) > _MAX_QUESTION_CHARS:  # A yes may permit a command whose end is cut off.
@@ -69,18 +68,7 @@ def _build_question_notification(key: str, task: Task) -> Notification:
 
 def format_outgoing_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -> str:
     """Return the result of `build_report` as a text that may leave this machine."""
-    report = build_report(peer, hours, with_changes=with_changes)
-    needs = tuple(_hide_encrypted_question(peer, notice) for notice in report.needs)
-    return "\n".join(replace(report, needs=needs).lines())
-
-
-def _hide_encrypted_question(peer: LocalPeer, notice: Notice) -> Notice:
-    if not notice.key.startswith("question:") or notice.id is None:
-        return notice
-    [message] = Mailbox(peer.home, peer.identity).to_messages([peer.home.messages.get(notice.id)])
-    if message.encrypted:
-        return replace(notice, text=f"{notice.sender} sent an encrypted question")
-    return notice
+    return "\n".join(build_report(peer, hours, with_changes=with_changes).lines())
 
 
 def list_report_notifications(peer: LocalPeer) -> list[Notification]:

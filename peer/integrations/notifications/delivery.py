@@ -17,7 +17,6 @@ from peer.integrations.notifications.content import Notification
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 
-NOTICE_PREFIX = "notify:"
 FIRST_RETRY_DELAY_MS = 60_000
 MAX_RETRY_DELAY_MS = HOUR_MS
 _MAX_NOTIFICATIONS_PER_SCAN = 20
@@ -42,11 +41,6 @@ class Channel(NamedTuple):
     send: Callable[[Notification], None]
     remedy: str
 
-    @property
-    def notice_key(self) -> str:
-        """The key of the notice that reports this channel's unsent notifications."""
-        return f"{NOTICE_PREFIX}{self.name}"
-
 
 class _Backoff(NamedTuple):
     delay_ms: int = 0
@@ -58,7 +52,7 @@ class _Backoff(NamedTuple):
 def deliver_notifications(
     peer: LocalPeer, channel: Channel, notifications: Sequence[Notification], *, retry_now: bool
 ) -> int | None:
-    """Send the notifications that a channel has not received, and report a failure as a notice.
+    """Send the notifications that a channel has not received, and report a failure as a problem.
 
     Args:
         peer: The local peer.
@@ -99,24 +93,27 @@ def deliver_notifications(
         state.put_all(
             {sent_key: canonical.encode(sent), backoff_key: canonical.encode(list(backoff))}
         )
-        _update_notice(peer, channel, unsent_count, backoff)
+        _update_problem(peer, channel, unsent_count, backoff)
     if not unsent_count:
         return None
     return backoff.retry_at_ms or peer.clock.wall_ms() + FIRST_RETRY_DELAY_MS
 
 
-def _update_notice(peer: LocalPeer, channel: Channel, unsent_count: int, backoff: _Backoff) -> None:
+def _update_problem(
+    peer: LocalPeer, channel: Channel, unsent_count: int, backoff: _Backoff
+) -> None:
     now_ms = peer.clock.wall_ms()
     if not backoff.error:
-        peer.home.notices.resolve(channel.notice_key, now_ms)
+        peer.home.problems.resolve("notification", now_ms, channel.name)
         return
     subject = format_count(unsent_count, "notification was", "notifications were")
     retry_time = format_minute(format_timestamp(backoff.retry_at_ms))
-    # The level `human` would make this notice a notification itself.
-    peer.home.notices.open_or_update(
-        channel.notice_key,
+    # The severity `critical` would make this problem a notification itself.
+    peer.home.problems.open_or_update(
+        "notification",
         "warn",
         f"{subject} not sent to {channel.name}: {backoff.error}",
         f"{channel.remedy}; the first tick after {retry_time} UTC tries again",
         now_ms,
+        channel.name,
     )

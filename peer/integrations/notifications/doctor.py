@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from contextlib import closing
 
 from peer.core.config.settings import load_settings
-from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
-from peer.integrations.notifications.delivery import NOTICE_PREFIX, SendError
+from peer.health.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.integrations.notifications.delivery import SendError
 from peer.integrations.notifications.targets import load_target, name_targets
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
@@ -20,22 +20,19 @@ def check_notifications(identities: Iterable[tuple[str, Identity]]) -> Findings:
     for folder, identity in identities:
         try:
             with closing(open_home_in(folder)) as home:
-                notices = home.notices.list_open()
+                failures = home.problems.list_open("notification")
             settings = load_settings(folder, os.environ)
         except SomaError:
             continue  # The checks of the home and the settings report this.
         check = f"{identity.name}: notifications"
-        failures = {
-            notice.key: notice for notice in notices if notice.key.startswith(NOTICE_PREFIX)
-        }
         for url, name in name_targets(settings.notify.urls).items():
             try:
                 load_target(url)
             except SendError as error:
                 remedy = f"fix this, then run `peer notify --as {identity.name}`"
-                yield finding_bad(check, f"{name} of notify.urls is unusable: {error}", remedy)
+                yield finding_critical(check, f"{name} of notify.urls is unusable: {error}", remedy)
             else:
-                if f"{NOTICE_PREFIX}{name}" not in failures:
+                if all(problem.subject != name for problem in failures):
                     yield finding_ok(check, f"{name} has a valid URL")
-        for notice in failures.values():
-            yield finding_warn(check, notice.text, notice.fix)
+        for problem in failures:
+            yield finding_warn(check, problem.text, problem.remedy)

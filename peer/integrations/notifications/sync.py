@@ -15,7 +15,6 @@ from peer.integrations.notifications.content import (
     list_report_notifications,
 )
 from peer.integrations.notifications.delivery import (
-    NOTICE_PREFIX,
     Channel,
     SendError,
     deliver_notifications,
@@ -28,7 +27,7 @@ _MAX_CONSECUTIVE_SCANS = 3
 
 
 def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
-    """Process new Telegram messages and send pending notifications. Failures become notices.
+    """Process new Telegram messages and send pending notifications. Failures become problems.
 
     Args:
         peer: The local peer.
@@ -81,20 +80,18 @@ def _try_send(channel: Channel, notification: Notification) -> str | None:
 
 
 def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
-    notice_keys = set()
+    channel_names = set()
     if peer.settings.telegram.chat:
         telegram.process_chat(peer)
-        notice_keys.add(telegram.NOTICE_KEY)
+        channel_names.add(telegram.CHAT_CHANNEL)
     mark = notification_scan.mark_scan_start(peer)
     due_ms = peer.clock.wall_ms() + notification_scan.SCAN_INTERVAL_MS
     for channel, notifications in _list_deliveries(peer):
         retry_at_ms = deliver_notifications(peer, channel, notifications, retry_now=retry_now)
         due_ms = min(due_ms, retry_at_ms or due_ms)
-        notice_keys.add(channel.notice_key)
+        channel_names.add(channel.name)
     with peer.home.transaction(durable=False):
-        for notice in peer.home.notices.list_open():
-            if notice.key.startswith(NOTICE_PREFIX) and notice.key not in notice_keys:
-                peer.home.notices.resolve(notice.key, peer.clock.wall_ms())  # Its target is gone.
+        peer.home.problems.resolve_all("notification", peer.clock.wall_ms(), keep=channel_names)
         notification_scan.record_scan(peer, mark, due_ms)
 
 

@@ -25,7 +25,7 @@ from peer.integrations.notifications.content import (
     format_outgoing_report,
     quote_text,
 )
-from peer.integrations.notifications.delivery import NOTICE_PREFIX, Channel, SendError
+from peer.integrations.notifications.delivery import Channel, SendError
 from peer.mail.mailbox import Mailbox
 from peer.mail.replies import send_reply
 from peer.storage.tasks.options import TaskOptions
@@ -36,7 +36,7 @@ from peer.views.tasks import describe_agent
 from soma_protocol.errors import SomaError
 
 LABEL = "telegram"
-NOTICE_KEY = f"{NOTICE_PREFIX}telegram-chat"
+CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
 _NEXT_UPDATE_KEY = "telegram_next"
 _MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters twice.
 # Clients split a text at this many UTF-16 code units, or at a break in the second half of them.
@@ -85,7 +85,7 @@ class _Input(NamedTuple):
 
 
 def process_chat(peer: LocalPeer) -> None:
-    """Handle the user's new messages, and report a failure as a notice."""
+    """Handle the user's new messages, and report a failure as a problem."""
     problem = ""
     try:
         _process_updates(peer)
@@ -93,11 +93,12 @@ def process_chat(peer: LocalPeer) -> None:
         problem = f"cannot use Telegram: {error}"
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
-        peer.home.notices.resolve(LABEL, now_ms)  # Version 0.2 used this key.
         if problem:
-            peer.home.notices.open_or_update(NOTICE_KEY, "warn", problem, _REMEDY, now_ms)
+            peer.home.problems.open_or_update(
+                "notification", "warn", problem, _REMEDY, now_ms, CHAT_CHANNEL
+            )
         else:
-            peer.home.notices.resolve(NOTICE_KEY, now_ms)
+            peer.home.problems.resolve("notification", now_ms, CHAT_CHANNEL)
 
 
 def _process_updates(peer: LocalPeer) -> None:

@@ -14,8 +14,6 @@ from peer.governance.squads import list_own_squads
 from peer.knowledge.markdown.files import FileListing, list_markdown_files
 from peer.storage.knowledge.imports import ImportedPath
 
-_NOTICE_KEY_PREFIX = "import:"
-
 
 def import_followed_paths(peer: LocalPeer) -> None:
     """Queue the changes in all followed paths. The peer must be allowed to act."""
@@ -49,15 +47,15 @@ def _import_again(peer: LocalPeer, entry: ImportedPath, listing: FileListing) ->
 
 
 def report_problems(peer: LocalPeer, path: str, problem: str | None) -> None:
-    """Open the notice about a followed path, or resolve it if `problem` is None.
+    """Open the problem about a followed path, or resolve it if `problem` is None.
 
     Must be called inside a transaction.
     """
-    key = _NOTICE_KEY_PREFIX + hashlib.sha256(path.encode()).hexdigest()[:16]
+    subject = hashlib.sha256(path.encode()).hexdigest()[:16]
     now_ms = peer.clock.wall_ms()
     if problem is None:
-        peer.home.notices.resolve(key, now_ms)
+        peer.home.problems.resolve("failed_import", now_ms, subject)
         return
     text = f"{path} was not imported completely: {one_line(problem, 300)}"
     remedy = "import it again by hand to see all problems; `peer knowledge imports` lists the paths"
-    peer.home.notices.open_or_update(key, "warn", text, remedy, now_ms)
+    peer.home.problems.open_or_update("failed_import", "warn", text, remedy, now_ms, subject)

@@ -19,7 +19,7 @@ class EffectsChecker(Checker):
     """Check that every processed item had the effects that its kind requires in that home.
 
     - An insight or announcement is indexed under its topics, and an opinion is linked to its
-      target. An alert opens a notice, or resolves one if it is the author's all-clear.
+      target. An alert opens a problem, or resolves one if it is the author's all-clear.
     - A question gets at most one answer from a peer, and only if that peer has an insight on its
       subject. If all peers were asked, only the insight's author answers. The author must answer,
       unless the insight was withdrawn or disputed.
@@ -50,7 +50,7 @@ class EffectsChecker(Checker):
         if kind in ("insight", "announcement"):
             self._check_insight(instance, item_id, item)
             if kind == "announcement" and not instance.has_custom_handlers:
-                self._check_overlap_notice(instance, item_id, author, audience, item)
+                self._check_overlap_problem(instance, item_id, author, audience, item)
         elif kind in ("endorsement", "dispute") and item.get("re"):
             condition = "target = ? AND source = (SELECT n FROM node WHERE id = ?)"
             self._require_row(instance, item_id, "edge", condition, item["re"], item_id)
@@ -68,6 +68,7 @@ class EffectsChecker(Checker):
     def _check_alert(
         self, instance: Instance, item_id: str, author: str, item: dict[str, Any]
     ) -> None:
+        condition = "kind = 'message' AND author = ? AND subject = ?"
         if item["body"].get("severity") != "info" or not item.get("re"):
             # A repeated alert is stored under the id of its author's first alert.
             original_author = instance.home.db.read_one(
@@ -76,14 +77,13 @@ class EffectsChecker(Checker):
             first_id = (
                 item["re"] if item.get("re") and original_author in (None, (author,)) else item_id
             )
-            self._require_row(instance, item_id, "concern", "key = ?", f"item:{author}:{first_id}")
+            self._require_row(instance, item_id, "problem", condition, author, first_id)
             return
-        is_open = "key = ? AND resolved IS NULL"
-        key = f"item:{author}:{item['re']}"
-        if instance.home.db.read_one(f"SELECT 1 FROM concern WHERE {is_open}", key) is not None:
+        query = f"SELECT 1 FROM problem WHERE {condition} AND resolved_ms IS NULL"
+        if instance.home.db.read_one(query, author, item["re"]) is not None:
             self.fail(
                 instance.name,
-                f"failed to close an alert's notice after processing the all-clear {item_id[:8]}",
+                f"failed to close an alert's problem after processing the all-clear {item_id[:8]}",
             )
 
     def _check_question(
@@ -119,7 +119,7 @@ class EffectsChecker(Checker):
                 f"{strip_cluster(author)}",
             )
 
-    def _check_overlap_notice(
+    def _check_overlap_problem(
         self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
     ) -> None:
         """Check replies to an announcement; all simulated ones are similar enough to overlap."""

@@ -313,12 +313,9 @@ class FailureDetectionChecker(Checker):
                 f"failed to detect a dead peer: still considers {name} {row[0]} after {rounds} "
                 "rounds without a heartbeat",
             )
-        notice = db.read_one(
-            "SELECT 1 FROM concern WHERE key = ? AND resolved IS NULL", f"dead:{name}"
-        )
-        if row[0] == "dead" and notice is None:
+        if row[0] == "dead" and name not in instance.home.problems.get_subjects("dead_peer"):
             self.fail(
-                instance.name, f"marked {name} as dead but failed to open a notice for the user"
+                instance.name, f"marked {name} as dead but failed to open a problem for the user"
             )
 
 
@@ -342,11 +339,11 @@ class RecoveryChecker(Checker):
         for member in members:
             if not member.cloned_epochs:
                 self._check_own_alerts(member)
-                self._check_remote_notices(member)
+                self._check_remote_problems(member)
 
     def _check_own_alerts(self, instance: Instance) -> None:
-        if self.world.quiet and (rows := instance.home.health_issues.list_all()):
-            self.fail(instance.name, f"failed to recover: still has health issue {rows[0].key}")
+        if self.world.quiet and (keys := instance.home.problems.get_failed_checks()):
+            self.fail(instance.name, f"failed to recover: still has health issue {min(keys)}")
         alert_counts: Counter[str] = Counter()
         for item_id, data in instance.home.db.read(
             "SELECT id, data FROM item WHERE mine = 1 AND auto = 1 AND kind = 'alert'"
@@ -359,15 +356,16 @@ class RecoveryChecker(Checker):
                     f"published too many alerts ({times}) for health issue {item_id[:8]}",
                 )
 
-    def _check_remote_notices(self, instance: Instance) -> None:
-        prefix = f"item:{instance.identity.address}:"
+    def _check_remote_problems(self, instance: Instance) -> None:
+        address = instance.identity.address
         for other in self.world.list_honest_members() if self.world.quiet else ():
-            for notice in other.home.notices.list_open():
-                alert_id = notice.key.removeprefix(prefix)
-                if alert_id != notice.key and self._is_automatic(instance, alert_id):
+            for problem in other.home.problems.list_open("message", "health_check"):
+                alert_id = problem.subject if problem.kind == "message" else problem.item or ""
+                author = problem.author or other.identity.address
+                if author == address and self._is_automatic(instance, alert_id):
                     self.fail(
                         other.name,
-                        f"failed to close the notice for the outdated alert {alert_id[:8]} from "
+                        f"failed to close the problem for the outdated alert {alert_id[:8]} from "
                         f"{instance.name}",
                     )
 

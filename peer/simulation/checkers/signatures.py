@@ -490,7 +490,7 @@ class FalseAccusationChecker(Checker):
                 "wrongly paused itself although its home was never cloned or restored: "
                 f"{paused[0]}",
             )
-        if not instance.has_changed(self.name, "evidence", "stream", "concern"):
+        if not instance.has_changed(self.name, "evidence", "stream", "problem"):
             return
         for accused, kind, key, proof in db.read(
             "SELECT about, kind, by, data FROM evidence WHERE kind IN ('double-use', 'false-head')"
@@ -509,10 +509,7 @@ class FalseAccusationChecker(Checker):
                 epoch,
                 f"stopped accepting that peer's pages at page {seq} under rule {rule}",
             )
-        for (key,) in db.read(
-            "SELECT key FROM concern WHERE resolved IS NULL AND key LIKE 'returned:%'"
-        ):
-            author = key.partition(":")[2]
+        for author in sorted(instance.home.problems.get_subjects("ended_epoch")):
             other = self.world.instances.get(strip_cluster(author))
             if other is not None and other.honest and not other.cloned_epochs:
                 self.fail(

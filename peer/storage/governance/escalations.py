@@ -12,21 +12,21 @@ from peer.storage.database import Database
 
 
 class SentEscalation(NamedTuple):
-    """A record that a local problem (notice) was reported to a steward's inbox (mailbox).
+    """A record that a local problem was reported to a steward's inbox (mailbox).
 
     Attributes:
-        key: The notice's key.
+        key: The problem's key.
         mailbox: The mailbox that received it.
-        since_ms: The wall-clock time at which the notice was opened.
-        last_ms: The home's age when it was last sent.
-        times: How often it was sent.
+        since_ms: The wall-clock time at which the problem was opened.
+        last_sent_ms: The home's age when it was last sent.
+        report_count: How often it was sent.
     """
 
     key: str
     mailbox: str
     since_ms: int
-    last_ms: int
-    times: int
+    last_sent_ms: int
+    report_count: int
 
 
 class EscalationTopic(NamedTuple):
@@ -34,14 +34,14 @@ class EscalationTopic(NamedTuple):
 
     Attributes:
         author: The peer's full address.
-        name: The topic, unique per author.
+        topic: Identifies the problem or request among those of the author.
         item: The id of the latest item.
         resolved: Whether that item reports the problem as resolved.
         row_id: That item's row id.
     """
 
     author: str
-    name: str
+    topic: str
     item: str
     resolved: bool
     row_id: int
@@ -50,7 +50,7 @@ class EscalationTopic(NamedTuple):
 class EscalationStore:
     """Problems reported to stewards (escalations), and the latest received report on each.
 
-    Uses the tables `reported` and `matter`. Writes require a transaction.
+    Uses the tables `sent_escalation` and `received_escalation`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
@@ -59,17 +59,18 @@ class EscalationStore:
     def list_sent(self) -> list[SentEscalation]:
         """Return the problems that were reported to stewards and not yet reported as resolved."""
         rows = self._db.read_cached(
-            "SELECT key, mailbox, since, last_ms, times FROM reported ORDER BY key, mailbox"
+            "SELECT key, mailbox, since_ms, last_sent_ms, report_count FROM sent_escalation"
+            " ORDER BY key, mailbox"
         )
         return [SentEscalation(*row) for row in rows]
 
     def record_sent(self, escalation: SentEscalation) -> None:
         """Record that a problem was reported to a steward, for the first time or again."""
-        self._db.write("INSERT OR REPLACE INTO reported VALUES (?, ?, ?, ?, ?)", *escalation)
+        self._db.write("INSERT OR REPLACE INTO sent_escalation VALUES (?, ?, ?, ?, ?)", *escalation)
 
     def delete_sent(self, key: str, mailbox: str) -> None:
         """Forget a reported problem after the steward was told that it is resolved."""
-        self._db.write("DELETE FROM reported WHERE key = ? AND mailbox = ?", key, mailbox)
+        self._db.write("DELETE FROM sent_escalation WHERE key = ? AND mailbox = ?", key, mailbox)
 
     def has_item(self, item_id: str, kind: str, audience: str) -> bool:
         """Return whether a stored item has the given id, kind and audience.
@@ -106,34 +107,39 @@ class EscalationStore:
         return None if row is None else str(row[0])
 
     def update_topic(
-        self, author: str, name: str, item_id: str, *, resolved: bool, now_ms: int
+        self, author: str, topic: str, item_id: str, *, resolved: bool, now_ms: int
     ) -> None:
         """Make an item the latest report on a peer's problem, and mark the previous one as read.
 
         Args:
             author: The full address of the item's author.
-            name: The topic.
+            topic: Identifies the problem or request.
             item_id: The new item.
             resolved: Whether the item reports the problem as resolved.
             now_ms: The wall-clock time.
         """
         self._db.write(
             "UPDATE item SET read_at = ? WHERE read_at IS NULL AND id <> ? AND id ="
-            " (SELECT item FROM matter WHERE author = ? AND name = ?)",
+            " (SELECT item FROM received_escalation WHERE author = ? AND topic = ?)",
             now_ms,
             item_id,
             author,
-            name,
+            topic,
         )
         self._db.write(
-            "INSERT OR REPLACE INTO matter VALUES (?, ?, ?, ?)", author, name, item_id, resolved
+            "INSERT OR REPLACE INTO received_escalation VALUES (?, ?, ?, ?)",
+            author,
+            topic,
+            item_id,
+            resolved,
         )
 
     def list_topics(self, kind: str) -> list[EscalationTopic]:
         """Return the latest report on each problem (`escalation`) or `request`, oldest first."""
         rows = self._db.read(  # CROSS JOIN makes SQLite start from the few topics.
-            "SELECT matter.author, name, matter.item, over, item.n FROM matter CROSS JOIN item"
-            " ON item.id = matter.item WHERE item.kind = ? ORDER BY item.n",
+            "SELECT latest.author, topic, latest.item, resolved, item.n"
+            " FROM received_escalation AS latest"
+            " CROSS JOIN item ON item.id = latest.item WHERE item.kind = ? ORDER BY item.n",
             kind,
         )
         return [EscalationTopic(row[0], row[1], row[2], bool(row[3]), row[4]) for row in rows]

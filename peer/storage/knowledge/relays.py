@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from peer.storage.database import Database, make_placeholders, split_batches
+from peer.storage.problems import ProblemKind
 from soma_protocol.messages import Item, load_stored_item
 from soma_protocol.page import ALL
 
@@ -20,14 +21,15 @@ ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
 _READABLE_SQL = "understood = 1 AND state NOT IN ('erased', 'cancelled', 'expired')"
 
 
-class AlertNotice(NamedTuple):
-    """The open notice of an alert that `bridge` forwarded from the linked cluster `source`."""
+class AlertProblem(NamedTuple):
+    """The open problem of an alert that `bridge` forwarded from the linked cluster `source`."""
 
-    key: str
+    kind: ProblemKind
+    author: str
+    subject: str
     bridge: str
     source: str
     item_id: str
-    author: str
 
 
 class PendingForward(NamedTuple):
@@ -354,14 +356,15 @@ class RelayStore:
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
-    def list_alert_notices(self) -> list[AlertNotice]:
-        """Return the open notices of forwarded alerts."""
+    def list_alert_problems(self) -> list[AlertProblem]:
+        """Return the open problems of forwarded alerts."""
         rows = self._db.read(
-            "SELECT DISTINCT concern.key, by, source, item.id, item.author FROM concern"
-            " CROSS JOIN carried ON carried.id = concern.item CROSS JOIN item USING (id)"
-            " WHERE resolved IS NULL AND kind = 'alert'"
+            "SELECT DISTINCT problem.kind, problem.author, problem.subject,"
+            " by, source, item.id FROM problem"
+            " CROSS JOIN carried ON carried.id = problem.item CROSS JOIN item USING (id)"
+            " WHERE resolved_ms IS NULL AND item.kind = 'alert'"
         )
-        return [AlertNotice(*row) for row in rows]
+        return [AlertProblem(*row) for row in rows]
 
     # Pending forwards.
 

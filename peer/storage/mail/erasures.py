@@ -140,11 +140,9 @@ class ErasureStore:
         self._db.write("DELETE FROM proposal WHERE id = ?", item_id)  # Its ballots are kept.
         relays.withdraw_relay(self._db, item_id)
         self._db.write(
-            "UPDATE concern SET text = 'this item was erased by its author', resolved = since"
-            # Local health notices have no item id.
-            " WHERE item = ? OR (item IS NULL AND key = ?)",
+            "UPDATE problem SET text = 'this item was erased by its author', resolved_ms = since_ms"
+            " WHERE item = ?",
             item_id,
-            f"item:{author}:{item_id}",
         )
         self._db.write("DELETE FROM quarantine WHERE item = ?", item_id)
         self._db.write(  # The item may have been given to an agent.

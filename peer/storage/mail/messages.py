@@ -104,7 +104,7 @@ IN_INBOX_SQL = (
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
     " AND item.kind NOT IN ('mentoring', 'relay', 'task', 'step') AND item.kind NOT LIKE 'task-%'"
     " AND (item.kind NOT IN ('escalation', 'request', 'digest')"
-    " OR item.id IN (SELECT item FROM matter))"
+    " OR item.id IN (SELECT item FROM received_escalation))"
 )
 _PUBLISHED = (
     "item.audience = 'all' AND item.state NOT IN ('asked', 'dropped') AND item.kind <> 'relay'"

@@ -328,27 +328,19 @@ class RetentionStore:
         graph.remove_node(self._db, item_id)
         return True
 
-    def prune_stale_rows(self, before_ms: int, tick: int) -> None:
+    def prune_stale_rows(self, tick: int) -> None:
         """Delete the rows that refer to deleted items, and other outdated bookkeeping.
 
         Args:
-            before_ms: Notices resolved before this wall-clock time are deleted, and older notices
-                about items are resolved.
             tick: Records of possibly incomplete files from before this tick are deleted.
         """
-        for table in ("ask", "ask_told", "matter"):
+        for table in ("ask", "ask_told", "received_escalation"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM recovered_item WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM ballot WHERE item NOT IN (SELECT id FROM item)")
         self._db.write(
             "DELETE FROM certificate WHERE NOT taken AND item NOT IN (SELECT id FROM item)"
-        )
-        self._db.write("DELETE FROM concern WHERE resolved < ?", before_ms)
-        self._db.write(
-            "UPDATE concern SET resolved = ?1 WHERE resolved IS NULL AND since < ?1"
-            " AND (substr(key, 1, 5) = 'item:' OR substr(key, 1, 8) = 'expired:')",
-            before_ms,
         )
         self._db.write("DELETE FROM unripe WHERE tick < ?", tick)
         self._db.write(

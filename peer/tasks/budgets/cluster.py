@@ -16,7 +16,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, format_exact_duration
 from peer.delivery import spending
 from peer.governance.authorization import get_authorization
-from peer.governance.escalations import CLUSTER_BUDGET_KEY_PREFIX
 from soma_protocol.governance.documents import CLUSTER_RESOURCES, Budget
 from soma_protocol.records import record
 
@@ -98,27 +97,21 @@ def list_remaining_micro_usd(peer: LocalPeer) -> list[int]:
 
 
 def review_cluster_budgets(peer: LocalPeer) -> None:
-    """Keep a notice open for each exhausted budget, and resume waiting tasks if there is none."""
+    """Keep a problem open for each exhausted budget, and resume waiting tasks if there is none."""
     exhausted = {
-        f"{CLUSTER_BUDGET_KEY_PREFIX}{budget.resource}:{budget.amount}:{budget.per}": budget
+        f"{budget.resource}:{budget.amount}:{budget.per}": budget
         for budget in list_cluster_budgets(peer)
         if budget.exhausted
     }
-    notices = peer.home.notices
-    open_keys = {
-        notice.key
-        for notice in notices.list_open()
-        if notice.key.startswith(CLUSTER_BUDGET_KEY_PREFIX)
-    }
+    problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
     postponed = [] if exhausted else peer.home.tasks.list_postponed(EXHAUSTED_REASON)
-    if open_keys == set(exhausted) and not postponed:
+    if problems.get_subjects("cluster_budget") == set(exhausted) and not postponed:
         return
     # Each steward's own mailbox tells its steward, so that the members need not.
     is_steward = get_authorization(peer).is_mailbox
     with peer.home.transaction():
-        for key in sorted(open_keys - set(exhausted)):
-            notices.resolve(key, now_ms)
+        problems.resolve_all("cluster_budget", now_ms, keep=exhausted)
         for key, budget in exhausted.items():
             text = f"{EXHAUSTED_REASON} ({budget.describe_limit()}), so no agent starts"
             if budget.largest_spender:
@@ -127,7 +120,9 @@ def review_cluster_budgets(peer: LocalPeer) -> None:
                 f"check `peer spend --by peer --since {budget.per}`, then wait, or have a steward"
                 " raise the budget in the charter"
             )
-            notices.open(key, "human" if is_steward else "warn", text, remedy, now_ms)
+            problems.open(
+                "cluster_budget", "critical" if is_steward else "warn", text, remedy, now_ms, key
+            )
         for row_id in postponed:
             peer.home.task_sync.update(row_id, not_before=0, why="")
         peer.home.tasks.promote_due(now_ms)

@@ -28,7 +28,6 @@ from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.tasks import THINK, Event, State
 
-DENIED_COMMAND_KEY_PREFIX = "task-command:"  # Of a notice; a short task ID follows.
 ALREADY_READ = "the question has already been read"
 MAX_LESSON_CHARS = 1_000
 

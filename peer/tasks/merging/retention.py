@@ -17,14 +17,10 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.adoption import check_old_folder, lacks_merge_queue
 from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
-from peer.tasks.lifecycle.transitions import DENIED_COMMAND_KEY_PREFIX
 from peer.tasks.workspace import worktree
 from peer.tasks.workspace.repositories import open_mirror
 from peer.tasks.workspace.repository_data import prune_repository_data
-from soma_protocol import DAY_MS
 from soma_protocol.errors import SomaError
-
-_RETAINED_FILES_NOTICE_KEY = "worktrees"
 
 
 def delete_old_tasks(peer: LocalPeer) -> None:
@@ -53,7 +49,6 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         for queue_id in unused_queues:
             peer.home.merge_queues.delete(queue_id)
         peer.home.transfers.prune()
-        _expire_denial_notices(peer, now_ms)
         if reasons:
             text = (
                 f"{len(reasons)} old tasks were not deleted: {reasons[0]}"
@@ -61,11 +56,9 @@ def delete_old_tasks(peer: LocalPeer) -> None:
                 else reasons[0]
             )
             remedy = "copy any files that you need, then delete that directory"
-            peer.home.notices.open_or_update(
-                _RETAINED_FILES_NOTICE_KEY, "warn", text, remedy, now_ms
-            )
+            peer.home.problems.open_or_update("retained_files", "warn", text, remedy, now_ms)
         else:
-            peer.home.notices.resolve(_RETAINED_FILES_NOTICE_KEY, now_ms)
+            peer.home.problems.resolve("retained_files", now_ms)
     if peer.folder is not None:
         _delete_unused_mirrors(peer, peer.folder, unused_queues)
         prune_repository_data(peer)
@@ -80,13 +73,6 @@ def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
         others = peer.home.tasks.list_by_queue(code.queue) if code.first_rev else ()
         return any(map(has_unmerged_commits, others))
     return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
-
-
-def _expire_denial_notices(peer: LocalPeer, now_ms: int) -> None:
-    """Resolve the warnings about commands that were not applied, once they are a day old."""
-    for notice in peer.home.notices.list_open():
-        if notice.key.startswith(DENIED_COMMAND_KEY_PREFIX) and now_ms - notice.since_ms > DAY_MS:
-            peer.home.notices.resolve(notice.key, now_ms)
 
 
 def _delete_task_files(peer: LocalPeer, task: Task) -> str:

@@ -110,7 +110,7 @@ def stage_command(
             path = peer.home.merge_queues.get(state.id).path
             submissions.store_own_queue(peer, task.coordinator, state, path)
         submissions.queue_command(peer, task, action, text, data or {}, files)
-        peer.home.notices.resolve(_get_denial_key(task), peer.clock.wall_ms())
+        peer.home.problems.resolve("denied_command", peer.clock.wall_ms(), task.id[:8])
 
 
 def _apply_to_foreign_task(
@@ -243,17 +243,14 @@ def _retry_task(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
 def report_denied_command(peer: LocalPeer, task: Task, reason: str) -> None:
     """Tell the user that a command which was sent to a coordinator has had no effect."""
     short_id = task.id[:8]
-    peer.home.notices.open_or_update(
-        _get_denial_key(task),
+    peer.home.problems.open_or_update(
+        "denied_command",
         "warn",
         f"your command on task {short_id} was not applied: {reason[:300]}",
         f"see its state with `peer task show {short_id}`",
         peer.clock.wall_ms(),
+        task.id[:8],
     )
-
-
-def _get_denial_key(task: Task) -> str:
-    return transitions.DENIED_COMMAND_KEY_PREFIX + task.id[:8]
 
 
 def _identify_sender(peer: LocalPeer, task: Task) -> str:

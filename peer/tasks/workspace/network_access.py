@@ -2,7 +2,7 @@
 
 An approval belongs to one repository, submitter and coordinator, and covers every request that is
 no larger. The user's own repositories need it too, because `.peer.toml` may come from a clone. A
-request's ID is a hash of its content, so the owner approves exactly what the notice has shown.
+request's ID is a hash of its content, so the owner approves exactly what the problem has shown.
 
 Nothing here runs git or the sandbox, so ticks may call it.
 """
@@ -24,7 +24,7 @@ from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import record, replace
 
-_APPROVAL_PREFIX = "access:"  # Followed by the repository's key, for state entries and notices.
+_APPROVAL_PREFIX = "access:"  # Followed by the repository's key.
 _ID_CHARS = 16
 _COMMAND = "peer task allow"
 
@@ -57,7 +57,7 @@ class AccessRequest:
 def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> str:
     """Return why a queue's commands may not run in the sandbox here yet, or "" if they may.
 
-    If an approval is missing, this also asks the owner for it with a notice.
+    If an approval is missing, this also asks the owner for it with a problem.
     """
     config = queue.state.config
     if not (config.hosts or config.ports):
@@ -72,12 +72,13 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> str:
         return ""
     command = f"{_COMMAND} {request.id}"
     with peer.home.db.atomic():
-        peer.home.notices.open_or_update(
-            f"{_APPROVAL_PREFIX}{request.key}",
-            "human",
+        peer.home.problems.open_or_update(
+            "network_access",
+            "critical",
             f"tasks in {request.origin} wait for access to {request.describe_targets()}",
             f"to approve it, run `{command}`",
             peer.clock.wall_ms(),
+            request.key,
         )
     return f"waiting for approval of hosts or ports; run `{command}` on {peer.name}"
 
@@ -128,7 +129,7 @@ def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> Acc
             peer.home.state.put(key, canonical.encode({"request": approval}))
         else:
             peer.home.state.delete(key)
-        peer.home.notices.resolve(key, peer.clock.wall_ms())
+        peer.home.problems.resolve("network_access", peer.clock.wall_ms(), request.key)
         if is_approved:
             _resume_tasks(peer, request.key)
     return replace(request, is_approved=is_approved)
@@ -137,14 +138,13 @@ def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> Acc
 def withdraw_obsolete_requests(peer: LocalPeer) -> None:
     """Stop asking for approvals that no task needs any more, as after a rebase."""
     home = peer.home
-    for notice in home.notices.list_open():
-        key = notice.key.removeprefix(_APPROVAL_PREFIX)
-        if key != notice.key and not any(
+    for key in sorted(home.problems.get_subjects("network_access")):
+        if not any(
             not task.is_finished and find_attempt_blocker(peer, task)
             for task in _list_tasks(peer, key)
         ):
             with home.transaction():
-                home.notices.resolve(notice.key, peer.clock.wall_ms())
+                home.problems.resolve("network_access", peer.clock.wall_ms(), key)
                 _resume_tasks(peer, key)
 
 

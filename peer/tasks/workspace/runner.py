@@ -24,7 +24,7 @@ from peer.platform.shell import build_shell_command, find_posix_shell, join_posi
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, SandboxMode, open_sandbox
-from peer.sandbox.probe import update_sandbox_notice
+from peer.sandbox.probe import update_sandbox_problem
 from peer.sandbox.process import TaskProcess
 from peer.sandbox.wrap_command import check_wrap_command
 from peer.tasks.policy.confinement import describe_missing_sandbox
@@ -167,7 +167,7 @@ class CommandRunner:
     def require_shell(self, need: str) -> None:
         """Raise CheckBlockedError, which names the `need`, if no command may run here."""
         if self.sandbox_mode == "no-shell":
-            update_sandbox_notice(self.peer, is_restricting=True)
+            update_sandbox_problem(self.peer, is_restricting=True)
             raise CheckBlockedError(describe_missing_sandbox(self.peer, need))
         if find_posix_shell() is None:  # In cmd.exe, a check such as `echo x; false` would pass.
             raise CheckBlockedError(f"{need} needs `sh`", "install Git for Windows")

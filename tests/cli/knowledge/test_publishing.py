@@ -63,7 +63,7 @@ def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
     peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
     (row,) = peer("attention", "--as", "core", "--json").json
-    assert row["level"] == "human"
+    assert row["severity"] == "critical"
     assert "my disk is full" in row["text"]
     assert row["remedy"]
     for command in ("attention", "status"):

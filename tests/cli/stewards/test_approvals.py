@@ -76,7 +76,7 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     assert "publish announcement" in core("announce", "x", code=6).stderr
     assert [row["state"] for row in core("approvals", "--json").json] == ["open"]
     assert core("feed", "--json").json == []
-    assert core("status", "--json").json["held"] == 1
+    assert core("status", "--json").json["awaiting_approval"] == 1
     core("alert", "a disk")
     assert "1 × publish alert" in core("approvals").stdout
     kay("tick")
@@ -119,11 +119,11 @@ def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
     core = network.core
     id_ = core("share", "copper conducts", "--json", code=6).json["ids"][0]
     kay("tick")
-    rows = {row["key"]: row for row in kay("attention", "--json").json}
-    assert rows[f"request:{id_}"]["level"] == "human"
-    assert f"peer approve {id_[:8]}" in rows[f"request:{id_}"]["remedy"]
+    rows = {row["subject"]: row for row in kay("attention", "--json").json}
+    assert rows[id_]["severity"] == "critical"
+    assert f"peer approve {id_[:8]}" in rows[id_]["remedy"]
     kay("approve", id_)
-    assert f"request:{id_}" not in [row["key"] for row in kay("attention", "--json").json]
+    assert id_ not in [row["subject"] for row in kay("attention", "--json").json]
     assert "unless the item has already been sent" in kay("deny", id_).stdout
 
 
@@ -134,11 +134,15 @@ def test_stewards_status_counts_open_approval_requests(
     network.sign_test_policy(tmp_path)
     kay = network.kay
     core = network.core
-    assert kay("status", "--as", "kay", "--json").json["questions"] == 0
+    assert kay("status", "--as", "kay", "--json").json["approval_requests"] == 0
     ids = [core("share", text, "--json", code=6).json["ids"][0] for text in ("copper", "iron")]
     kay("tick", "--as", "kay")
     status = kay("status", "--as", "kay", "--json").json
-    assert (status["questions"], status["votes"], status["held"]) == (2, 0, 0)
+    assert (status["approval_requests"], status["pending_votes"], status["awaiting_approval"]) == (
+        2,
+        0,
+        0,
+    )
     screen = kay("status", "--as", "kay").stdout
     assert re.search(r"\b2 .*`peer approvals --as kay`", screen)
     assert f"peer approve {ids[0][:8]}" in screen
@@ -173,7 +177,7 @@ def test_escalation_appears_in_steward_notices_and_inbox(network: TwoHomeNetwork
     core("tick")
     kay("tick")
     (row,) = kay("attention", "--as", "kay", "--json").json
-    assert (row["key"], row["from"]) == ("core:rekey", "core")
+    assert (row["subject"], row["from"]) == ("rekey", "core")
     assert row["text"].startswith("core: ")
     assert fingerprint in row["text"]
     assert "core suggests:" in kay("attention", "--as", "kay").stdout

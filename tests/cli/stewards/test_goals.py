@@ -100,7 +100,7 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
 def test_work_announcement_is_flagged_if_goals_exist_and_it_names_none_or_an_unknown_one(
     peer: PeerCli,
 ) -> None:
-    """GOAL-1: the flag is shown to the author, in the feed and in other peers' notices."""
+    """GOAL-1: the flag is shown to the author, in the feed and in other peers' items."""
     free = peer("announce", "--as", "core", "anything", "--json").json
     assert free["flag"] is None
     peer("goal", "add", "clean", "Clean up.")
@@ -125,9 +125,9 @@ def test_work_announcement_is_flagged_if_goals_exist_and_it_names_none_or_an_unk
     assert "for goal clean)" in text
     assert "serves no goal)" in text
     assert "names an unknown goal" in text
-    notices = {row["key"]: row for row in peer("attention", "--as", "scout", "--json").json}
-    assert "I draw" in notices[f"item:core@lab:{rows['I draw']['id']}"]["text"]
-    assert f"item:core@lab:{rows['I clean']['id']}" not in notices
+    items = {row["subject"]: row for row in peer("attention", "--as", "scout", "--json").json}
+    assert "I draw" in items[rows["I draw"]["id"]]["text"]
+    assert rows["I clean"]["id"] not in items
 
 
 def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:

@@ -101,8 +101,8 @@ def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) 
     peer("charter", "sign")
     assert "signature" not in peer("attention").stdout
     peer("goal", "add", "x", "We want x.", code=6)
-    (notice,) = (row for row in peer("attention", "--json").json if row["key"] == "signatures")
-    assert notice["level"] == "warn"
+    (notice,) = (row for row in peer("attention", "--json").json if row["kind"] == "signature")
+    assert notice["severity"] == "warn"
     assert "ann, bob" in notice["text"]
 
 
@@ -118,7 +118,9 @@ def test_notice_of_a_document_awaiting_signature_appears_once_in_api_and_each_co
     run_as(peer, BOB, "resume", code=6)
     text = "1 document is waiting for the signature of kay"
     with Peer.open(name="kay", home=str(peer.home)) as kay:
-        assert text in [notice.text for notice in kay.notices() if notice.level == "human"]
+        assert text in [
+            notice.text for notice in kay.action_items() if notice.severity == "critical"
+        ]
     for command in ("status", "attention", "report"):
         assert peer(command, "--as", "kay").stdout.count(text) == 1
 

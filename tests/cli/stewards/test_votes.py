@@ -18,7 +18,6 @@ from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import find_proposal
-from peer.voting.tally import DOUBLE_VOTE
 from soma_protocol import canonical, voting
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Charter, Decision, VotableKey
@@ -94,7 +93,7 @@ def test_two_of_three_votes_agree_on_value_shown_by_all_peers(peer: PeerCli) -> 
         assert row["id"] == slow
         assert (row["state"], row["yes"], row["needed"]) == ("agreed", ["core", "scout"], 2)
         status = peer("status", "--as", name, "--json").json
-        (agreed,) = status["agreed"]
+        (agreed,) = status["agreed_values"]
         assert (agreed["key"], agreed["value"], agreed["proposal"]) == ("pace", "slow", slow)
     assert "agreed     pace = slow" in peer("status", "--as", "librarian").stdout
     assert "pace = slow" in peer("feed", "--as", "librarian").stdout
@@ -153,7 +152,7 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
         in peer("vote", "list", "--as", "librarian").stdout
     )
     notices = peer("attention", "--as", "librarian", "--json").json
-    (notice,) = (row for row in notices if row["key"].startswith(f"{DOUBLE_VOTE}:"))
+    (notice,) = (row for row in notices if row["kind"] == "double_vote")
     assert "scout" in notice["text"]
     with Peer.open(home=str(peer.home), name="core") as core:
         summary = find_proposal(core.context, slow[:8])

@@ -36,7 +36,9 @@ def test_doctor_reports_key_owned_by_another_user(peer: PeerCli) -> None:
     os.chown(key, OTHER_UID, OTHER_UID)
     checks = peer("doctor", "--as", "core", "--json", code=1).json["checks"]
     (check,) = [
-        row for row in checks if (row["check"], row["level"]) == ("core: permissions", "bad")
+        row
+        for row in checks
+        if (row["check"], row["severity"]) == ("core: permissions", "critical")
     ]
     assert str(key) in check["text"]
     assert f"`sudo chown -R 0 {peer.get_peer_dir('core')}`" in check["remedy"]
@@ -48,7 +50,7 @@ def test_doctor_reports_unwritable_receipts_folder(peer: PeerCli) -> None:
         result = run_unprivileged(peer, "doctor", "--as", "core", "--json")
     assert result.exit_code == 1
     (check,) = [row for row in result.json["checks"] if str(receipts) in row["text"]]
-    assert (check["check"], check["level"]) == ("core: folder", "bad")
+    assert (check["check"], check["severity"]) == ("core: folder", "critical")
 
 
 def test_tilde_in_path_expands_to_home_directory(peer: PeerCli) -> None:

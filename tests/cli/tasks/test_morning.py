@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 
+from peer.views.models import TaskActionKind
 from tests.support import homes
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
@@ -49,7 +50,10 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
         return call("task", "show", task_id, name=name)
 
     def count_task_notices(name: str) -> int:
-        return sum(need["key"].startswith("task:") for need in call("report", name=name)["needs"])
+        return sum(
+            need["kind"] in get_args(TaskActionKind)
+            for need in call("report", name=name)["action_items"]
+        )
 
     task = call("do", "--on", "scout", "--repo", str(repo), "Paint it")
     task_id = task["id"]

@@ -111,16 +111,16 @@ def test_budget_holds_another_members_task_until_the_steward_raises_it(
     wait_until(lambda: show_task(core, task_id)["starts_at"])
     assert (show_task(core, task_id)["state"], show_task(core, task_id)["cost"]) == ("waiting", 0)
     kay("tick")
-    for command, field in (("status", "concerns"), ("report", "needs")):
+    for command in ("status", "report"):
         shown = kay(command, "--json").json
         assert [(row["spent"], row["exhausted"]) for row in shown["budgets"]] == [(1.5, True)]
-        assert sum(notice["key"].startswith("cluster-budget") for notice in shown[field]) == 1
+        assert sum(notice["kind"] == "cluster_budget" for notice in shown["action_items"]) == 1
         assert "$1.50" in kay(command).stdout
     sign_budget(kay, 10)
     core("tick")
     wait_until(lambda: show_task(core, task_id)["state"] == "done")
     kay("tick")
-    assert not kay("status", "--json").json["concerns"]
+    assert not kay("status", "--json").json["action_items"]
 
 
 def test_peers_of_one_home_are_counted_once(tmp_path: Path) -> None:

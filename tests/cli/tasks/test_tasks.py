@@ -186,7 +186,9 @@ def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -
 def test_doctor_warns_of_a_disabled_sandbox_even_if_a_wrapper_is_configured(peer: PeerCli) -> None:
     peer("config", "set", "work.wrap", "env")
     findings = peer("doctor", "--json").json["checks"]
-    assert {finding["check"]: finding["level"] for finding in findings}["core: sandbox"] == "warn"
+    assert {finding["check"]: finding["severity"] for finding in findings}[
+        "core: sandbox"
+    ] == "warn"
 
 
 def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:

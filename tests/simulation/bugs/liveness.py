@@ -133,7 +133,7 @@ BUGS = (
         "Reports a dead peer only if it was already dead in the previous check.",
         (
             Edit(
-                "peer.health.liveness:_update_dead_notice",
+                "peer.health.liveness:_update_dead_problem",
                 'if new_state == "dead":',
                 'if new_state == "dead" == old_state:',
             ),

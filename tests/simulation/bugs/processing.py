@@ -37,9 +37,9 @@ BUGS = (
         "Refers to the newest alert instead of the first when a health issue is resolved.",
         (
             Edit(
-                "peer.storage.health_issues:HealthIssueStore.mark_reported",
-                "alert = coalesce(alert, ?)",
-                "alert = ?",
+                "peer.health.alerts:_record_issue",
+                "first_alert_id or alert_id",
+                "alert_id",
             ),
         ),
         scenario="health-issues",

@@ -1,14 +1,13 @@
-"""Read and modify a home's key-value state, notices, quarantine and health records."""
+"""Read and modify a home's key-value state, problems, quarantine and health records."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage import outages, statistics
-from peer.storage.health_issues import StoredHealthIssue
-from peer.storage.notices import NoticeLevel, StoredNotice
-from peer.storage.outages import Outage
+from peer.storage import statistics
+from peer.storage.problems import Problem, ProblemKind
 from soma_protocol.errors import RuleError
+from soma_protocol.messages import Severity
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
 
 
@@ -88,28 +87,40 @@ def pause_peer(owner: HomeOwner, reason: str) -> None:
     set_value(owner, "paused", reason)
 
 
-def list_notices(owner: HomeOwner) -> list[StoredNotice]:
-    """Return the open notices, oldest first."""
-    return _get_home(owner).notices.list_open()
+def list_problems(owner: HomeOwner) -> list[Problem]:
+    """Return the open problems, oldest first."""
+    return _get_home(owner).problems.list_open()
 
 
-def get_notice_history(owner: ReadableHome) -> dict[str, bool]:
-    """Return whether each notice ever opened is resolved, by key."""
-    return dict(_read_rows(owner, "SELECT key, resolved IS NOT NULL FROM concern"))
+def get_problem_history(owner: ReadableHome) -> dict[str, bool]:
+    """Return whether each problem ever opened, other than an outage, is resolved, by key."""
+    rows = _read_records(owner, Problem, "problem", "WHERE kind <> 'outage'")
+    return {problem.key: problem.resolved_ms is not None for problem in rows}
 
 
-def open_notice(
-    owner: HomeOwner, key: str, level: NoticeLevel, text: str, fix: str, now_ms: int = 1
+def open_problem(
+    owner: HomeOwner,
+    subject: str,
+    severity: Severity,
+    text: str,
+    remedy: str,
+    now_ms: int = 1,
+    *,
+    kind: ProblemKind = "health_check",
+    author: str = "",
 ) -> None:
-    """Open a notice."""
-    with _get_home(owner).db.atomic():
-        _get_home(owner).notices.open(key, level, text, fix, now_ms)
+    """Open a problem, or replace the content of the open one."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.problems.open_or_update(kind, severity, text, remedy, now_ms, subject, author=author)
 
 
-def resolve_notice(owner: HomeOwner, key: str, now_ms: int = 1) -> None:
-    """Resolve a notice."""
+def resolve_problem(
+    owner: HomeOwner, subject: str, now_ms: int = 1, *, kind: ProblemKind = "health_check"
+) -> None:
+    """Resolve a problem."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).notices.resolve(key, now_ms)
+        _get_home(owner).problems.resolve(kind, now_ms, subject)
 
 
 def list_quarantined(owner: ReadableHome) -> list[QuarantineRow]:
@@ -129,11 +140,6 @@ def add_proof(owner: HomeOwner, offender: str, kind: str, key: str, now_ms: int)
         _get_home(owner).misbehaviour.add(offender, kind, key, b"proof", now_ms)
 
 
-def list_health_issues(owner: HomeOwner) -> list[StoredHealthIssue]:
-    """Return the ongoing health issues."""
-    return _get_home(owner).health_issues.list_all()
-
-
 def get_age_days(owner: HomeOwner) -> int:
     """Return the home's age in days."""
     return _get_home(owner).state.age_days
@@ -144,23 +150,20 @@ def get_counter(owner: HomeOwner, name: str) -> int:
     return statistics.get_counter(_get_home(owner).state, name)
 
 
-def get_outage(owner: HomeOwner) -> Outage | None:
+def list_failed_checks(owner: HomeOwner) -> list[Problem]:
+    """Return the problems of health checks whose resolution has not been published."""
+    return list(_get_home(owner).problems.get_failed_checks().values())
+
+
+def get_outage(owner: HomeOwner) -> Problem | None:
     """Return the ongoing outage of the shared folder, or None."""
-    return outages.get_outage(_get_home(owner).state)
+    return _get_home(owner).problems.get_outage()
 
 
-def record_outage(owner: HomeOwner, now_ms: int, error: str, *, reported: bool) -> None:
+def record_outage(owner: HomeOwner, now_ms: int, error: str, *, is_logged: bool) -> None:
     """Record that the shared folder is unavailable."""
     with _get_home(owner).db.atomic():
-        outages.record_outage(_get_home(owner).state, now_ms, error, reported=reported)
-
-
-def update_notice(
-    owner: HomeOwner, key: str, level: NoticeLevel, text: str, fix: str, now_ms: int
-) -> None:
-    """Open a notice, or replace the content of the open one."""
-    with _get_home(owner).db.atomic():
-        _get_home(owner).notices.open_or_update(key, level, text, fix, now_ms)
+        _get_home(owner).problems.record_outage(now_ms, error, is_logged=is_logged)
 
 
 def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, author: str) -> None:

@@ -1,0 +1,359 @@
+"""Build the one list of the things that need the user, or that the user should know about.
+
+The status, the report, the briefing, the dashboard, the MCP server and the notifications all show
+the result of `list_action_items`. Only problems are stored. All other items are derived from the
+tasks, messages and documents that they are about, and so disappear with their cause.
+
+An item's text may quote agents and other peers. If the caller is an agent, the list omits the
+quotations that it may not read.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from functools import partial
+
+from peer.core.local_peer import LocalPeer, open_peer
+from peer.core.shared_folder import call_with_timeout
+from peer.core.text import format_count, format_timestamp, one_line
+from peer.delivery import key_state
+from peer.governance.authorization import get_authorization
+from peer.governance.refresh import read_local_documents, verify_marker
+from peer.governance.trusted_peers import is_trusted_name
+from peer.mail.mailbox import POLL_TIMEOUT_S
+from peer.stewards.applicants import Applicant, list_applicants
+from peer.stewards.catalog import build_catalog
+from peer.stewards.cosigning import list_pending_documents
+from peer.stewards.decisions import list_approval_requests
+from peer.stewards.invitations import InvitationReminder, list_invitation_reminders
+from peer.stewards.store import FolderArchive, load_first_root
+from peer.stewards.verify import list_signed_halts
+from peer.storage.paths import (
+    Identity,
+    IdentityRole,
+    diagnose_unwritable_disk,
+    list_identities,
+)
+from peer.storage.problems import OUTAGE_REMEDY, Problem
+from peer.views.models import (
+    ActionItem,
+    ActionKind,
+    make_action_item,
+)
+from peer.views.questions import is_awaiting_user, list_direct_questions
+from peer.views.skills import list_skill_items
+from peer.views.tasks import list_task_items, list_tasks_to_merge
+from peer.voting.proposals import list_proposals
+from soma_protocol.errors import HomeError, ShareError, SomaError
+from soma_protocol.governance.documents import (
+    Roster,
+)
+from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.messages import Escalation, Severity, load_stored_item
+from soma_protocol.records import replace
+from soma_registry import steward_documents
+
+
+def list_action_items(
+    peer: LocalPeer, *, summarize: bool = True, offline: bool = False
+) -> list[ActionItem]:
+    """Return the items that the peer's caller may see, those that need the user first.
+
+    Args:
+        peer: The local peer.
+        summarize: Whether one item stands for the rest of a long list of similar ones.
+        offline: Whether to leave out the items that need the shared folder or other local peers.
+    """
+    items: list[ActionItem] = []
+    if not offline:
+        read_local_documents(peer)
+        items += filter(None, [find_outage(peer)])
+        items += _list_steward_items(peer)
+        items += _list_admissions(peer)
+    elif outage := peer.home.problems.get_outage():
+        items.append(_convert_problem(peer, outage))
+    items += _list_own_items(peer, summarize=summarize)
+    # Other peers escalate their own problems and requests, so only their tasks are added.
+    for other in () if offline else open_local_peers(peer):
+        for item in list_task_items(other, summarize=summarize):
+            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", item.remedy)
+            items.append(replace(item, remedy=remedy))
+    if peer.caller.session_id is not None:
+        items = list(_restrict_to_agent(peer, items))
+    return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
+
+
+def summarize_action_items(items: Sequence[ActionItem]) -> str:
+    """Return a sentence with the number of items that need the user, or else of the others."""
+    if count := sum(item.needs_user for item in items):
+        return f"{format_count(count, 'item needs', 'items need')} your attention."
+    return f"{format_count(len(items), 'warning')}." if items else "Nothing needs your attention."
+
+
+def _restrict_to_agent(peer: LocalPeer, items: Iterable[ActionItem]) -> Iterator[ActionItem]:
+    """Remove the text of questions, and in a woken session the items of untrusted peers."""
+    session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
+    for item in items:
+        if session and session.wake_depth and not is_trusted_name(peer, item.sender):
+            continue  # No user started this turn (SESS-7).
+        if item.kind in ("question", "more_questions") and not get_authorization(peer).is_mailbox:
+            continue  # It may be another session's message (SESS-12).
+        if item.kind in ("question", "task_question"):
+            asker = f"task {item.task_id}" if item.task_id else item.sender
+            yield replace(item, text=f"{asker} has a question for the user")
+        else:
+            yield item
+
+
+def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[ActionItem]:
+    """Yield the items that the peer's own directory suffices for, except an outage."""
+    if reason := _describe_stop(peer):
+        remedy = "see `peer status` for details"
+        yield make_action_item(peer, "stopped", "", reason, remedy, severity="warn")
+    yield from _list_approvals(peer)
+    yield from list_direct_questions(peer, summarize=summarize)
+    yield from list_task_items(peer, summarize=summarize)
+    if ready := list(filter(is_awaiting_user, list_tasks_to_merge(peer))):
+        text = f"{format_count(len(ready), 'task is', 'tasks are')} ready to merge"
+        remedy = "review with `peer task diff`, then run `peer task merge`"
+        yield make_action_item(peer, "merge", "", text, remedy, ready[0].since_ms, "info")
+    for vote in list_proposals(peer):
+        if vote.state == "open" and peer.name in vote.missing:
+            text = f"a proposal by {vote.sender} is open for your vote"
+            remedy = "read it with `peer vote list`"
+            yield ActionItem("vote", vote.id, "info", text, remedy, vote.at, vote.sender, vote.id)
+    problems = [
+        _convert_problem(peer, problem)
+        for problem in peer.home.problems.list_open()
+        if problem.kind != "outage"
+    ]
+    problems += _list_escalations(peer)
+    yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
+    yield from list_skill_items(peer)
+
+
+def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:
+    kind, author, subject, severity, text, remedy, since_ms, item_id, *_ = problem
+    item = make_action_item(peer, kind, subject, text, remedy, since_ms, severity)
+    return replace(item, sender=peer.short_name(author or peer.address), id=item_id)
+
+
+def find_outage(peer: LocalPeer) -> ActionItem | None:
+    """Return the outage of the shared folder that is recorded or that a quick check finds."""
+    if outage := peer.home.problems.get_outage():
+        return _convert_problem(peer, outage)
+    try:
+        verify_marker(peer, fail_fast=True)
+    except ShareError as error:
+        return make_action_item(peer, "outage", "", str(error), OUTAGE_REMEDY, severity="warn")
+    return None
+
+
+def _describe_stop(peer: LocalPeer) -> str | None:
+    """Return why the peer cannot work, for the causes that are not stored as a problem."""
+    if peer.home.state.get_text("moved") is not None:
+        return "this peer was moved to another machine"
+    if peer.home.state.get_int("left"):
+        return "this peer has left the network"
+    if list_signed_halts(peer):
+        return "a steward has halted this peer"
+    return diagnose_unwritable_disk(peer.folder) if peer.folder else None
+
+
+def _list_approvals(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the open requests that a steward's mailbox has received, or another peer has sent."""
+    kind: ActionKind = "awaiting_approval"
+    advice = "a steward must run `peer approve {}` on the machine that has their key"
+    if get_authorization(peer).is_mailbox:
+        kind = "approval"
+        advice = "review it with `peer approvals`, then run `peer approve {}` or `peer deny`"
+    for row in list_approval_requests(peer):
+        if row["state"] == "open":
+            action = f"{row['effect']} {row['kind']} to {row['to']}"
+            if row["effect"] == RUN_EFFECT:
+                action = f"run a task ({row['kind']})"
+                # A peer's own request may be for a task that an untrusted peer has written.
+                if kind == "approval" or peer.caller.session_id is None:
+                    action += f": {one_line(row['text'], 80)}"
+            text = f"{row['from']} requests approval to {action}"
+            remedy = advice.format(row["id"][:8])
+            yield ActionItem(
+                kind, row["id"], "critical", text, remedy, row["at"], row["from"], row["request"]
+            )
+
+
+def _list_escalations(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the unresolved problems that other peers have reported to a steward's mailbox."""
+    for topic in peer.home.escalations.list_topics(Escalation.kind):
+        message = peer.home.messages.get(topic.item)
+        body = load_stored_item(message.data, understood=bool(message.understood)).body
+        if not topic.resolved and isinstance(body, Escalation):
+            author = peer.short_name(message.author)
+            yield ActionItem(
+                kind="escalation",
+                subject=body.key,
+                severity="critical" if body.severity == "critical" else "warn",
+                text=f"{author}: {' '.join(body.text.split())}",
+                remedy=f"{author} suggests: {' '.join(body.remedy.split())}",
+                since=format_timestamp(message.stored_at),
+                sender=author,
+                id=message.id,
+                report_count=body.report_count,
+            )
+
+
+def _find_identities(
+    peer: LocalPeer, role: IdentityRole, name: str | None
+) -> list[tuple[str, Identity]]:
+    """Return the directories and identities of this network in the same home, by name if given."""
+    identities = list_identities(peer.home_root, role, name, errors=[]) if peer.home_root else []
+    return [
+        (folder, identity)
+        for folder, identity in identities
+        if identity.network == peer.identity.network and name in (None, identity.name)
+    ]
+
+
+def _open_peers(peer: LocalPeer, is_wanted: Callable[[str], bool]) -> Iterator[LocalPeer]:
+    """Open the peers of this cluster in the same home whose names are wanted, one at a time."""
+    for folder, identity in _find_identities(peer, "peers", None):
+        if identity.cluster == peer.identity.cluster and is_wanted(identity.name):
+            try:
+                other = open_peer(folder, identity, clock=peer.clock, defer_key=True)
+            except SomaError:
+                continue  # Such a peer cannot tick, so it is reported as unresponsive.
+            with closing(other.home):
+                yield other
+
+
+def open_local_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
+    """For a steward's mailbox, yield the other peers of its cluster in the same home."""
+    auth = get_authorization(peer)
+    if auth.is_mailbox:
+        yield from _open_peers(peer, lambda name: name not in (peer.name, *auth.mailboxes))
+
+
+def _list_steward_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the local steward's documents to sign, and point to a mailbox that needs attention."""
+    stewards = _find_identities(
+        peer, "stewards", None if peer.caller.includes_steward else peer.name
+    )
+    for folder, steward in stewards:
+        yield from _list_signatures(peer, folder, steward)
+    names = {steward.name for _, steward in stewards} - {peer.name}
+    with suppress(SomaError):  # The selected peer's own items are still shown.
+        for mailbox in _open_peers(peer, lambda name: name in names) if names else ():
+            read_local_documents(mailbox)
+            items = [*_list_admissions(mailbox), *_list_own_items(mailbox)]
+            if urgent := [item for item in items if item.needs_user]:
+                count = format_count(len(urgent), "item needs", "items need")
+                text = f"{count} the attention of {mailbox.name}"
+                remedy = f"`peer attention --as {mailbox.name}`"
+                yield replace(urgent[0], kind="steward", subject="", text=text, remedy=remedy)
+
+
+def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[ActionItem]:
+    """Remind a steward of the documents that lack signatures, urgently if one is their own."""
+    share = peer.share
+    now_ms = peer.clock.wall_ms()
+    try:
+        if not call_with_timeout(
+            lambda: any(steward_documents.iter_partial_document_paths(share)),
+            POLL_TIMEOUT_S,
+            share=share,
+        ):
+            return []
+
+        archive = FolderArchive(folder)
+        archived = list(archive.read_all())
+        first_root = load_first_root(archive, steward.network)
+        pending = call_with_timeout(
+            lambda: list_pending_documents(
+                build_catalog(archived, share, first_root, now_ms), now_ms
+            ),
+            share=share,
+        )
+    except (ShareError, HomeError):
+        text = "could not check whether documents are waiting for signatures"
+        remedy = "run `peer charter waiting` for details"
+        return [make_action_item(peer, "signature", steward.name, text, remedy, severity="warn")]
+    # Match by name too, because the home adopts a new key only at the steward's next command.
+    own_pending = [
+        document
+        for document in pending
+        if steward.name in document.missing.names or document.needs_signature_from(steward.key)
+    ]
+    names = (
+        [steward.name]
+        if own_pending
+        else sorted({name for document in pending for name in document.missing.names})
+    )
+    if not names:
+        return []
+    count = len(own_pending or pending)
+    subject = "1 document is waiting" if count == 1 else f"{count} documents are waiting"
+    text = f"{subject} for the signature of {', '.join(names)}"
+    severity: Severity = "warn"
+    remedy = "ask them to sign; `peer charter waiting` lists the documents"
+    if own_pending:
+        severity = "critical"
+        remedy = "`peer charter sign`"
+    since_ms = min(entry.document.body.at for entry in own_pending or pending)
+    return [make_action_item(peer, "signature", steward.name, text, remedy, since_ms, severity)]
+
+
+def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
+    """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own item."""
+    auth = get_authorization(peer)
+    has_other_item = peer.home.state.get_many(
+        "left", "moved", "paused"
+    ) or key_state.describe_revoked_key(peer)
+    if auth.member is None and not has_other_item:
+        remedy = f"ask a steward to run `{key_state.format_admit_command(peer)}`"
+        text = f"{peer.name} is not admitted yet"
+        return [make_action_item(peer, "admission", peer.name, text, remedy)]
+    if not auth.is_mailbox or auth.roster is None:
+        return []
+    stewards = _find_identities(peer, "stewards", peer.name)
+    scan = partial(_find_pending_admissions, peer, auth.roster, stewards)
+    try:
+        applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
+    except ShareError:
+        return []  # The outage is reported separately.
+    # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
+    remedies = [item.remedy for item in _list_escalations(peer) if item.subject == "rekey"]
+    invited_names = {reminder.name for reminder in invited}
+    items = []
+    for applicant in applicants:
+        is_escalated = any(applicant.command in remedy for remedy in remedies)
+        if not (applicant.member and (is_escalated or applicant.name in invited_names)):
+            items.append(_make_applicant_item(peer, applicant))
+    return items + [
+        make_action_item(
+            peer, "admission", entry.name, entry.text, entry.remedy, entry.since_ms, entry.severity
+        )
+        for entry in invited
+    ]
+
+
+def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
+    text = f"an applicant claims to be {applicant.name} with the new key {applicant.fingerprint}"
+    remedy = f"if its owner confirms the fingerprint, run `{applicant.command}`"
+    if not applicant.member:
+        text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
+        remedy += "; for a link, use the command with --link that its owner was shown"
+    return make_action_item(peer, "admission", applicant.name, text, remedy, applicant.at)
+
+
+def _find_pending_admissions(
+    peer: LocalPeer, roster: Roster, stewards: list[tuple[str, Identity]]
+) -> tuple[list[Applicant], list[InvitationReminder]]:
+    """Return the applicants, and the invitations that a local steward still has to sign for."""
+    now_ms = peer.clock.wall_ms()
+    return list_applicants(peer.share, peer.identity, roster), [
+        reminder
+        for folder, _ in stewards
+        for reminder in list_invitation_reminders(folder, peer.share, peer.identity, roster, now_ms)
+    ]
