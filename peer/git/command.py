@@ -17,19 +17,15 @@ import os
 import re
 import subprocess
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import cache
-from threading import Thread
-from typing import IO
 
+from peer.core.subprocesses import run_bounded
 from peer.core.text import one_line
 from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.platform.process_trees import (
     NO_WINDOW,
-    signal_process_tree,
     start_process_tree,
 )
-from peer.platform.processes import KILL
 from peer.platform.programs import absolute_path_entries, find_program
 from peer.sandbox.environment import allowed_environment
 from soma_protocol.errors import SomaError, UsageError
@@ -62,8 +58,6 @@ _ENVIRONMENT = {
 }
 _PROGRAM_SETTING = re.compile(r"(filter|lfs\.extension)\.")
 _HOOK_SETTING = re.compile(r"(hook\..*)\.")  # Since git 2.54, settings can define hooks.
-_CHUNK_BYTES = 1 << 16
-_KILL_SECONDS = 5
 # Git's own exit statuses for a failure. On Windows, the sign of a status does not reveal a kill.
 _FAILURE_STATUSES = (1, 128)
 _ERROR_LINE = re.compile(r"^(?:fatal|error): (.*)", re.MULTILINE)
@@ -148,6 +142,7 @@ class Git:
             UsageError: Git is missing, too old or too slow, or the directory cannot be entered.
         """
         try:
+            # Unlike `run_bounded`, this keeps the terminal, where signing may ask for a passphrase.
             process = subprocess.run(
                 [find_git(), *arguments],
                 cwd=self._directory,
@@ -206,28 +201,15 @@ class Git:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
         )
-        stdout = bytearray()
-        stderr = bytearray()
-        # A blocked descendant can hold the pipes open forever, so only daemon threads read them.
-        reader = Thread(target=_read_head, args=(process.stdout, stdout, max_bytes), daemon=True)
-        error_reader = Thread(target=_read_tail, args=(process.stderr, stderr), daemon=True)
+        output = run_bounded(process, BOUNDED_TIMEOUT_S, max_bytes)
         error = ""
-        try:
-            reader.start()
-            error_reader.start()
-            reader.join(BOUNDED_TIMEOUT_S)
-            if len(stdout) > max_bytes:
-                error = f"the output is larger than {max_bytes >> 20} MiB"
-            elif reader.is_alive() or not _wait_for_exit(process, BOUNDED_TIMEOUT_S):
-                error = f"git did not finish within {BOUNDED_TIMEOUT_S} seconds"
-        finally:
-            if process.returncode is None:
-                _kill_group(process)
-        error_reader.join(_KILL_SECONDS)
-        messages = stderr.decode(errors="replace")
-        if process.returncode and not error:
-            error = _describe_failure(messages, process.returncode)
-        return BoundedOutput(bytes(stdout), messages, error)
+        if output.exceeded == "output":
+            error = f"the output is larger than {max_bytes >> 20} MiB"
+        elif output.exceeded == "time":
+            error = f"git did not finish within {BOUNDED_TIMEOUT_S} seconds"
+        elif process.returncode:
+            error = _describe_failure(output.stderr, process.returncode)
+        return BoundedOutput(output.stdout, output.stderr, error)
 
     def resolve_commit(self, name: str) -> str:
         """Return the hash of a commit, or an empty string if there is no such commit."""
@@ -343,27 +325,3 @@ def _override_programs(config_listing: str) -> dict[str, str]:
 def _describe_failure(stderr: str, status: int) -> str:
     fatal = _ERROR_LINE.search(stderr)
     return one_line(fatal[1] if fatal else stderr or f"exit status {status}", 300)
-
-
-def _read_head(pipe: IO[bytes], buffer: bytearray, max_bytes: int) -> None:
-    with pipe:
-        while len(buffer) <= max_bytes and (chunk := os.read(pipe.fileno(), _CHUNK_BYTES)):
-            buffer += chunk
-
-
-def _read_tail(pipe: IO[bytes], buffer: bytearray) -> None:
-    with pipe:
-        while chunk := os.read(pipe.fileno(), _CHUNK_BYTES):
-            buffer += chunk
-            del buffer[:-_CHUNK_BYTES]
-
-
-def _wait_for_exit(process: subprocess.Popen[bytes], seconds: float) -> bool:
-    with suppress(subprocess.TimeoutExpired):
-        process.wait(seconds)
-    return process.returncode is not None
-
-
-def _kill_group(process: subprocess.Popen[bytes]) -> None:
-    signal_process_tree(process, KILL)
-    _wait_for_exit(process, _KILL_SECONDS)

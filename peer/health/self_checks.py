@@ -240,9 +240,7 @@ def run_check_command(peer: LocalPeer) -> list[HealthIssue]:
 
     environment = {**os.environ, "PEER_NAME": peer.name}
     command = [os.path.expanduser(argument) for argument in split_command(settings.command)]
-    result = subprocesses.run_command(
-        command, settings.timeout_s * 1000, peer.clock, peer.folder, environment
-    )
+    result = subprocesses.run_command(command, settings.timeout_s, peer.folder, environment)
     issues = []
     has_malformed_line = False
     for line in filter(str.strip, result.output.splitlines()):

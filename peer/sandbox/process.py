@@ -13,11 +13,9 @@ import os
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from queue import Empty, SimpleQueue
-from threading import Thread, Timer
-from typing import IO
 
 from peer.core.clock import sleep_ms
+from peer.core.subprocesses import STDERR, STDOUT, ProcessPipes, wait_for_exit
 from peer.core.task_environment import TASK_VARIABLE
 from peer.platform.process_trees import (
     delete_group_records,
@@ -37,21 +35,13 @@ from peer.platform.processes import (
 )
 
 MAX_LINE_BYTES = 8 * 1024 * 1024  # A tool result can contain a whole file.
-MAX_QUEUED_CHUNKS = 64  # A process that prints faster than it is read must wait.
-_CHUNK_BYTES = 64 * 1024
 _GRACE_S = 5
-_DRAIN_S = 2  # How long after the exit a leftover descendant may keep the output open.
 _STEP_MS = 100
 _GROUP_RECORDS = "process-groups"  # In the identity's directory.
-_STDOUT = 1
-_STDERR = 2
 
 
 class TaskProcess:
-    """A running child process of a task, whose output is a stream of lines.
-
-    Threads serve its pipes, so a process that stops reading or never closes them blocks nothing.
-    """
+    """A running child process of a task, whose output is a stream of lines."""
 
     def __init__(
         self,
@@ -92,80 +82,31 @@ class TaskProcess:
         )
         self._wrap = wrap
         self._on_stderr = on_stderr
-        self._is_stopping = self._is_stdin_closed = False
-        self._max_chunks = MAX_QUEUED_CHUNKS
-        # An empty chunk ends its stream. None ends all output, or the input.
-        self._output: SimpleQueue[tuple[int, bytes] | None] = SimpleQueue()
-        self._input: SimpleQueue[bytes | None] = SimpleQueue()
-        self._unfinished_lines: dict[int, bytes] = {}  # Of each stream that is still open.
-        for stream, pipe in ((_STDOUT, self._process.stdout), (_STDERR, self._process.stderr)):
-            if pipe is not None:
-                self._unfinished_lines[stream] = b""
-                Thread(target=self._read, args=(stream, pipe), daemon=True).start()
-        Thread(target=self._feed, args=(self._process.stdin,), daemon=True).start()
-
-    def _read(self, stream: int, pipe: IO[bytes]) -> None:
-        with suppress(OSError, ValueError), pipe:
-            while chunk := os.read(pipe.fileno(), _CHUNK_BYTES):
-                while self._output.qsize() >= self._max_chunks and not self._is_stopping:
-                    sleep_ms(_STEP_MS)
-                if not self._is_stopping:
-                    self._output.put((stream, chunk))
-        self._output.put((stream, b""))
-
-    def _feed(self, pipe: IO[bytes]) -> None:
-        with suppress(OSError, ValueError), pipe:
-            while (data := self._input.get()) is not None:
-                pipe.write(data)
-                pipe.flush()
-        self._is_stdin_closed = True
+        self._pipes = ProcessPipes(self._process)
+        self._unfinished_lines: dict[int, bytes] = {}  # By stream.
 
     def write(self, text: str, *, last: bool = False) -> bool:
         """Queue text for stdin, and close it if `last`. Return False if it can no longer arrive."""
-        if self._is_stdin_closed:
-            return False
-        self._input.put(text.encode(errors="replace"))
-        if last:
-            self._is_stdin_closed = True
-            self._input.put(None)
-        return self._process.poll() is None
+        return self._pipes.write(text.encode(errors="replace"), last=last)
 
     def read_lines(self, idle_s: float) -> Iterator[str | None]:
         """Yield output lines until the exit, and None after stderr or each silent `idle_s`."""
-        drain_timer = Timer(_DRAIN_S, self._output.put, [None])
-        drain_timer.daemon = True
-        while self._unfinished_lines:
-            if drain_timer.ident is None and self._process.poll() is not None:
-                self._max_chunks *= 2  # All that the process left in its pipes must be queued.
-                drain_timer.start()
-            try:
-                item = self._output.get(timeout=idle_s)
-            except Empty:
-                yield None
-                continue
-            chunks = [item] if item else [(stream, b"") for stream in self._unfinished_lines]
-            for stream, chunk in chunks:
-                yield from self._split_lines(stream, chunk)
-        drain_timer.cancel()
-        while self._process.poll() is None:  # It has only closed its output.
-            with suppress(subprocess.TimeoutExpired):
-                self._process.wait(idle_s)
-            yield None
+        for item in self._pipes.read_chunks(idle_s, allow_daemons=True):
+            yield from [None] if item is None else self._split_lines(*item)
 
     def _split_lines(self, stream: int, chunk: bytes) -> Iterator[str | None]:
-        *lines, rest = (self._unfinished_lines.pop(stream) + chunk).split(b"\n")
+        *lines, rest = (self._unfinished_lines.get(stream, b"") + chunk).split(b"\n")
         if rest and (not chunk or len(rest) >= MAX_LINE_BYTES):
             lines.append(rest)
             rest = b""
-        if chunk:
-            self._unfinished_lines[stream] = rest
+        self._unfinished_lines[stream] = rest
         for line in lines:
             text = line.removesuffix(b"\r").decode(errors="replace")
-            if stream == _STDOUT:
+            if stream == STDOUT:
                 yield text
             elif self._on_stderr is not None:
                 self._on_stderr(text)
-        if stream == _STDERR or not lines:
+        if stream == STDERR or not lines:
             yield None
 
     def terminate(self) -> None:
@@ -175,17 +116,12 @@ class TaskProcess:
 
     def stop(self) -> int:
         """Terminate or kill the process and its descendants, and return its exit code."""
-        is_first_call = not self._is_stopping
-        self._is_stopping = True
-        if self._process.poll() is None:
-            with suppress(subprocess.TimeoutExpired):
-                self._process.wait(1 if self._is_stdin_closed else 0)
-        if self._process.poll() is None:
+        is_first_call = not self._pipes.is_discarding
+        self._pipes.is_discarding = True
+        if not wait_for_exit(self._process, 1 if self._pipes.is_stdin_closed else 0):
             self._send_signal(TERMINATE)
-            with suppress(subprocess.TimeoutExpired):
-                self._process.wait(_GRACE_S)
-        if self._process.poll() is None:
-            self._send_signal(KILL)
+            if not wait_for_exit(self._process, _GRACE_S):
+                self._send_signal(KILL)
         kill_leftover_processes(self._peer_folder, self._attempt_id)
         if is_first_call:  # Later, the ID of an empty process group may have been reused.
             signal_process_tree(self._process, KILL)

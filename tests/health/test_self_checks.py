@@ -14,7 +14,6 @@ from types import SimpleNamespace
 import pytest
 
 from peer.core import subprocesses
-from peer.core.clock import SystemClock
 from peer.core.config.settings import CheckSettings, ScheduleSettings, Settings, parse_setting
 from peer.core.local_peer import LocalPeer
 from peer.health import self_checks
@@ -348,8 +347,7 @@ def test_invalid_bytes_in_check_output_are_sanitized() -> None:
     """CHECK-6."""
     completed = subprocesses.run_command(
         [sys.executable, "-c", r"import os; os.write(1, b'warn a \xff\x1b[31m')"],
-        5_000,
-        SystemClock(),
+        5,
         None,
         os.environ,
     )

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from peer.core import subprocesses
-from peer.core.clock import SystemClock
 from peer.platform import programs
 from peer.platform.programs import (
     absolute_path_entries,
@@ -122,7 +121,7 @@ def test_scheduler_tools_and_checks_never_run_a_program_planted_in_the_working_d
     write_program(installed / "tool")
     write_program(installed / "wrapper", "tool")
     assert Host(environment).run_tool([name]).stdout == "installed\n"
-    check = subprocesses.run_command([name], 60_000, SystemClock(), None, environment)
+    check = subprocesses.run_command([name], 60, None, environment)
     assert check == subprocesses.CommandResult("installed\n")
 
 
@@ -130,5 +129,5 @@ def test_check_command_that_the_user_configured_with_a_relative_path_is_run(
     installed: Path,
 ) -> None:
     write_program(installed / "tool")
-    check = subprocesses.run_command(["./tool"], 60_000, SystemClock(), str(installed), {})
+    check = subprocesses.run_command(["./tool"], 60, str(installed), {})
     assert check == subprocesses.CommandResult("installed\n")

@@ -251,7 +251,7 @@ def test_process_start_failure_does_not_fail_the_tick(
 def test_endless_output_is_bounded_in_memory_and_in_the_log(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process, "MAX_QUEUED_CHUNKS", 2)
+    monkeypatch.setattr("peer.core.subprocesses.MAX_QUEUED_CHUNKS", 2)
     monkeypatch.setattr(attempt, "MAX_LOG_BYTES", 1_000)
     copy = harness.base / "copy"
     child = TaskProcess(

@@ -7,7 +7,6 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from peer.core.clock import SystemClock
 from peer.core.git_remote.local_remote import has_harmless_settings
 from peer.core.git_remote.repository import (
     Repository,
@@ -93,7 +92,7 @@ def _guess_https_url(location: GitLocation, rewritten_url: str) -> str:
 
 def _resolve_ssh_alias(host: str) -> str:
     """Return the host name that the user's SSH configuration gives for a name."""
-    result = run_command(["ssh", "-G", host], 5_000, SystemClock(), None, os.environ)
+    result = run_command(["ssh", "-G", host], 5, None, os.environ)
     match = re.search(r"^hostname ([\w.-]+)\s*$", result.output, re.MULTILINE)
     # GitHub and GitLab serve SSH on port 443 under a subdomain that has no HTTPS.
     return re.sub(r"^(?:alt)?ssh\.", "", match[1] if match else host)

@@ -20,10 +20,10 @@ from typing import IO, Any
 
 from peer.core.git_remote.errors import CONNECTION_ADVICE, REPAIR_ADVICE, classify_failure
 from peer.core.git_remote.local_remote import NO_HOOKS_OPTION, require_harmless_settings
+from peer.core.subprocesses import MAX_STDERR_BYTES, kill_process_tree, run_bounded
 from peer.platform.deletion import delete_tree
 from peer.platform.files import replace_file
-from peer.platform.process_trees import signal_process_tree, start_process_tree
-from peer.platform.processes import KILL
+from peer.platform.process_trees import start_process_tree
 from peer.platform.programs import find_program, restrict_search_path
 from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import HomeError
@@ -38,8 +38,7 @@ from soma_registry.git.url import GitLocation
 STALL_TIMEOUT_S = 30.0
 MAX_COMMAND_S = 1_800.0
 MAX_FETCH_BYTES = 256 * 1024 * 1024
-_MAX_MESSAGE_BYTES = 4 * 1024 * 1024
-_CHECK_INTERVAL_S = 0.25
+_MAX_OUTPUT_BYTES = 4 * 1024 * 1024
 
 _SETTINGS = (
     f"core.hooksPath={os.devnull}",
@@ -197,7 +196,7 @@ class Repository:
         with tempfile.TemporaryFile(dir=self.path) as output:
             self.run(arguments, output=output)
             output.seek(0)
-            return output.read(_MAX_MESSAGE_BYTES).decode(errors="replace").rstrip("\r\n")
+            return output.read(_MAX_OUTPUT_BYTES).decode(errors="replace").rstrip("\r\n")
 
     def run(
         self,
@@ -216,21 +215,36 @@ class Repository:
         Raises:
             GitError: The command failed, stalled or exceeded a limit.
         """
-        # A pipe would stay open as long as an SSH control master or a credential daemon runs.
-        with tempfile.TemporaryFile(dir=self.path) as messages:
-            process = self.start(
-                arguments, stdin=subprocess.DEVNULL, stdout=output, stderr=messages
-            )
-            # A finalizer also runs if the program exits while an abandoned thread waits here.
-            end_process = weakref.finalize(self, _end_process, process)
-            try:
-                self._supervise(process, messages, check)
-            finally:
-                end_process()
-            if process.returncode:
-                messages.seek(0)
-                text = messages.read(_MAX_MESSAGE_BYTES).decode(errors="replace")
-                raise classify_failure(text, self.location.url)
+        last_activity_s = 0.0
+        previous_bytes = 0
+
+        def watch(elapsed_s: float, message_bytes: int) -> None:
+            nonlocal last_activity_s, previous_bytes
+            self.on_progress()
+            check()
+            if (total_bytes := self.measure_packs() + message_bytes) != previous_bytes:
+                previous_bytes = total_bytes
+                last_activity_s = elapsed_s
+            is_stalled = elapsed_s - last_activity_s >= self.stall_timeout_s
+            if (is_stalled and process.poll() is None) or message_bytes >= MAX_STDERR_BYTES:
+                raise _build_timeout_error(elapsed_s)
+
+        process = self.start(
+            arguments, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.PIPE
+        )
+        # A finalizer also runs if the program exits while an abandoned thread waits here.
+        end_process = weakref.finalize(self, kill_process_tree, process)
+        try:
+            # An SSH control master or a credential daemon may keep the pipe open.
+            result = run_bounded(process, MAX_COMMAND_S, allow_daemons=True, watch=watch)
+        finally:
+            end_process()
+        self.on_progress()
+        check()
+        if result.exceeded:
+            raise _build_timeout_error(MAX_COMMAND_S)
+        if process.returncode:
+            raise classify_failure(result.stderr, self.location.url)
 
     def start(self, arguments: Sequence[str], **streams: Any) -> subprocess.Popen[bytes]:
         """Start a git command without a terminal; `streams` are the options of `Popen`."""
@@ -280,31 +294,6 @@ class Repository:
             return False
         return not self.read_output("config", "--default=", "--get", "core.sshCommand")
 
-    def _supervise(
-        self, process: subprocess.Popen[bytes], messages: IO[bytes], check: Callable[[], None]
-    ) -> None:
-        """Wait for a command, and raise `GitError` as soon as it stalls or exceeds a limit."""
-        waited_s = last_activity_s = 0.0
-        previous_bytes = 0
-        while True:
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(_CHECK_INTERVAL_S)
-            self.on_progress()
-            check()
-            if process.returncode is not None:
-                return
-            waited_s += _CHECK_INTERVAL_S
-            pack_bytes = self.measure_packs()
-            message_bytes = os.fstat(messages.fileno()).st_size
-            if pack_bytes + message_bytes != previous_bytes:
-                previous_bytes = pack_bytes + message_bytes
-                last_activity_s = waited_s
-            is_stalled = waited_s - last_activity_s >= self.stall_timeout_s
-            if is_stalled or waited_s >= MAX_COMMAND_S or message_bytes > _MAX_MESSAGE_BYTES:
-                raise UnreachableError(
-                    f"the git remote timed out after {waited_s:.0f} s", CONNECTION_ADVICE
-                )
-
 
 class ObjectReader:
     """A running `git cat-file`, which saves starting a process for each object."""
@@ -342,11 +331,13 @@ class ObjectReader:
         )
 
 
+def _build_timeout_error(elapsed_s: float) -> UnreachableError:
+    return UnreachableError(f"the git remote timed out after {elapsed_s:.0f} s", CONNECTION_ADVICE)
+
+
 def _end_process(process: subprocess.Popen[bytes]) -> None:
     """Kill a command that is still running, with its helpers, and close its pipes."""
-    if process.poll() is None:
-        signal_process_tree(process, KILL)
-    process.wait()
+    kill_process_tree(process)
     for pipe in (process.stdin, process.stdout):
         if pipe is not None:
             with suppress(OSError):
