@@ -11,6 +11,8 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from markdown_it import MarkdownIt
+
 from soma_protocol.records import record
 
 MAX_PART_CHARS = 1_000  # Without the heading. A prompt has room for about this much.
@@ -20,9 +22,7 @@ _FRONT_MATTER = re.compile(
     r"---[ \t]*\n((?:#.*\n)*[\w-]+:.*\n(?:.*\n)*?)(?:---|\.\.\.)[ \t]*(?:\n|\Z)"
 )
 _FIELD = re.compile(r"(?m)^([\w-]+):(.*(?:\n(?:[ \t]|- ).*)*)")
-_FENCE = re.compile(r"\s*(?:[-*] |\d+\. )?(`{3,}+(?!.*`)|~{3,})")
-_HEADING = re.compile(r" {0,3}(#{1,6})(?:[ \t]+(.*))?")
-_UNDERLINE = re.compile(r"={3,}|-{3,}")
+_BLOCK_RULES = ("fence", "hr", "list", "html_block", "heading", "lheading")
 _INLINE_COMMENT = re.compile(r"(`[^`]*`)|<!--(?:(?!<!--).)*?-->")
 _EXPORT_MARKER = re.compile(r"<!-- peer insight ([a-z0-9]+) network (\S+) -->")
 # A file that is included, an entry of an index, and the sentence that `claude /init` writes.
@@ -124,17 +124,22 @@ def _split_at_headings(
     headings: dict[int, str] = {}
     lines: list[str] = []
     export = None
-    for line, is_code in _remove_comments(text):
-        heading = None if is_code else _match_heading(line, lines)
-        if heading is not None:
+    text = "\n".join(_remove_comments(text))
+    # Prompts often wrap Markdown in XML tags, which must not hide its headings.
+    heading_lines, code_lines = _find_blocks(text, has_html=False)
+    numbered_lines = enumerate(text.split("\n"))
+    for number, line in numbered_lines:
+        if number in heading_lines:
             yield list(headings.values()), lines, export
-            level, name = heading
+            level, name = heading_lines[number]
+            if not line.lstrip().startswith("#"):
+                next(numbered_lines)  # The underline.
             headings = {outer: headings[outer] for outer in headings if outer < level}
             is_too_long = len(name) > _MAX_HEADING_CHARS
             headings[level] = "" if is_too_long else name
             lines = [name if is_too_long else ""]
             export = None
-        elif is_code:
+        elif number in code_lines:
             lines.append(line)
         elif marker := _EXPORT_MARKER.fullmatch(line):
             export = marker[1], marker[2]
@@ -145,21 +150,26 @@ def _split_at_headings(
     yield list(headings.values()), lines, export
 
 
-def _match_heading(line: str, earlier_lines: list[str]) -> tuple[int, str] | None:
-    """Return the level and text of a heading. An underlined one is taken from `earlier_lines`."""
-    if match := _HEADING.fullmatch(line):
-        name = match[2] or ""
-        is_closed = name.rstrip("#").endswith(" ")  # As in `## Title ##`, but not `## C#`.
-        return len(match[1]), name.rstrip("#").strip() if is_closed else name.strip()
-    before, previous = ["", "", *earlier_lines[-2:]][-2:]
-    if _UNDERLINE.fullmatch(line) and not before and previous[:1].isalnum():
-        return 1 if line[0] == "=" else 2, earlier_lines.pop()
-    return None
+def _find_blocks(text: str, *, has_html: bool) -> tuple[dict[int, tuple[int, str]], set[int]]:
+    """Return each heading's level and text by line number, and the line numbers of fenced code."""
+    parser = MarkdownIt("zero", {"html": has_html}).enable(_BLOCK_RULES).disable("inline")
+    headings = {}
+    code_lines: set[int] = set()
+    tokens = parser.parse(text)
+    for index, token in enumerate(tokens):
+        if token.map and token.type == "fence":
+            code_lines.update(range(*token.map))
+        elif token.map and token.type == "heading_open" and not token.level:
+            name = tokens[index + 1].content
+            # A rule directly below a longer paragraph or a quotation is not meant as an underline.
+            if "#" in token.markup or (name[:1].isalnum() and len(range(*token.map)) == 2):
+                headings[token.map[0]] = int(token.tag[1]), name
+    return headings, code_lines
 
 
-def _remove_comments(text: str) -> Iterator[tuple[str, bool]]:
-    """Yield each line without comments other than export markers, and whether it is fenced code."""
-    fence = ""
+def _remove_comments(text: str) -> Iterator[str]:
+    """Yield each line without comments other than export markers."""
+    code_lines = _find_blocks(text, has_html=True)[1] if "<!--" in text else set()
     is_in_comment = False
     last_comment_end = text.count("\n", 0, max(text.rfind("-->"), 0))
     for number, original in enumerate(text.split("\n")):
@@ -169,22 +179,20 @@ def _remove_comments(text: str) -> Iterator[tuple[str, bool]]:
             is_in_comment = not end
             if not line:
                 continue
-        if fence:
-            if line.strip().startswith(fence) and not line.strip().strip(fence[0]):
-                fence = ""
-            yield line, True
-        elif match := _FENCE.match(line):
-            fence = match[1]
-            yield line, True
-        elif "<!--" not in line or _EXPORT_MARKER.fullmatch(line) or line.startswith(">"):
-            yield line, False
+        if (
+            number in code_lines
+            or "<!--" not in line
+            or _EXPORT_MARKER.fullmatch(line)
+            or line.startswith(">")
+        ):
+            yield line
         else:
             line = _INLINE_COMMENT.sub(lambda match: match[1] or "", line)
             if number < last_comment_end and "<!--" in re.sub(r"`[^`]*`", "", line):
                 is_in_comment = True
                 line = line.rpartition("<!--")[0]
             if line.strip():
-                yield line.rstrip(), False
+                yield line.rstrip()
 
 
 def split_section(section: Section) -> list[str]:
