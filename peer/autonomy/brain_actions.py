@@ -18,13 +18,13 @@ from peer.core.text import one_line
 from peer.core.validation import convert_to_topic, validate_text
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_own_squads
+from peer.knowledge.overlap import measure_overlap
 from peer.knowledge.questions.asking import ask_question
 from peer.mail.send import validate_proposal
 from peer.sessions.repository import identify_repository
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.overlap import find_overlapping_work, measure_overlap
-from peer.tasks.dispatch.team_work import AnnouncedWork
+from peer.tasks.dispatch.team_work import AnnouncedWork, find_overlapping_work
 from peer.tasks.learning.feedback import publish_verdicts, store_verdicts
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import list_automatic_skills

@@ -49,7 +49,10 @@ class SampleScript:
         question = Question(text="Why do my renames fail now and then?", topics=_TOPICS)
         step().send("smith", "librarian", question)
         step().ask_mentor("smith")
-        for name, plan in (("smith", "I rename 10,000 files."), ("core", "I count what is lost.")):
+        for name, plan in (
+            ("smith", "I rename 10,000 files."),
+            ("core", "I rename 10,000 files too."),
+        ):
             announcement = Announcement(text=plan, topics=_TOPICS, goals=("safe-drives",))
             step().send(name, "all", announcement)
         step().send("warden", "all", Announcement(text="I draw a logo for us."))

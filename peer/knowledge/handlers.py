@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from peer.knowledge.overlap import MAX_OVERLAPS, measure_overlap
 from soma_protocol.effect import DelegateAnswer, Effect, RecordEvidence, Send, StoreKnowledge
 from soma_protocol.expertise import select_experts
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
-from soma_protocol.knowledge import extract_keywords, extract_topics
+from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import (
     Announcement,
     Answer,
@@ -20,9 +21,6 @@ from soma_protocol.records import replace
 
 # A whole insight may not fit into a message to another cluster. The answer also cites its id.
 MAX_INSIGHT_CHARS = 2_000
-# The fraction of keywords that two overlapping announcements share.
-MIN_OVERLAP_RATIO = 0.5
-MAX_REPORTED_OVERLAPS = 3
 
 
 def store_knowledge(received: Received, view: HandlerView) -> list[Effect]:
@@ -118,8 +116,8 @@ def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
     overlapping = [
         (own.id, own.body.text)
         for own in view.list_announcements()
-        if isinstance(own.body, Announcement) and has_overlap(own.body, item.body)
-    ][:MAX_REPORTED_OVERLAPS]
+        if isinstance(own.body, Announcement) and measure_overlap(own.body.text, item.body.text)
+    ][:MAX_OVERLAPS]
     if not overlapping:
         return []
     lines = [
@@ -127,18 +125,3 @@ def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
     ]
     cited_ids = tuple(item_id for item_id, _ in overlapping)
     return [Send(to=item.head.author, body=Answer(text="\n".join(lines), insights=cited_ids))]
-
-
-def has_overlap(first: Announcement, second: Announcement) -> bool:
-    """Return whether two announcements of work share a topic or at least half of their keywords."""
-    if set(first.topics) & set(second.topics):
-        return True
-    first_keywords = extract_keywords(first.text)
-    second_keywords = extract_keywords(second.text)
-    if not first_keywords or not second_keywords:
-        return False
-    return (
-        len(first_keywords & second_keywords)
-        >= MIN_OVERLAP_RATIO * min(len(first_keywords), len(second_keywords))
-        and len(first_keywords & second_keywords) > 1
-    )

@@ -86,7 +86,8 @@ def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
     if kind == "insight":
         return Insight(text=text, topics=topics, confidence=500 + rng.randrange(500))
     if kind == "announcement":
-        return Announcement(text=text, topics=topics)
+        # The first lines are equal, so that all announcements overlap.
+        return Announcement(text=f"sort the alloys\n{text}", topics=topics)
     if kind == "question":
         return Question(text=text, topics=topics)
     if kind == "task":

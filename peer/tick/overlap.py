@@ -16,8 +16,7 @@ from peer.sessions.repository import identify_repository
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.announcements import record_announcements
-from peer.tasks.dispatch.overlap import find_overlapping_work
-from peer.tasks.dispatch.team_work import AnnouncedWork
+from peer.tasks.dispatch.team_work import AnnouncedWork, find_overlapping_work
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.workspace.repositories import identify_task_repository

@@ -156,7 +156,7 @@ def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_cluster_only_annou
     topics: tuple[str, ...], is_shared: bool
 ) -> None:
     lab, region = make_linked_clusters("lab", "eu")
-    lab.send("core", ALL, Announcement(text=SECRET_TEXT, topics=topics))
+    lab.send("core", ALL, Announcement(text=f"painting\n{SECRET_TEXT}", topics=topics))
     region.send("ada", ALL, Announcement(text="painting", topics=("doors",)))
     run_all_rounds([lab, region], 8)
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from peer.core.config import settings
+from peer.knowledge.overlap import measure_overlap
 from peer.mail.send import build_announcement, send_items
 from peer.storage.tasks.options import TaskOptions
-from peer.tasks.dispatch.overlap import find_overlapping_work, measure_overlap
-from peer.tasks.dispatch.team_work import list_active_work
+from peer.tasks.dispatch.team_work import find_overlapping_work, list_active_work
 from peer.tasks.submission import commands, submit
 from peer.tick.overlap import find_overlaps_before_submission, publish_announcements
 from soma_protocol.governance.documents import Rule

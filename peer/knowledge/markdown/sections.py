@@ -11,8 +11,6 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from markdown_it import MarkdownIt
-
 from soma_protocol.records import record
 
 MAX_PART_CHARS = 1_000  # Without the heading. A prompt has room for about this much.
@@ -152,6 +150,8 @@ def _split_at_headings(
 
 def _find_blocks(text: str, *, has_html: bool) -> tuple[dict[int, tuple[int, str]], set[int]]:
     """Return each heading's level and text by line number, and the line numbers of fenced code."""
+    from markdown_it import MarkdownIt
+
     parser = MarkdownIt("zero", {"html": has_html}).enable(_BLOCK_RULES).disable("inline")
     headings = {}
     code_lines: set[int] = set()

@@ -12,8 +12,9 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery import announced_tasks
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
+from peer.knowledge.overlap import MAX_OVERLAPS, measure_overlap
 from peer.knowledge.visibility import filter_visible
-from peer.tasks.dispatch.announcements import extract_title
+from peer.tasks.dispatch.announcements import digest_repository, extract_title
 from soma_protocol.messages import Announcement
 from soma_protocol.records import record
 
@@ -61,6 +62,32 @@ def list_active_work(peer: LocalPeer, *, include_finished: bool = False) -> list
         *(work for work in tasks if include_finished or work.state != "done"),
         *_list_manual_announcements(peer),
     ]
+
+
+def find_overlapping_work(
+    peer: LocalPeer,
+    text: str,
+    *,
+    repository: str | None = None,
+    include_finished: bool = False,
+) -> list[AnnouncedWork]:
+    """Return up to three announcements of other peers that overlap a task, the closest first.
+
+    Args:
+        peer: The local peer.
+        text: The task description.
+        repository: The identifier of its repository. Work in another repository never overlaps.
+        include_finished: Also consider the tasks that were completed within the last day.
+    """
+    title = extract_title(text)
+    digest = digest_repository(repository)
+    scored = [
+        (measure_overlap(title, work.text), work)
+        for work in list_active_work(peer, include_finished=include_finished)
+        if digest is None or work.repository in (None, digest)
+    ]
+    scored.sort(key=lambda entry: -entry[0])
+    return [work for score, work in scored if score][:MAX_OVERLAPS]
 
 
 def _rank_announcement(work: AnnouncedWork) -> tuple[int, bool]:

@@ -1,4 +1,4 @@
-"""Find the announced work of other peers that a new task would duplicate.
+"""Decide whether two descriptions are of the same work.
 
 Two descriptions overlap if their first lines have most of their content words in common. Words that
 occur in tasks of every kind, such as "fix" and "test", count for less. Labels do not count at all,
@@ -10,16 +10,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.core.local_peer import LocalPeer
-from peer.tasks.dispatch.announcements import digest_repository, extract_title
-from peer.tasks.dispatch.team_work import AnnouncedWork, list_active_work
 from soma_protocol.knowledge import extract_keywords
 
-MAX_OVERLAPS = 3
+MAX_OVERLAPS = 3  # The number that are reported.
 MIN_SIMILARITY = 0.68  # The Sørensen-Dice coefficient of the weighted words.
 # A longer description also overlaps a short one if it has this share of the short one's words.
 MIN_CONTAINMENT = 0.85
 MIN_CONTAINED_WEIGHT = 2.25
+_MAX_COMPARED_CHARS = 200
 _GENERIC_WEIGHT = 0.25
 _GENERIC_TEXT = (
     "add bug build change check class code create feature file fix function implement improve issue"
@@ -34,31 +32,6 @@ def _stem_word(word: str) -> str:
 
 
 _GENERIC_STEMS = frozenset(map(_stem_word, _GENERIC_TEXT.split()))
-
-
-def find_overlapping_work(
-    peer: LocalPeer,
-    text: str,
-    *,
-    repository: str | None = None,
-    include_finished: bool = False,
-) -> list[AnnouncedWork]:
-    """Return up to three announcements of other peers that overlap a task, the closest first.
-
-    Args:
-        peer: The local peer.
-        text: The task description.
-        repository: The identifier of its repository. Work in another repository never overlaps.
-        include_finished: Also consider the tasks that were completed within the last day.
-    """
-    digest = digest_repository(repository)
-    scored = [
-        (measure_overlap(text, work.text), work)
-        for work in list_active_work(peer, include_finished=include_finished)
-        if digest is None or work.repository in (None, digest)
-    ]
-    scored.sort(key=lambda entry: -entry[0])
-    return [work for score, work in scored if score][:MAX_OVERLAPS]
 
 
 def measure_overlap(first_text: str, second_text: str) -> float:
@@ -79,7 +52,8 @@ def measure_overlap(first_text: str, second_text: str) -> float:
 
 
 def _extract_stems(text: str) -> set[str]:
-    return set(map(_stem_word, extract_keywords(extract_title(text))))
+    first_line = text.strip().partition("\n")[0][:_MAX_COMPARED_CHARS]
+    return set(map(_stem_word, extract_keywords(first_line)))
 
 
 def _has_number(stems: Iterable[str]) -> bool:
