@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.cli.commands.task import fetch_task_result as fetch_command
+from peer.cli.commands.task.actions import fetch_task_result as fetch_command
 from peer.cli.errors import run_cli
 from peer.git.user_repository import UserRepository, count_uncommitted_files
 from peer.tasks.merging.results import fetch_result

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.cli.commands.vote import _format_proposal
+from peer.cli.commands.charter.vote import _format_proposal
 from peer.stewards.delegation import revoke_key
 from peer.views.status import build_status
 from peer.voting.proposals import list_proposals

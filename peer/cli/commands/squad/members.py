@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from peer.cli.commands import squad_skill
+from peer.cli.commands.squad import skill
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options
@@ -43,7 +43,7 @@ def command(invocation: Invocation) -> None:
         context.invoke(list_squads)
 
 
-command.add_command(squad_skill.command)
+command.add_command(skill.command)
 
 
 @command.command("add", epilog=output.format_examples("peer squad add dev core scout"))

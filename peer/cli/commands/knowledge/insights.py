@@ -8,8 +8,8 @@ from itertools import islice
 import click
 
 from peer.cli.arguments import because_option, id_argument, parse_peer, require_text, topic_option
-from peer.cli.commands import knowledge_files
-from peer.cli.commands.knowledge_index import index_knowledge
+from peer.cli.commands.knowledge import files
+from peer.cli.commands.knowledge.index import index_knowledge
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count
@@ -42,10 +42,10 @@ def command(invocation: Invocation, ctx: click.Context) -> None:
 
 
 command.add_command(index_knowledge)
-command.add_command(knowledge_files.import_files)
-command.add_command(knowledge_files.list_imports)
-command.add_command(knowledge_files.unfollow_path)
-command.add_command(knowledge_files.export_files)
+command.add_command(files.import_files)
+command.add_command(files.list_imports)
+command.add_command(files.unfollow_path)
+command.add_command(files.export_files)
 
 
 @command.command(

@@ -8,7 +8,7 @@ from functools import partial
 import click
 
 from peer.cli.arguments import parse_directory, parse_name, parse_shared_folder
-from peer.cli.commands.steward_reset import move_key_offline, reset_stewards
+from peer.cli.commands.steward.reset import move_key_offline, reset_stewards
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options

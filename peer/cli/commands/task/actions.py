@@ -8,7 +8,7 @@ from copy import copy
 import click
 
 from peer.api.peer import Peer
-from peer.cli import task_access
+from peer.cli.commands.task import allow
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -141,7 +141,7 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
     output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
 
 
-command.add_command(task_access.allow_access)
+command.add_command(allow.allow_access)
 
 
 @command.command("watch", epilog=output.format_examples("peer task watch k3vab2c7"))

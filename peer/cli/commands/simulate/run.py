@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from peer.cli.commands.simulate_scale import check_range, estimate_scaling, measure_hierarchy
+from peer.cli.commands.simulate.scale import check_range, estimate_scaling, measure_hierarchy
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
