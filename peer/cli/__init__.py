@@ -1,8 +1,8 @@
 """The `peer` command line: its entry point and its table of commands.
 
-Each command or command group is a module in `peer.cli.commands` that defines an object named
-`command`. A module is imported only when its command runs. Commands parse arguments and print
-results; the logic is in the packages below this one.
+A top-level command is a module in `peer.cli.commands` that defines `command`, or a directory that
+defines `group` (see `peer.cli.groups`). It is imported only when it runs. Commands parse arguments
+and print results; the logic is in the packages below this one.
 
 Results go to stdout. Explanations go to stderr whenever stdout holds JSON or IDs. `peer.cli.errors`
 turns every expected error into a one-line message and an exit code.
@@ -10,153 +10,83 @@ turns every expected error into a one-line message and an exit code.
 
 from __future__ import annotations
 
+import importlib
 import sys
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli.errors import run_cli
-from peer.cli.options import LazyGroup, make_common_options, make_help_option, make_version_option
+from peer.cli.aliases import ALIASES, expand_alias, find_option_aliases
+from peer.cli.errors import format_guesses, run_cli
+from peer.cli.options import make_common_options, make_help_option, make_version_option
 from peer.formatting.output import format_examples
 from soma_protocol.errors import UsageError
 
-# The summary of each command in `peer help --all`, by section. A command's module has its name.
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+# The summary of each command, by section of `peer help --all`.
 COMMANDS = {
-    "Network": {
+    "Setup": {
         "init": "Create a network in a folder, with you as its steward",
-        "invite": "Print the command that adds a peer on another machine",
-        "network": "Create a network in a folder, show its members, or move it",
         "join": "Add a peer on this machine and ask to be admitted",
-        "admit": "As a steward, make a peer a member",
-        "rekey": "Request a new key for a peer",
-        "leave": "Leave the network",
-        "link": "Link two clusters, so they exchange knowledge and messages",
-        "clusters": "Show the health, alerts and spending of linked clusters",
         "connect": "Connect Claude Code, Codex or another agent",
-        "doctor": "Check the folder, keys, database and clock; suggest fixes",
-        "repair": "Recover a peer whose home was damaged or restored",
-        "export": "Export a peer to a file, to move it to another machine",
-        "import": "Import an exported peer on this machine",
+        "member": "List, invite and remove members",
+        "network": "Create, move and show a network, and link its clusters",
+        "config": "Show and change the settings and the schedule of a peer",
     },
-    "Ticks": {
-        "tick": "Sync once: receive, process, deliver",
-        "run": "Keep running, and sync as soon as messages arrive",
-        "schedule": "Schedule syncs with cron, systemd, launchd or Windows",
-        "mcp": "Run an MCP server that gives an agent its tools",
-        "hook": "Handle a hook event from an agent CLI",
-        "config": "Show and change the settings of a peer",
-        "heartbeat": "Show a peer's last heartbeat and when the next is due",
-        "log": "Show the peer's log",
-        "metrics": "Print metrics for Prometheus",
-    },
-    "Messages": {
+    "Messages and knowledge": {
         "send": "Send a message to peers, or to all",
         "inbox": "List unread messages",
-        "read": "Show one message in full",
-        "reply": "Reply to a message",
-        "thread": "Show a conversation from its beginning",
-        "search": "Search messages by keyword",
-        "save": "Save the attachments of a message",
-        "outbox": "List sent messages that have not been received yet",
-        "trace": "Show the delivery history of a message",
-        "quarantine": "Inspect rejected files and messages",
+        "message": "Read, answer, find and trace messages",
+        "knowledge": "Share, search and evaluate insights",
     },
     "Tasks": {
         "do": "Submit a task for an agent to run in the background",
-        "tasks": "List unfinished and failed tasks",
-        "task": "Show, control, review and merge tasks",
-        "engines": "Show which agent engines can run tasks on this machine",
-        "spend": "Show the team's token usage and cost",
-        "work": "Run pending tasks now",
+        "task": "List, control, review and merge tasks",
+        "agent": "Show the agent programs, their sessions and their skills",
+        "squad": "Manage squads, whose members run each other's tasks",
         "autonomy": "Let a peer answer, pursue goals and vote, within a budget",
-        "think": "Let a peer choose its next task from its goals",
-        "brain": "Show a peer's identity files, goals and skills",
-        "skills": "List a peer's skills, and explain any that cannot be used",
     },
-    "Knowledge": {
-        "ask": "Ask all peers a question",
-        "share": "Publish what you learned",
-        "recall": "Search the network's knowledge",
-        "knowledge": "List, endorse, dispute and retract insights",
-        "why": "Show the evidence for and against an insight",
-        "feed": "List published items, newest first",
-        "mute": "Hide knowledge from a topic, a peer or a cluster",
-        "announce": "Publish what you are working on",
-        "alert": "Publish an alert about a problem",
-        "erase": "Delete something that you published",
-    },
-    "Peers": {
+    "Operation": {
         "status": "Show a peer's health and pending work on one screen",
-        "report": "Summarize recent tasks, costs and open issues",
         "web": "Open the dashboard in a browser",
-        "attention": "List the issues that need your attention",
-        "notify": "Send a test notification",
-        "peers": "List the other members and whether they are alive",
-        "sessions": "List the open agent sessions of all machines",
-        "reputation": "Show other peers' reputation and the evidence for it",
-        "vote": "Propose values and vote on them",
+        "doctor": "Check the folder, keys, database and clock; suggest fixes",
+        "tick": "Sync once: receive, process, deliver",
+        "run": "Keep running, and sync as soon as messages arrive",
     },
-    "Stewards": {
-        "approvals": "List requests that need a steward's approval",
-        "approve": "As a steward, approve one request",
-        "deny": "As a steward, deny one request",
-        "goal": "Add, list and retire the goals of the network",
-        "charter": "Show, compare and sign the rules for agents",
+    "Governance": {
         "halt": "Stop a peer, a cluster or the whole network",
         "resume": "Lift a halt",
-        "revoke": "Revoke the key of a member or delegate",
-        "steward": "Show and change the stewards of the network",
-        "squad": "Manage squads, whose members run each other's tasks",
-        "audit": "List and verify every document that stewards signed",
-        "verify": "Prove that a steward signed a goal, a halt or an approval",
+        "charter": "Show and sign the goals and rules for agents",
+        "steward": "Decide requests, and manage the stewards and their keys",
     },
     "More": {
         "demo": "Watch a scripted team work in a new folder",
         "simulate": "Run simulated networks with faults",
-        "completion": "Print the completion script of a shell",
         "help": "Explain a command, or list them all",
     },
 }
+_SUMMARIES = {name: line for section in COMMANDS.values() for name, line in section.items()}
 # The commands listed by `peer --help`.
 COMMON_COMMANDS = (
     "init",
     "connect",
-    "invite",
+    "member",
     "join",
     "send",
     "inbox",
-    "reply",
+    "message",
     "do",
-    "ask",
-    "share",
-    "recall",
+    "task",
+    "knowledge",
     "status",
-    "run",
+    "web",
+    "doctor",
 )
-# The subcommands of each group, listed here so that a mistyped command imports none of them.
-SUBCOMMANDS = {
-    "network": "create move show",
-    "link": "add list remove",
-    "schedule": "install print remove show",
-    "config": "path set show",
-    "outbox": "cancel",
-    "quarantine": "drop list retry show",
-    "task": (
-        "accept allow answer attach cancel diff done drain fail fetch merge move rebase retry"
-        " return show stop tail take tell watch"
-    ),
-    "knowledge": (
-        "digest dispute endorse experts export graph import imports index list mentor retract"
-        " unfollow"
-    ),
-    "autonomy": "off on show",
-    "vote": "cast list propose",
-    "goal": "add list retire",
-    "charter": "diff place show sign waiting",
-    "steward": "backup create delegate offline reset restore root rotate",
-    "squad": "add coordinator list remove skill",
-    "simulate": "hierarchy levels run",
-}
+# These are started by other programs, so no help lists them.
+HIDDEN_COMMANDS = ("hook", "mcp", "work")
 _CREATE_HINT = "`peer init DIR` creates a network"
 _REMOVE_HINT = "`peer leave` removes a local peer, `peer revoke NAME` removes any other peer"
 # Suggestions for commands that new users expect but that do not exist.
@@ -176,29 +106,67 @@ COMMAND_SUGGESTIONS = {
 }
 
 
-class RootGroup(LazyGroup):
-    """The top-level `peer` group, whose default help lists only the common commands."""
+class RootGroup(click.Group):
+    """The top-level `peer` group. Its help and shell completion import no command."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the current names of all commands, in the order of the help sections."""
+        return [*_SUMMARIES, *HIDDEN_COMMANDS]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Import and return the named command, or return None if it does not exist."""
+        if cmd_name not in self.list_commands(ctx):
+            return None
+        module = importlib.import_module(f"peer.cli.commands.{cmd_name}")
+        command: click.Command = module.group if hasattr(module, "__path__") else module.command
+        return command
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a command name, suggesting the right command if it does not exist.
+        """Resolve a current or former command name, and let the command accept its former options.
 
         Raises:
             UsageError: The name is a common wrong guess or belongs to a subcommand.
+            click.UsageError: The name is otherwise unknown.
         """
-        name = args[0]
-        if name in COMMAND_SUGGESTIONS:
-            raise UsageError(f"unknown command `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
+        args = expand_alias(args)
+        if options := find_option_aliases(args):
+            ctx.token_normalize_func = lambda name: options.get(name, name)
         try:
             return super().resolve_command(ctx, args)
         except click.exceptions.NoSuchCommand:
-            for group, subcommands in SUBCOMMANDS.items():
-                if name in subcommands.split():
-                    raise UsageError(
-                        f"unknown command `peer {name}`; use `peer {group} {name}`"
-                    ) from None
-            raise
+            raise self._make_unknown_command_error(ctx, args[0][:40]) from None
+
+    def _make_unknown_command_error(self, ctx: click.Context, name: str) -> Exception:
+        """Return an error that suggests the current names of the commands that may be meant."""
+        from difflib import get_close_matches
+
+        if name in COMMAND_SUGGESTIONS:
+            return UsageError(f"unknown command `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
+        # Searching the subcommands imports all of them, which an obvious typo does not justify.
+        if not get_close_matches(name, _SUMMARIES, cutoff=0.75):
+            nouns = [noun for noun in _SUMMARIES if name in self._list_subcommands(ctx, noun)]
+            if suggestions := " or ".join(f"`peer {noun} {name}`" for noun in nouns):
+                return UsageError(f"unknown command `peer {name}`; use {suggestions}")
+        guesses = get_close_matches(name, [*_SUMMARIES, *filter(str.isalpha, ALIASES)])
+        hint = format_guesses([ALIASES.get(guess, guess) for guess in guesses])
+        return click.UsageError(f"unknown command {name!r}{hint}", ctx)
+
+    def _list_subcommands(self, ctx: click.Context, name: str) -> list[str]:
+        command = self.get_command(ctx, name)
+        return command.list_commands(ctx) if isinstance(command, click.Group) else []
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Return the visible commands and the options that start with `incomplete`."""
+        from click.shell_completion import CompletionItem
+
+        completions = [
+            CompletionItem(name, help=line)
+            for name, line in _SUMMARIES.items()
+            if name.startswith(incomplete)
+        ]
+        return completions + click.Command.shell_complete(self, ctx, incomplete)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the command list before the options, because most users look for a command."""
@@ -207,24 +175,29 @@ class RootGroup(LazyGroup):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the common commands and a pointer to the full list."""
-        lines = {name: line for section in COMMANDS.values() for name, line in section.items()}
         with formatter.section("Commands"):
-            formatter.write_dl([(name, lines[name]) for name in COMMON_COMMANDS])
+            formatter.write_dl([(name, _SUMMARIES[name]) for name in COMMON_COMMANDS])
         with formatter.section("More"):
-            summary = "List all commands: tasks, report, halt and the rest"
+            summary = "List all commands: run, config, halt and the rest"
             formatter.write_dl(
                 [("peer help --all", summary), ("peer help COMMAND", "Explain a command")]
             )
 
     def format_all_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write every command, grouped by section."""
-        super().format_commands(ctx, formatter)
+        """Write every visible command by section, each followed by its subcommands."""
+        width = max(map(len, _SUMMARIES))
+        for heading, section in COMMANDS.items():
+            rows = []
+            for name, summary in section.items():
+                rows.append((name.ljust(width), summary))
+                if subcommands := self._list_subcommands(ctx, name):
+                    rows.append(("", f"({', '.join(subcommands)})"))
+            with formatter.section(heading):
+                formatter.write_dl(rows)
 
 
 cli = RootGroup(
     name="peer",
-    package="peer.cli.commands",
-    sections=COMMANDS,
     params=[*make_common_options(), make_version_option(), make_help_option()],
     help="A peer network for agents that share nothing but a folder.",
     epilog=format_examples(

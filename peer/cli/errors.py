@@ -132,17 +132,17 @@ def _format_usage_error(error: click.UsageError) -> str:
     message = error.format_message().rstrip(".")
     message = _format_range_error(error) or message[:1].lower() + message[1:]
     if isinstance(error, click.exceptions.NoSuchCommand):
-        message = f"unknown command {error.command_name!r}{_format_guesses(error.possibilities)}"
+        message = f"unknown command {error.command_name!r}{format_guesses(error.possibilities)}"
     elif isinstance(error, click.NoSuchOption):
         dash_hint = " (put `--` before a text that starts with a dash)"
-        hint = _format_guesses(error.possibilities) or dash_hint
+        hint = format_guesses(error.possibilities) or dash_hint
         message = f"unknown option {error.option_name!r}{hint}"
     path = error.ctx.command_path if error.ctx is not None else "peer"
     separator = " See" if message.endswith("?") else "; see"
     return f"{message}{separator} `{path} --help`"
 
 
-def _format_guesses(names: Sequence[str] | None) -> str:
+def format_guesses(names: Sequence[str] | None) -> str:
     """Format the names that resemble a mistyped one as a question, or return "" for none."""
     return f"; did you mean {' or '.join(map(repr, sorted(names)))}?" if names else ""
 

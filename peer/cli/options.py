@@ -1,10 +1,7 @@
-"""Lazy command loading, the options that all commands share, and limits for agents.
-
-`LazyGroup` imports only the command that is run. Help, shell completion and suggestions come from
-its table of summaries.
+"""The options that all commands share, and limits for agents.
 
 `common_options` passes an `Invocation` to each command. The common options may appear anywhere on
-the command line, as in `peer --as core outbox cancel ID`. The innermost occurrence wins, and an
+the command line, as in `peer --as core message cancel ID`. The innermost occurrence wins, and an
 option overrides its environment variable.
 
 If PEER_AGENT or PEER_TASK is set, the caller is an agent and commands for humans are refused. This
@@ -13,11 +10,9 @@ prevents mistakes. It is not a security boundary, because an agent can unset the
 
 from __future__ import annotations
 
-import importlib
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import update_wrapper
-from keyword import iskeyword
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 import click
@@ -26,74 +21,7 @@ from peer.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_com
 from soma_protocol.errors import HumanNeededError, SomaError
 
 if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
-
     from peer.cli.invocation import Invocation
-
-
-class LazyGroup(click.Group):
-    """A click group that imports each command's module only when it is needed."""
-
-    def __init__(
-        self, *, package: str, sections: Mapping[str, Mapping[str, str]], **attributes: Any
-    ) -> None:
-        """Create the group.
-
-        Args:
-            package: The package with one module per command, each of which defines `command`.
-            sections: The one-line summary of each command, grouped by help heading.
-            **attributes: Passed on to `click.Group`.
-        """
-        super().__init__(**attributes)
-        self._package = package
-        self._sections = sections
-        self._summaries = {
-            name: line for section in sections.values() for name, line in section.items()
-        }
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return all command names in the order of the help sections."""
-        return list(self._summaries)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import and return the named command, or return None if it does not exist."""
-        if cmd_name not in self._summaries:
-            return None
-        name = cmd_name.replace("-", "_") + "_" * iskeyword(cmd_name)
-        module = importlib.import_module(f"{self._package}.{name}")
-        command = module.command
-        assert isinstance(command, click.Command)
-        return command
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a command name, suggesting similar names if it does not exist."""
-        try:
-            return super().resolve_command(ctx, args)
-        except click.exceptions.NoSuchCommand as error:
-            name = error.command_name[:40]
-            raise click.exceptions.NoSuchCommand(name, None, self._summaries, ctx) from error
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the commands under their headings, with all summaries aligned."""
-        name_width = max(map(len, self._summaries))
-        for heading, section in self._sections.items():
-            with formatter.section(heading):
-                formatter.write_dl(
-                    [(name.ljust(name_width), line) for name, line in section.items()]
-                )
-
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Return the commands and options that start with `incomplete`, importing no command."""
-        from click.shell_completion import CompletionItem
-
-        completions = [
-            CompletionItem(name, help=line)
-            for name, line in self._summaries.items()
-            if name.startswith(incomplete)
-        ]
-        return completions + click.Command.shell_complete(self, ctx, incomplete)
 
 
 P = ParamSpec("P")
@@ -103,17 +31,27 @@ _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 HUMAN_ONLY_COMMANDS = (
     "knowledge import",
     "knowledge unfollow",
-    "charter place",
+    "charter publish",
     "config",
-    "export",
+    "member export",
     "steward",
     "web",
 )
+# These are exempt from the rule for their group.
+_OPEN_SUBCOMMANDS = (
+    "config completion",
+    "config schedule",
+    "config test-notification",
+    "steward approvals",
+    "steward audit",
+    "steward verify",
+)
 # An agent that runs a task may not run these either: they outlast the task or create an identity.
-FORBIDDEN_IN_TASKS = ("connect", "import", "join", "schedule")
+FORBIDDEN_IN_TASKS = ("connect", "member import", "join", "config schedule")
 # Inside a task, these commands act as the peer that owns the task, so that the agent can summarize
-# that peer's activity. None of them marks a message as read.
-TASK_OWNER_COMMANDS = ("do", "feed", "inbox", "search", "task", "tasks", "thread")
+# that peer's activity. None of them marks a message as read. `task announce` is excluded, because
+# it would publish in the name of that peer.
+TASK_OWNER_COMMANDS = ("do", "inbox", "knowledge feed", "message search", "message thread", "task")
 
 
 def make_common_options() -> list[click.Parameter]:
@@ -255,7 +193,11 @@ def _check_agent_access(agent: str | None, task: str) -> None:
         )
     given = context.meta.setdefault(GIVEN_OPTIONS_KEY, {})
     attempt_id = ""
-    if task and matches_command(command_path, TASK_OWNER_COMMANDS):
+    if (
+        task
+        and matches_command(command_path, TASK_OWNER_COMMANDS)
+        and command_path != "task announce"
+    ):
         caller = agent
         agent, _, attempt_id = task.partition("/")
         if context.params.get("mark_read") and caller != agent:
@@ -280,9 +222,10 @@ def _check_agent_access(agent: str | None, task: str) -> None:
 
 def is_human_only(command_path: str, command: click.Command) -> bool:
     """Return whether agents are barred from a command because it signs or reveals secrets."""
-    return matches_command(command_path, HUMAN_ONLY_COMMANDS) or any(
-        "--passphrase-file" in option.opts for option in command.params
-    )
+    if any("--passphrase-file" in option.opts for option in command.params):
+        return True
+    is_exempt = matches_command(command_path, _OPEN_SUBCOMMANDS)
+    return matches_command(command_path, HUMAN_ONLY_COMMANDS) and not is_exempt
 
 
 def _check_task_access(task_id: str) -> None:

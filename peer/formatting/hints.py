@@ -27,24 +27,28 @@ COMMAND_PATTERN = (
     r"|(?:(?<=: )|(?<=  )|(?<=· )|(?<=m)|^)peer [a-z][^·`\x1b]*?(?=$| ·|\x1b)"
 )
 _STEWARD_COMMANDS = (
-    "invite",
-    "admit",
-    "approve",
-    "deny",
+    "member invite",
+    "member admit",
+    "member revoke",
     "halt",
     "resume",
-    "revoke",
-    "audit",
     "steward",
     "charter",
-    "goal add",
-    "goal retire",
-    "link remove",
+    "network link remove",
     "network show",
     "squad",
 )
+# These belong to a group of steward commands, but act as a peer.
+_PEER_SUBCOMMANDS = ("steward approvals", "steward verify", "charter goal list", "charter vote")
 _SETUP_COMMANDS = ("join", "network create", "init")
-_PEERLESS_COMMANDS = (*_SETUP_COMMANDS, "import", "help", "demo", "simulate", "completion")
+_PEERLESS_COMMANDS = (
+    *_SETUP_COMMANDS,
+    "member import",
+    "help",
+    "demo",
+    "simulate",
+    "config completion",
+)
 
 
 def complete_hints(text: str) -> str:
@@ -62,6 +66,13 @@ def complete_hints(text: str) -> str:
 def matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
     """Return whether `command_path` is one of `commands` or a subcommand of one."""
     return f"{command_path} ".startswith(tuple(f"{name} " for name in commands))
+
+
+def _is_steward_command(command_path: str) -> bool:
+    """Return whether the `--as` of a command names a steward rather than a peer."""
+    if command_path == "charter goal" or matches_command(command_path, _PEER_SUBCOMMANDS):
+        return False
+    return matches_command(command_path, _STEWARD_COMMANDS)
 
 
 def _add_options_to_commands(text: str, context: click.Context) -> str:
@@ -95,8 +106,8 @@ def _add_options(command: str, given: dict[str, str | None], current_command: st
     elif named_peer is not None and not _has_identity(home, "peers", named_peer):
         option_names = []
     else:
-        is_steward_command = matches_command(command_path, _STEWARD_COMMANDS)
-        same_role = is_steward_command == matches_command(current_command, _STEWARD_COMMANDS)
+        is_steward_command = _is_steward_command(command_path)
+        same_role = is_steward_command == _is_steward_command(current_command)
         runs_locally = same_role or not is_steward_command or _has_identity(home, "stewards")
         option_names = ["--home", "--network"] * runs_locally + ["--as"] * same_role
         address = given["--as"] or ""

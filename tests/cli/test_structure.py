@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.cli import SUBCOMMANDS, cli, main
+from peer.cli import HIDDEN_COMMANDS, cli, main
 from peer.platform.programs import restrict_search_path
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -45,15 +45,6 @@ def test_every_command_takes_the_common_options() -> None:
     for path, command in ALL_COMMANDS.items():
         taken = {name for option in command.params for name in option.opts}
         assert taken >= COMMON, path
-
-
-def test_subcommand_table_matches_the_command_groups() -> None:
-    groups = {
-        path.removeprefix("peer "): " ".join(sorted(command.commands))
-        for path, command in ALL_COMMANDS.items()
-        if isinstance(command, click.Group) and path.count(" ") == 1
-    }
-    assert groups == SUBCOMMANDS
 
 
 def test_every_command_help_has_an_example() -> None:
@@ -88,6 +79,7 @@ def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
     assert project_modules <= {
         "peer",
         "peer.cli",
+        "peer.cli.aliases",
         "peer.cli.options",
         "peer.formatting.output",
         "peer.cli.errors",
@@ -179,7 +171,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     assert "peer help --all" in short_help
     full_help = peer("help", "--all").stdout
     for path in ALL_COMMANDS:
-        if path.count(" ") == 1:
+        if path.count(" ") == 1 and path.split()[1] not in HIDDEN_COMMANDS:
             assert f"\n  {path.removeprefix('peer ')} " in full_help, path
     assert peer("help", "vote", "cast").stdout == peer("vote", "cast", "--help").stdout
     peer("help", "sned", code=2)
@@ -203,7 +195,7 @@ def test_unknown_command_suggests_intended_command(
 
 
 def test_mistyped_command_suggests_similar_names(peer: PeerCli) -> None:
-    assert "did you mean 'send' or 'spend'?" in peer("sned", code=2).stderr
+    assert "did you mean 'send' or 'status spend'?" in peer("sned", code=2).stderr
 
 
 def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerCli) -> None:
@@ -298,6 +290,7 @@ def test_shell_completion_imports_no_command(peer: PeerCli) -> None:
     finally:
         peer.env.clear()
     assert not {name for name in loaded if name.startswith("peer.cli.")} - {
+        "peer.cli.aliases",
         "peer.cli.options",
         "peer.formatting.output",
         "peer.cli.errors",

@@ -5,13 +5,14 @@ from __future__ import annotations
 import click
 
 from peer.cli import RootGroup
+from peer.cli.aliases import expand_alias
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 
 
 @click.command(
-    epilog=output.format_examples("peer help --all", "peer help send", "peer help vote cast")
+    epilog=output.format_examples("peer help --all", "peer help send", "peer help task merge")
 )
 @click.argument("names", metavar="[COMMAND]", nargs=-1)
 @click.option("--all", "include_all", is_flag=True, help="List all commands")
@@ -25,9 +26,10 @@ def command(invocation: Invocation, names: tuple[str, ...], include_all: bool) -
         context.command.format_all_commands(context, formatter)
         text = formatter.getvalue().strip("\n")
     else:
-        for number, part in enumerate(names):
+        words = [word for word in expand_alias(names) if not word.startswith("-")] if names else []
+        for number, part in enumerate(words):
             if not isinstance(context.command, click.Group):
-                path = " ".join(names[:number])
+                path = " ".join(words[:number])
                 raise click.UsageError(f"`peer {path}` has no subcommands", context)
             name, subcommand, _ = context.command.resolve_command(context, [part])
             assert subcommand is not None

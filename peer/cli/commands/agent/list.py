@@ -9,6 +9,7 @@ import click
 
 from peer.agents.base.accounts import load_account, record_user_environment
 from peer.agents.selection.login_exposure import format_opt_in
+from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute
@@ -19,7 +20,9 @@ from peer.views.engines import clear_cooldowns, describe_engines, select_engines
 Json = dict[str, Any]
 
 
-@click.command(epilog=output.format_examples("peer engines", "peer engines --as core --json"))
+@group.command(
+    "list", epilog=output.format_examples("peer engines", "peer engines --as core --json")
+)
 @click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
 @common_options
 def command(invocation: Invocation, retry: bool) -> None:

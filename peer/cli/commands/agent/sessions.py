@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import click
-
 from peer.api.peer import Peer
+from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -14,7 +13,7 @@ from soma_protocol.errors import UsageError
 _NO_SESSIONS = "No open sessions; start an agent program that `peer connect` has connected"
 
 
-@click.command(epilog=output.format_examples("peer sessions", "peer sessions --json"))
+@group.command("sessions", epilog=output.format_examples("peer sessions", "peer sessions --json"))
 @common_options
 def command(invocation: Invocation) -> None:
     """List the open agent sessions of all machines in the cluster.

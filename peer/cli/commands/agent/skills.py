@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.task_paths import SKILLS
@@ -19,7 +20,7 @@ from peer.views.skills import describe_skills
 _DESCRIPTION_CHARS = 48
 
 
-@click.command(epilog=output.format_examples("peer skills", "peer skills --path"))
+@group.command("skills", epilog=output.format_examples("peer skills", "peer skills --path"))
 @click.option("--path", "shows_path", is_flag=True, help="Print the folder for your own skills")
 @common_options
 def command(invocation: Invocation, *, shows_path: bool) -> None:

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-import click
-
 from peer.autonomy import brain
+from peer.cli.commands.autonomy import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.autonomy import is_autonomous
@@ -16,7 +15,7 @@ from peer.governance.refresh import read_local_documents
 from peer.tasks.lifecycle.methods import list_skill_problems, list_skills
 
 
-@click.command(epilog=output.format_examples("peer brain", "peer autonomy on"))
+@group.command("brain", epilog=output.format_examples("peer brain", "peer autonomy on"))
 @common_options
 def command(invocation: Invocation) -> None:
     """Show this peer's identity files, goals and skills.

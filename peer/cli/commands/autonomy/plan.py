@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from peer.cli.commands.autonomy import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.planning import preview_planning_prompt, run_planning_cycle
@@ -11,7 +12,7 @@ from peer.cli.progress import Progress
 from peer.formatting import output
 
 
-@click.command(epilog=output.format_examples("peer think", "peer think --dry-run"))
+@group.command("plan", epilog=output.format_examples("peer think", "peer think --dry-run"))
 @click.option("--dry-run", is_flag=True, help="Print the planning prompt without running an agent")
 @common_options
 def command(invocation: Invocation, dry_run: bool) -> None:

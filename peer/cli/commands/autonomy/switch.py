@@ -8,6 +8,7 @@ import click
 
 from peer.cli.arguments import parse_age_ms
 from peer.cli.autonomy_status import format_autonomy_status
+from peer.cli.commands.autonomy import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_count, format_usd, one_line
@@ -21,17 +22,7 @@ _MAX_LISTED_RUNS = 30
 _SUMMARY_CHARS = 46  # A line of the list then fits into 80 columns.
 
 
-@click.group(
-    epilog=output.format_examples(
-        "peer autonomy on --budget 5", "peer autonomy show", "peer autonomy off"
-    )
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Let a peer answer questions, pursue goals and vote on its own, within a daily budget."""
-
-
-@command.command(
+@group.command(
     "on",
     short_help="Turn autonomy on, or change its budget.",
     epilog=output.format_examples(
@@ -64,7 +55,7 @@ def turn_on(invocation: Invocation, budget: float | None, repo: str | None, no_r
     output.print_committed(invocation, status, lambda: format_autonomy_status(status))
 
 
-@command.command(
+@group.command(
     "off",
     short_help="Turn autonomy off, and stop its tasks.",
     epilog=output.format_examples("peer autonomy off"),
@@ -79,7 +70,7 @@ def turn_off(invocation: Invocation) -> None:
     output.print_committed(invocation, value, lambda: [f"Autonomy is off for {peer.name}{remark}"])
 
 
-@command.command(
+@group.command(
     "show",
     short_help="Show what ran and what it cost.",
     epilog=output.format_examples("peer autonomy show", "peer autonomy show --since 7d --json"),

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import (
@@ -43,19 +44,7 @@ from soma_protocol.names import describe_scope
 Json = dict[str, Any]
 
 
-@click.group(
-    epilog=output.format_examples(
-        "peer charter show --toml > charter.toml",
-        "peer charter diff charter.toml",
-        "peer charter sign charter.toml",
-    )
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Show, compare and sign charters, which set goals, values and rules for agents."""
-
-
-@command.command(
+@group.command(
     "show",
     epilog=output.format_examples("peer charter show", "peer charter show --toml > charter.toml"),
 )
@@ -87,7 +76,7 @@ def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
     output.print_result(invocation, value, lambda: _format_charter(charter, other_scopes))
 
 
-@command.command(
+@group.command(
     "diff",
     epilog=output.format_examples(
         "peer charter diff charter.toml", "peer charter diff lab.toml --json"
@@ -110,7 +99,7 @@ def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
     output.print_result(invocation, comparison, lambda: _format_diff(comparison))
 
 
-@command.command(
+@group.command(
     "sign",
     short_help="Sign a charter draft, or the pending documents.",
     epilog=output.format_examples(
@@ -255,7 +244,7 @@ def _cosign_file(
     output.print_committed(invocation, value, lambda: [summary])
 
 
-@command.command("place", epilog=output.format_examples("peer charter place signed.sig"))
+@group.command("publish", epilog=output.format_examples("peer charter place signed.sig"))
 @click.argument("file", type=expand_user_path)
 @common_options
 def publish_document(invocation: Invocation, file: str) -> None:
@@ -278,8 +267,8 @@ def publish_document(invocation: Invocation, file: str) -> None:
     output.print_committed(invocation, value, lambda: [f"{format_title(document.body)}: {outcome}"])
 
 
-@command.command(
-    "waiting",
+@group.command(
+    "pending",
     short_help="List the documents that need more signatures.",
     epilog=output.format_examples("peer charter waiting", "peer charter waiting --json"),
 )

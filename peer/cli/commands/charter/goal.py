@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from peer.cli.arguments import because_option, require_single_line, text_options
+from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import load_charters, open_signing, passphrase_option, scope_option
@@ -22,7 +23,8 @@ from soma_protocol.governance.documents import Charter
 Json = dict[str, Any]
 
 
-@click.group(
+@group.group(
+    "goal",
     invoke_without_command=True,
     epilog=output.format_examples(
         'peer goal add clean-stock "Know what we have."', "peer goal list"

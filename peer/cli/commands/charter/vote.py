@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from peer.cli.arguments import because_option, parse_item_id
+from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count, format_minute
@@ -15,10 +16,11 @@ from peer.voting.proposals import ProposalStatus, find_round_blocker
 from peer.voting.regional import ClusterTally
 
 
-@click.group(
+@group.group(
+    "vote",
     epilog=output.format_examples(
         "peer vote propose pace slow", "peer vote list", "peer vote cast k3vab2c7 yes"
-    )
+    ),
 )
 @common_options
 def command(invocation: Invocation) -> None:

@@ -5,17 +5,19 @@ from __future__ import annotations
 import click
 from click.shell_completion import get_completion_class
 
+from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 
 
-@click.command(
+@group.command(
+    "completion",
     epilog=output.format_examples(
         "peer completion bash > ~/.local/share/bash-completion/completions/peer",
         'peer completion zsh > "${fpath[1]}/_peer"',
         "peer completion fish > ~/.config/fish/completions/peer.fish",
-    )
+    ),
 )
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @common_options

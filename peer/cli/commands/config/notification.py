@@ -6,13 +6,17 @@ from collections.abc import Iterator, Mapping
 
 import click
 
+from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.integrations.notifications.sync import send_test_notification
 
 
-@click.command(epilog=output.format_examples("peer notify", "peer notify --as core --json"))
+@group.command(
+    "test-notification",
+    epilog=output.format_examples("peer notify", "peer notify --as core --json"),
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """Send a test notification to each target in the setting notify.urls, and to Telegram.

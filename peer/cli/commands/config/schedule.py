@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from peer.agents.base.accounts import record_user_environment
+from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.local_peer import open_peer
@@ -34,7 +35,9 @@ SCHEDULER_OPTION = click.option(
 DRY_RUN_OPTION = click.option("--dry-run", is_flag=True, help="Show the steps without running them")
 
 
-@click.group(epilog=output.format_examples("peer schedule install", "peer schedule show"))
+@group.group(
+    "schedule", epilog=output.format_examples("peer schedule install", "peer schedule show")
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """Run `peer tick` regularly with this machine's scheduler."""

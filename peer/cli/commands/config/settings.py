@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from peer.agents.base.accounts import record_user_environment
+from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.config import settings, settings_editor
@@ -27,23 +28,7 @@ _UNATTENDED_SETTINGS = ("brain.every", "answer.with")
 _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login", "answer.with")
 
 
-@click.group(
-    epilog=output.format_examples(
-        "peer config show",
-        'peer config set schedule.cron "0 */2 * * *"',
-        "peer config set schedule.cron --default",
-        "peer config path",
-    )
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Show and change the settings of a peer.
-
-    The order of precedence is: command-line options, the environment, settings.toml, defaults.
-    """
-
-
-@command.command(
+@group.command(
     "show",
     short_help="List every setting with its value and meaning.",
     epilog=output.format_examples("peer config show", "peer config show --as core --json"),
@@ -56,7 +41,7 @@ def show_settings(invocation: Invocation) -> None:
     output.print_result(invocation, rows, lambda: _format_settings(folder, rows))
 
 
-@command.command(
+@group.command(
     "set",
     short_help="Change one setting.",
     epilog=output.format_examples(
@@ -131,7 +116,7 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
         )
 
 
-@command.command(
+@group.command(
     "path", epilog=output.format_examples("peer config path", "peer config path --as core")
 )
 @common_options

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from peer.cli.arguments import parse_timestamp_ms, require_text, text_options, topic_option
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import to_permille, validate_topics
@@ -12,13 +13,14 @@ from peer.formatting import output
 from peer.knowledge.scope import describe_scope
 
 
-@click.command(
+@group.command(
+    "add",
     epilog=output.format_examples(
         'peer share "copper conducts" --topic metal --confidence 0.9',
         'peer share "the lab is closed" --topic lab --valid-until 14d',
         'peer share "pure copper conducts" --topic metal --supersedes k3vab2c7',
         'peer share "the VPN drops at midnight" --everywhere',
-    )
+    ),
 )
 @text_options
 @topic_option

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from peer.cli.arguments import parse_peer, require_text, text_options, topic_option
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import validate_topics
@@ -12,7 +13,7 @@ from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 
 
-@click.command(epilog=output.format_examples('peer ask "what conducts?" --topic metal'))
+@group.command("ask", epilog=output.format_examples('peer ask "what conducts?" --topic metal'))
 @text_options
 @topic_option
 @click.option(

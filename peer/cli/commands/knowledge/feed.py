@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import click
 
 from peer.cli.arguments import parse_peer
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -16,8 +17,9 @@ from peer.mail.message import Message
 PREVIEW_LINES = 6
 
 
-@click.command(
-    epilog=output.format_examples("peer feed", "peer feed librarian --limit 5", "peer feed --json")
+@group.command(
+    "feed",
+    epilog=output.format_examples("peer feed", "peer feed librarian --limit 5", "peer feed --json"),
 )
 @click.argument("name", required=False)
 @click.option(

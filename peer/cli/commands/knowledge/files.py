@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from peer.cli.arguments import topic_option
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count
@@ -26,7 +27,7 @@ from soma_protocol.errors import SomaError
 _MAX_LISTED = 20
 
 
-@click.command(
+@group.command(
     "import",
     short_help="Publish the sections of Markdown files as insights.",
     epilog=output.format_examples(
@@ -110,7 +111,7 @@ def _limit_lines(lines: list[str]) -> Iterator[str]:
         yield output.dim(f"  and {len(lines) - _MAX_LISTED} more; --json lists all")
 
 
-@click.command("imports", epilog=output.format_examples("peer knowledge imports"))
+@group.command("imports", epilog=output.format_examples("peer knowledge imports"))
 @common_options
 def list_imports(invocation: Invocation) -> None:
     """List the imported and followed paths."""
@@ -128,7 +129,7 @@ def _format_imports(imports: list[ImportSummary]) -> list[str]:
     return output.format_table(("FOLLOWED", "INSIGHTS", "SQUAD", "PATH"), rows)
 
 
-@click.command(
+@group.command(
     "unfollow",
     epilog=output.format_examples(
         "peer knowledge unfollow ~/.claude/projects", "peer knowledge unfollow notes --retract"
@@ -146,7 +147,7 @@ def unfollow_path(invocation: Invocation, path: str, retract: bool) -> None:
     _check_complete(result)
 
 
-@click.command(
+@group.command(
     "export",
     short_help="Write the current insights as Markdown files.",
     epilog=output.format_examples("peer knowledge export team-knowledge"),

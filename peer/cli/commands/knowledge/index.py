@@ -8,6 +8,7 @@ from functools import partial
 
 import click
 
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
@@ -23,7 +24,7 @@ from peer.storage import open_home_in
 from soma_protocol.errors import HomeError
 
 
-@click.command("index", epilog=output.format_examples("peer knowledge index"))
+@group.command("index", epilog=output.format_examples("peer knowledge index"))
 @click.option("--download-only", is_flag=True, help="Only download the model; this needs no peer")
 @common_options
 def index_knowledge(invocation: Invocation, download_only: bool) -> None:

@@ -8,8 +8,7 @@ from itertools import islice
 import click
 
 from peer.cli.arguments import because_option, id_argument, parse_peer, require_text, topic_option
-from peer.cli.commands.knowledge import files
-from peer.cli.commands.knowledge.index import index_knowledge
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.text import format_count
@@ -26,29 +25,7 @@ from soma_protocol import DAY_MS
 PREVIEW_LINES = 4
 
 
-@click.group(
-    invoke_without_command=True,
-    epilog=output.format_examples("peer knowledge", "peer knowledge list metal"),
-)
-@click.pass_context
-@common_options
-def command(invocation: Invocation, ctx: click.Context) -> None:
-    """List, endorse, dispute and retract insights.
-
-    Without a subcommand, list the topics.
-    """
-    if ctx.invoked_subcommand is None:
-        _print_knowledge(invocation, (), 20)
-
-
-command.add_command(index_knowledge)
-command.add_command(files.import_files)
-command.add_command(files.list_imports)
-command.add_command(files.unfollow_path)
-command.add_command(files.export_files)
-
-
-@command.command(
+@group.command(
     "list",
     epilog=output.format_examples(
         "peer knowledge list", "peer knowledge list metal", "peer knowledge list metal --json"
@@ -131,7 +108,7 @@ def _format_insights(
         yield output.dim(f"{format_count(omitted, 'more insight')}; {search_hint}")
 
 
-@command.command("endorse", epilog=output.format_examples("peer knowledge endorse k3vab2c7"))
+@group.command("endorse", epilog=output.format_examples("peer knowledge endorse k3vab2c7"))
 @id_argument
 @common_options
 def endorse_insight(invocation: Invocation, id: str) -> None:
@@ -143,7 +120,7 @@ def endorse_insight(invocation: Invocation, id: str) -> None:
     output.print_sent(invocation, invocation.open_peer().endorse(id))
 
 
-@command.command(
+@group.command(
     "dispute",
     short_help="Publicly dispute another peer's item.",
     epilog=output.format_examples(
@@ -159,7 +136,7 @@ def dispute_insight(invocation: Invocation, id: str, because: str) -> None:
     output.print_sent(invocation, invocation.open_peer().dispute(id, require_text(because)))
 
 
-@command.command(
+@group.command(
     "retract",
     epilog=output.format_examples('peer knowledge retract k3vab2c7 --because "I measured wrongly"'),
 )
@@ -181,7 +158,7 @@ def retract_insight(invocation: Invocation, id: str, because: str) -> None:
         output.print_sent(invocation, result)
 
 
-@command.command(
+@group.command(
     "graph",
     epilog=output.format_examples(
         "peer knowledge graph metal | dot -Tsvg > metal.svg", "peer knowledge graph metal --json"
@@ -210,7 +187,7 @@ def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> 
     click.echo(render_dot(graph))
 
 
-@command.command(
+@group.command(
     "digest",
     epilog=output.format_examples(
         "peer knowledge digest",
@@ -233,7 +210,7 @@ def print_digest(invocation: Invocation, topics: tuple[str, ...], since: str) ->
     output.print_result(invocation, digest, lambda: map(output.sanitize_text, digest.lines()))
 
 
-@command.command(
+@group.command(
     "experts",
     epilog=output.format_examples(
         "peer knowledge experts metal", "peer knowledge experts metal tin --json"
@@ -277,7 +254,7 @@ def _format_experts(ranking: list[Expert], topics: tuple[str, ...]) -> Iterator[
     yield from output.format_table(header, cells)
 
 
-@command.group(
+@group.group(
     "mentor",
     invoke_without_command=True,
     epilog=output.format_examples("peer knowledge mentor", "peer knowledge mentor ask librarian"),

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import click
 
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from soma_protocol.errors import NotFoundError, UsageError
 
 
-@click.command(
+@group.command(
+    "mute",
     epilog=output.format_examples(
         "peer mute payroll",
         "peer mute ada@lab.eu",
         "peer mute @lab.eu",
         "peer mute payroll --remove",
-    )
+    ),
 )
 @click.argument("subject", metavar="TOPIC|NAME|@CLUSTER", required=False)
 @click.option("--remove", is_flag=True, help="Unmute it")

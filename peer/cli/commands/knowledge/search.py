@@ -8,28 +8,26 @@ from typing import Any
 
 import click
 
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.task_environment import is_called_by_agent
-from peer.core.text import JsonModel, format_count
+from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.messages import format_search_hit, print_muted_hint
 from peer.knowledge.recall import RecallResult
 
-DEFAULT_RESTART_TOKENS = 2_000
-DEFAULT_LIMIT = 20
 
-
-@click.command(
+@group.command(
+    "search",
     epilog=output.format_examples(
         "peer recall which metal conducts best",
         "peer recall battery fire --topic power --from scout --since 30d",
         "peer recall copper --budget 2000 --json",
         "peer recall --since k3vab2c7.1532",
-        "peer recall --for-restart --budget 500",
-    )
+    ),
 )
 @click.argument("query", nargs=-1)
 @click.option("--topic", metavar="T", help="Only items about topic T")
@@ -54,6 +52,7 @@ DEFAULT_LIMIT = 20
 @click.option(
     "--limit",
     type=click.IntRange(1, 1_000),
+    default=20,
     metavar="N",
     help="Maximum number of results  [default: 20]",
 )
@@ -65,11 +64,6 @@ DEFAULT_LIMIT = 20
 )
 @click.option("--words-only", is_flag=True, help="Use only full-text search")
 @click.option("--hybrid", is_flag=True, help="Also use semantic search; fail if it is unavailable")
-@click.option(
-    "--for-restart",
-    is_flag=True,
-    help="Brief an agent that lost its context: past work, open items and changes",
-)
 @click.option("--embed-all", is_flag=True, help="First compute embeddings for all new items")
 @common_options
 def command(
@@ -79,7 +73,6 @@ def command(
     words_only: bool,
     hybrid: bool,
     embed_all: bool,
-    for_restart: bool,
     **filters: Any,
 ) -> None:
     """Search the stored knowledge; not every word has to match, and the best hit comes first.
@@ -88,22 +81,19 @@ def command(
     not searched. The output ends with a cursor: --since CURSOR without a QUERY lists newer items.
     After `peer knowledge index`, semantic search is used as well.
     """
-    if for_restart:
-        _print_briefing(invocation, " ".join(query), filters, hybrid or words_only or embed_all)
-        return
     if words_only and (hybrid or embed_all):
         raise click.UsageError("--words-only cannot be combined with --hybrid or --embed-all")
     peer = invocation.open_peer()
     with Progress() as progress:
         results = peer.recall(
             " ".join(query),
-            **filters | {"limit": filters["limit"] or DEFAULT_LIMIT},
+            **filters,
             hybrid=False if words_only else hybrid or None,
             embed_all=embed_all,
             private=not os.environ.get("PEER_TASK"),  # Other peers may read the task's result.
             all_squads=not is_called_by_agent(),
             progress=lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
-            size=_measure_json_bytes if invocation.json else _measure_text_bytes,
+            size=output.measure_json_bytes if invocation.json else _measure_text_bytes,
         )
     output.print_result(invocation, results, lambda: _format_results(results))
     if not results.hits:
@@ -115,21 +105,6 @@ def command(
         )
 
 
-def _print_briefing(
-    invocation: Invocation, query: str, filters: dict[str, Any], has_search_mode: bool
-) -> None:
-    """Print the briefing for a restarted agent, with the most urgent sections first."""
-    filter_values = [
-        filters[name] for name in ("topic", "author", "until", "kinds", "cluster", "limit")
-    ]
-    if query or has_search_mode or any(filter_values):
-        raise click.UsageError("--for-restart accepts only --budget, --since CURSOR and --json")
-    size: dict[str, Any] = {"size": _measure_json_bytes} if invocation.json else {}
-    budget = filters["budget"] or DEFAULT_RESTART_TOKENS
-    briefing = invocation.open_peer().briefing(budget, since=filters["since"], **size)
-    output.print_result(invocation, briefing, lambda: map(output.sanitize_text, briefing.lines()))
-
-
 def _format_results(results: RecallResult) -> Iterator[str]:
     """Yield the hits and the cursor for later searches."""
     if not results.hits and not results.left_out:
@@ -139,11 +114,6 @@ def _format_results(results: RecallResult) -> Iterator[str]:
         yield ""
     omitted = f"{results.left_out} more; " if results.left_out else ""
     yield output.dim(f"{omitted}to list newer items later: peer recall --since {results.cursor}")
-
-
-def _measure_json_bytes(answer: JsonModel) -> int:
-    """Return the size of the JSON output, for `--budget`."""
-    return len(output.encode_json(answer).encode()) + 1
 
 
 def _measure_text_bytes(results: RecallResult) -> int:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-import click
-
 from peer.cli.arguments import id_argument
+from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import Row, format_minute
@@ -18,7 +17,9 @@ _SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "super
 _PREVIEW_CHARS = 200
 
 
-@click.command(epilog=output.format_examples("peer why k3vab2c7", "peer why k3vab2c7 --json"))
+@group.command(
+    "show", epilog=output.format_examples("peer why k3vab2c7", "peer why k3vab2c7 --json")
+)
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:

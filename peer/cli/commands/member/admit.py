@@ -10,6 +10,7 @@ from functools import cache
 import click
 
 from peer.cli.arguments import parse_name
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option
@@ -25,7 +26,8 @@ from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Roster
 
 
-@click.command(
+@group.command(
+    "admit",
     epilog=output.format_examples(
         "peer admit",
         "peer admit core",
@@ -34,7 +36,7 @@ from soma_protocol.governance.documents import Roster
         "peer admit core --reuse --fingerprint FP",
         "peer admit lee --steward --fingerprint FP",
         "peer admit plant --link plant.eu --root FP",
-    )
+    ),
 )
 @click.argument("name", required=False)
 @click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")

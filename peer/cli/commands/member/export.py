@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.clock import SystemClock
@@ -16,7 +17,7 @@ from peer.scheduling.install import (
 from peer.storage.paths import expand_user_path
 
 
-@click.command(epilog=output.format_examples("peer export core.peer --as core"))
+@group.command("export", epilog=output.format_examples("peer export core.peer --as core"))
 @click.argument("file", type=expand_user_path)
 @common_options
 def command(invocation: Invocation, file: str) -> None:

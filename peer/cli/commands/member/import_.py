@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -11,7 +12,7 @@ from peer.membership.export import import_peer
 from peer.storage.paths import expand_user_path
 
 
-@click.command(epilog=output.format_examples("peer import core.peer --network /mnt/team"))
+@group.command("import", epilog=output.format_examples("peer import core.peer --network /mnt/team"))
 @click.argument("file", type=expand_user_path)
 @common_options
 def command(invocation: Invocation, file: str) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_name
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
@@ -20,14 +21,15 @@ from peer.storage.paths import is_url
 from soma_protocol.errors import HumanNeededError, UsageError
 
 
-@click.command(
+@group.command(
+    "invite",
     epilog=output.format_examples(
         "peer invite codex",
         "peer invite server --squad dev",
         "peer invite codex --for 2h",
         "peer invite plant --link plant.eu",
         "peer invite --cancel codex",
-    )
+    ),
 )
 @click.argument("name")
 @click.option("--for", "time", metavar="TIME", help="How long the code is valid  [default: 1d]")

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import click
-
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -14,7 +13,7 @@ from peer.scheduling.install import (
 )
 
 
-@click.command(epilog=output.format_examples("peer leave --as core"))
+@group.command("leave", epilog=output.format_examples("peer leave --as core"))
 @common_options
 def command(invocation: Invocation) -> None:
     """Leave the network and notify the other peers, so that they do not report you as dead.

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import click
-
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import Row, one_line
@@ -19,7 +18,7 @@ from peer.views.peers import build_peer_rows
 _TITLE_CHARS = 55
 
 
-@click.command(epilog=output.format_examples("peer peers", "peer peers --as core --json"))
+@group.command("list", epilog=output.format_examples("peer peers", "peer peers --as core --json"))
 @common_options
 def command(invocation: Invocation) -> None:
     """List the other members, their state, engines and announced work as of your last tick.

@@ -6,14 +6,16 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.membership.join import RekeyResult, request_new_key
 
 
-@click.command(
-    epilog=output.format_examples("peer rekey --as core", "peer rekey --as core --compromised")
+@group.command(
+    "rekey",
+    epilog=output.format_examples("peer rekey --as core", "peer rekey --as core --compromised"),
 )
 @click.option("--compromised", is_flag=True, help="The old key may be compromised")
 @common_options

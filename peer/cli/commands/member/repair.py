@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.clock import SystemClock, SystemEntropy
@@ -18,7 +19,9 @@ from soma_protocol.errors import ShareError, UsageError
 _RESTORED = "the git remote was restored; peers add any missing files at their next tick"
 
 
-@click.command(epilog=output.format_examples("peer repair --as core", "peer repair --remote"))
+@group.command(
+    "repair", epilog=output.format_examples("peer repair --as core", "peer repair --remote")
+)
 @click.option("--remote", is_flag=True, help="Only restore the git remote's ref, not the home")
 @common_options
 def command(invocation: Invocation, remote: bool) -> None:

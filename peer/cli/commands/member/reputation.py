@@ -6,13 +6,17 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.views.reputation import ReputationSummary
 
 
-@click.command(epilog=output.format_examples("peer reputation", "peer reputation librarian --json"))
+@group.command(
+    "reputation",
+    epilog=output.format_examples("peer reputation", "peer reputation librarian --json"),
+)
 @click.argument("name", required=False)
 @common_options
 def command(invocation: Invocation, name: str | None) -> None:

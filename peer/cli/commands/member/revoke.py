@@ -8,6 +8,7 @@ from contextlib import suppress
 import click
 
 from peer.cli.arguments import because_option, require_single_line
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import (
@@ -32,10 +33,11 @@ from soma_protocol.names import describe_scope
 _MAX_LISTED_CHANGES = 50
 
 
-@click.command(
+@group.command(
+    "revoke",
     epilog=output.format_examples(
         'peer revoke core --because "its laptop was stolen"', "peer revoke ann '*.eu'"
-    )
+    ),
 )
 @click.argument("subject", metavar="WHO")
 @click.argument("scope_", metavar="[SCOPE]", required=False)

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -14,7 +15,9 @@ from peer.formatting.status import format_next_tick, format_tick_time
 from peer.health.heartbeats import describe_heartbeat
 
 
-@click.command(epilog=output.format_examples("peer heartbeat", "peer heartbeat librarian --json"))
+@group.command(
+    "show", epilog=output.format_examples("peer heartbeat", "peer heartbeat librarian --json")
+)
 @click.argument("name", required=False)
 @common_options
 def command(invocation: Invocation, name: str | None) -> None:

@@ -7,16 +7,18 @@ from typing import cast
 import click
 
 from peer.cli.arguments import parse_item_id, require_text, text_options
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.formatting import output
 from soma_protocol.messages import Severity
 
 
-@click.command(
+@group.command(
+    "alert",
     epilog=output.format_examples(
         'peer alert "my disk is full" --severity critical', "peer alert --over 3543pxfg"
-    )
+    ),
 )
 @text_options
 @click.option(

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import click
-
 from peer.cli.arguments import id_argument
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.delivery.history import HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY
@@ -12,7 +11,9 @@ from peer.formatting import output
 from soma_protocol.errors import HumanNeededError
 
 
-@click.command(epilog=output.format_examples("peer erase k3vab2c7", "peer erase k3va --json"))
+@group.command(
+    "erase", epilog=output.format_examples("peer erase k3vab2c7", "peer erase k3va --json")
+)
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:

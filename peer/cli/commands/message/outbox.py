@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import click
-
 from peer.cli.arguments import id_argument
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_count, format_minute, truncate
@@ -16,19 +15,17 @@ from peer.mail.message import Message
 PREVIEW_CHARS = 36
 
 
-@click.group(
-    invoke_without_command=True,
+@group.command(
+    "outbox",
     epilog=output.format_examples("peer outbox", "peer outbox --json", "peer outbox cancel k3va"),
 )
 @common_options
-def command(invocation: Invocation) -> None:
+def list_outbox(invocation: Invocation) -> None:
     """List the messages that their recipients have not confirmed, oldest first, with reasons.
 
     A "queued" message is still in this home, a "delivered" one is in the shared folder, a "held"
     one needs a steward's approval, and an "expired" one was not received in time.
     """
-    if click.get_current_context().invoked_subcommand is not None:
-        return
     peer = invocation.open_peer()
     messages = peer.outbox()
     output.print_result(invocation, messages, lambda: _format_outbox(messages, peer.name))
@@ -58,7 +55,7 @@ def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
         yield f"  {short_id}  {state:<9}  {format_minute(message.at)}  {message.kind}  {text}"
 
 
-@command.command("cancel", epilog=output.format_examples("peer outbox cancel k3vab2c7"))
+@group.command("cancel", epilog=output.format_examples("peer outbox cancel k3vab2c7"))
 @id_argument
 @common_options
 def cancel_message(invocation: Invocation, id: str) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute, format_timestamp
@@ -18,7 +19,9 @@ from peer.storage.mail.quarantine import QuarantineEntry
 PREVIEW_CHARS = 4_000
 
 
-@click.group(epilog=output.format_examples("peer quarantine list", "peer quarantine show 3"))
+@group.group(
+    "quarantine", epilog=output.format_examples("peer quarantine list", "peer quarantine show 3")
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """Inspect invalid files and messages that could not be processed."""

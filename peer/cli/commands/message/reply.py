@@ -5,15 +5,17 @@ from __future__ import annotations
 import click
 
 from peer.cli.arguments import id_argument, require_text, text_options
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.formatting import output
 
 
-@click.command(
+@group.command(
+    "reply",
     epilog=output.format_examples(
         'peer reply k3vab2c7 "thank you"', "peer reply k3va --file answer.txt"
-    )
+    ),
 )
 @id_argument
 @text_options

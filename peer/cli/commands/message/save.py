@@ -5,16 +5,18 @@ from __future__ import annotations
 import click
 
 from peer.cli.arguments import id_argument
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
 
 
-@click.command(
+@group.command(
+    "save",
     epilog=output.format_examples(
         "peer save k3vab2c7", "peer save k3va --to ~/Downloads", "peer save k3va --name report.pdf"
-    )
+    ),
 )
 @id_argument
 @click.option(

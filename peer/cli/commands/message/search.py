@@ -8,6 +8,7 @@ from dataclasses import replace
 import click
 
 from peer.cli.arguments import parse_peer
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
@@ -20,12 +21,13 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 
 
-@click.command(
+@group.command(
+    "search",
     epilog=output.format_examples(
         "peer search copper",
         "peer search battery fire --from scout --since 7d",
         "peer search tin --json",
-    )
+    ),
 )
 @click.argument("words", nargs=-1, required=True)
 @click.option("--from", "author", metavar="NAME", help="Only items written by NAME")

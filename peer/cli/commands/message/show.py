@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import click
-
 from peer.cli.arguments import id_argument
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.messages import format_message
 
 
-@click.command(epilog=output.format_examples("peer read k3vab2c7", "peer read k3va --json"))
+@group.command("show", epilog=output.format_examples("peer read k3vab2c7", "peer read k3va --json"))
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:

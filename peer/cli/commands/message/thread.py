@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import click
-
 from peer.cli.arguments import id_argument
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -16,7 +15,7 @@ from peer.mail.message import Message
 MAX_INDENT_LEVELS = 8  # Deeper replies are not indented further, to fit the screen.
 
 
-@click.command(epilog=output.format_examples("peer thread k3vab2c7"))
+@group.command("thread", epilog=output.format_examples("peer thread k3vab2c7"))
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:

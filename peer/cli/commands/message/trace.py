@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import click
 
 from peer.cli.arguments import id_argument
+from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -21,7 +22,9 @@ _EVENT_LABELS = {
 }
 
 
-@click.command(epilog=output.format_examples("peer trace k3vab2c7", "peer trace k3va --json"))
+@group.command(
+    "trace", epilog=output.format_examples("peer trace k3vab2c7", "peer trace k3va --json")
+)
 @id_argument
 @click.option("--offline", is_flag=True, help="Do not check the shared folder")
 @common_options

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import click
-
+from peer.cli.commands.network import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.clusters import format_cluster_report
 
 
-@click.command(epilog=output.format_examples("peer clusters", "peer clusters --json"))
+@group.command("clusters", epilog=output.format_examples("peer clusters", "peer clusters --json"))
 @common_options
 def command(invocation: Invocation) -> None:
     """Show the health, critical alerts and spending of every reachable cluster.

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_shared_folder
+from peer.cli.commands.network import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import (
     create_and_describe_network,
@@ -36,17 +37,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import describe_halt
 
 
-@click.group(
-    epilog=output.format_examples(
-        "peer network create DIR --cluster lab --steward kay", "peer network show"
-    )
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Create a network in a folder, move it, or show its members."""
-
-
-@command.command(
+@group.command(
     "create",
     epilog=output.format_examples(
         "peer network create DIR --cluster lab --steward kay --no-passphrase",
@@ -149,7 +140,7 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  peer admit core{network_option}"
 
 
-@command.command(
+@group.command(
     "show", epilog=output.format_examples("peer network show", "peer network show --json")
 )
 @common_options
@@ -203,7 +194,7 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
         )
 
 
-@command.command(
+@group.command(
     "move",
     short_help="Move the network to another shared folder.",
     epilog=output.format_examples(

@@ -9,6 +9,7 @@ from functools import partial
 import click
 
 from peer.cli.arguments import parse_name, parse_shared_folder
+from peer.cli.commands.network import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import print_git_notes, warn_unverified_root
 from peer.cli.options import common_options
@@ -38,7 +39,8 @@ from soma_protocol.errors import NotFoundError, UsageError
 _PREVIEW_CHARS = 60
 
 
-@click.group(
+@group.group(
+    "link",
     invoke_without_command=True,
     epilog=output.format_examples("peer link add /mnt/plant/peers", "peer link list"),
 )

@@ -11,7 +11,8 @@ from typing import Any
 
 import click
 
-from peer.cli.commands.simulate.scale import check_range, estimate_scaling, measure_hierarchy
+from peer.cli.commands.simulate import group
+from peer.cli.commands.simulate.scale import check_range
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
@@ -33,32 +34,7 @@ MAX_SEED = 2**53 - 1  # The largest integer that every JSON parser preserves.
 MAX_SYMPTOMS = 3
 
 
-class _SimulateGroup(click.Group):
-    """A click group whose default subcommand is `run`."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the arguments, inserting `run` if they name no subcommand."""
-        has_subcommand = args[:1] in (["-h"], ["--help"]) or not self.commands.keys().isdisjoint(
-            args
-        )
-        return super().parse_args(ctx, args if has_subcommand else ["run", *args])
-
-
-@click.group(
-    cls=_SimulateGroup,
-    epilog=output.format_examples(
-        "peer simulate", "peer simulate flaky-drive --seed 7", "peer simulate hierarchy"
-    ),
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Simulate a network with faults, or measure and estimate how fast insights spread.
-
-    Without a subcommand, `peer simulate run` is assumed.
-    """
-
-
-@command.command(
+@group.command(
     "run",
     epilog=output.format_examples(
         "peer simulate",
@@ -282,7 +258,3 @@ def _format_duration(duration_ms: int) -> str:
         if duration_ms >= 2 * size:
             return f"{duration_ms / size:.3g} {unit}"
     return f"{duration_ms / 1000:.3g} s"
-
-
-command.add_command(measure_hierarchy)
-command.add_command(estimate_scaling)

@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from peer.cli.commands.simulate import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
@@ -93,7 +94,7 @@ def _build_experiment(shape: str | None, fields: dict[str, int]) -> Experiment:
     return experiment
 
 
-@click.command(
+@group.command(
     "hierarchy",
     short_help="Measure how fast insights spread between real peers.",
     epilog=output.format_examples(
@@ -190,7 +191,7 @@ def _format_coverage(measured: Coverage, predicted: Coverage) -> Iterator[str]:
         )
 
 
-@click.command(
+@group.command(
     "levels",
     short_help="Estimate how fast insights spread in larger networks.",
     epilog=output.format_examples(

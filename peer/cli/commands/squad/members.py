@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from peer.cli.commands.squad import skill
+from peer.cli.commands.squad import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options
@@ -21,32 +21,7 @@ from peer.stewards.squads import (
 )
 
 
-@click.group(
-    invoke_without_command=True,
-    epilog=output.format_examples(
-        "peer squad add dev core scout", "peer squad coordinator dev scout", "peer squad list"
-    ),
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Manage squads, whose members run each other's tasks.
-
-    `peer do --squad dev TEXT` assigns a task to a free member of the squad dev. Tasks within a
-    squad do not need a steward's approval. If the squad has a coordinator, its tasks continue while
-    the submitter's machine is off.
-
-    A squad also has an address (`peer send squad:dev TEXT`), its own insights (`peer share --squad
-    dev TEXT`) and its own skills.
-    """
-    context = click.get_current_context()
-    if context.invoked_subcommand is None:
-        context.invoke(list_squads)
-
-
-command.add_command(skill.command)
-
-
-@command.command("add", epilog=output.format_examples("peer squad add dev core scout"))
+@group.command("add", epilog=output.format_examples("peer squad add dev core scout"))
 @click.argument("squad")
 @click.argument("names", nargs=-1, required=True)
 @passphrase_option
@@ -58,7 +33,7 @@ def add_members(
     _change_members(invocation, squad, names, passphrase_file, joins=True)
 
 
-@command.command("remove", epilog=output.format_examples("peer squad remove dev scout"))
+@group.command("remove", epilog=output.format_examples("peer squad remove dev scout"))
 @click.argument("squad")
 @click.argument("names", nargs=-1, required=True)
 @passphrase_option
@@ -101,7 +76,7 @@ def _change_members(
         )
 
 
-@command.command("coordinator", epilog=output.format_examples("peer squad coordinator dev scout"))
+@group.command("coordinator", epilog=output.format_examples("peer squad coordinator dev scout"))
 @click.argument("squad")
 @click.argument("name")
 @passphrase_option
@@ -130,7 +105,7 @@ def name_coordinator(
         output.print_line(f"peer: {warning}", err=True)
 
 
-@command.command("list", epilog=output.format_examples("peer squad list", "peer squad list --json"))
+@group.command("list", epilog=output.format_examples("peer squad list", "peer squad list --json"))
 @common_options
 def list_squads(invocation: Invocation) -> None:
     """List the squads with their members and coordinators."""

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from peer.cli.commands.squad import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import load_charters, open_signing, passphrase_option
@@ -24,7 +25,7 @@ from soma_protocol.governance.documents import SquadSkill
 _DESCRIPTION_CHARS = 50
 
 
-@click.group(
+@group.group(
     "skill",
     invoke_without_command=True,
     epilog=output.format_examples("peer squad skill add dev release.md", "peer squad skill list"),

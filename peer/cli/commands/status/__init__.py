@@ -1,63 +1,13 @@
-"""`peer status`: show a peer's state on one screen."""
+"""Show a peer's health, pending work, costs and log.
 
-from __future__ import annotations
+Without a subcommand, show the peer's state on one screen; --watch refreshes it until Ctrl-C.
+"""
 
-from contextlib import suppress
+from peer.cli.groups import PackageGroup
 
-import click
-
-from peer.api.peer import Peer
-from peer.cli.invocation import Invocation, fetch_updates
-from peer.cli.options import common_options
-from peer.core.clock import sleep_ms
-from peer.formatting import output
-from peer.formatting.status import format_status
-from peer.platform.screen import open_screen
-from peer.scheduling.install import find_tick_runner
-from soma_protocol.errors import UsageError
-
-WATCH_INTERVAL_MS = 2_000
-
-
-@click.command(
-    epilog=output.format_examples(
-        "peer status", "peer status --as core --json", "peer status --watch"
-    )
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=["peer status", "peer status --watch", "peer status report"],
+    default="show",
 )
-@click.option("--watch", is_flag=True, help="Refresh the screen until Ctrl-C")
-@common_options
-def command(invocation: Invocation, watch: bool) -> None:
-    """Show a peer's state on one screen; the first line names any problem.
-
-    New halts, heartbeats, messages and results of your tasks are read from the shared folder first.
-    """
-    peer = invocation.open_peer()
-    fetch_updates(peer)
-    if watch:
-        _watch_status(invocation, peer)
-        return
-    status = peer.status()
-    output.print_result(
-        invocation, status, lambda: format_status(status, unscheduled=_is_unscheduled(invocation))
-    )
-
-
-def _is_unscheduled(invocation: Invocation) -> bool:
-    return find_tick_runner(*invocation.identity()) is None
-
-
-def _watch_status(invocation: Invocation, peer: Peer) -> None:
-    """Redraw the status on the terminal's alternate screen until Ctrl-C."""
-    if invocation.json or output.get_terminal_width() is None:
-        raise UsageError(
-            "--watch needs a terminal and text output; remove it to print the status once"
-        )
-    has_colour = click.get_current_context().color is not False
-    unscheduled = _is_unscheduled(invocation)
-    with suppress(KeyboardInterrupt), open_screen() as screen:
-        while True:
-            if peer.home.presence.list_remote_peers():
-                peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
-            lines = format_status(peer.status(), unscheduled=unscheduled)
-            screen.draw([line if has_colour else click.unstyle(line) for line in lines])
-            sleep_ms(WATCH_INTERVAL_MS)

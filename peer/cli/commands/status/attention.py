@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import click
-
+from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation, fetch_updates
 from peer.cli.options import common_options
 from peer.core.text import format_minute
@@ -13,7 +12,9 @@ from peer.formatting import output
 from peer.views.models import ActionItem
 
 
-@click.command(epilog=output.format_examples("peer attention", "peer attention --as core --json"))
+@group.command(
+    "attention", epilog=output.format_examples("peer attention", "peer attention --as core --json")
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """List the issues that need you (!), then informational ones (-), each with its fix."""

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_age_ms
+from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.clock import SystemClock
@@ -17,8 +18,8 @@ from peer.health.log import read_recent_entries
 _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 
 
-@click.command(
-    epilog=output.format_examples("peer log", "peer log -n 5 --level warning --since 1h")
+@group.command(
+    "log", epilog=output.format_examples("peer log", "peer log -n 5 --level warning --since 1h")
 )
 @click.option(
     "-n",

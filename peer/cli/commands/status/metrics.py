@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import click
-
+from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.health.metrics import PREFIX, collect_metrics, format_metrics
 
 
-@click.command(epilog=output.format_examples("peer metrics", "peer metrics --as core --json"))
+@group.command(
+    "metrics", epilog=output.format_examples("peer metrics", "peer metrics --as core --json")
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """Print a peer's metrics in the Prometheus text format.

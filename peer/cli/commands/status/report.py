@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 import click
 
+from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.notification_scan import has_targets
@@ -19,7 +20,9 @@ from peer.tick.presence import fetch_spending
 from peer.views.report import build_report
 
 
-@click.command(epilog=output.format_examples("peer report", 'peer report --every "0 7 * * *"'))
+@group.command(
+    "report", epilog=output.format_examples("peer report", 'peer report --every "0 7 * * *"')
+)
 @click.option(
     "--hours",
     type=click.IntRange(1, 8_760),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from peer.cli.arguments import parse_age_ms
+from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.delivery.spending import REPORTED_DAYS
@@ -14,10 +15,11 @@ from peer.views.spending import GROUPINGS
 from soma_protocol import DAY_MS
 
 
-@click.command(
+@group.command(
+    "spend",
     epilog=output.format_examples(
         "peer spend", "peer spend --by peer", "peer spend --by project --since 30d"
-    )
+    ),
 )
 @click.option("--by", type=click.Choice(GROUPINGS), default="model", help="[default: model]")
 @click.option("--since", default="7d", metavar="TIME", help="Period to cover  [default: 7d]")

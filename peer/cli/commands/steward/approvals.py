@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import click
 
 from peer.api.peer import Peer
+from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute
@@ -17,10 +18,11 @@ from peer.views.models import Approval
 PREVIEW_LINES = 6
 
 
-@click.command(
+@group.command(
+    "approvals",
     epilog=output.format_examples(
         "peer approvals", "peer approvals --as core --json", "peer approvals --all"
-    )
+    ),
 )
 @click.option("--all", "include_all", is_flag=True, help="Include decided and expired requests")
 @common_options

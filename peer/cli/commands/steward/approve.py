@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import click
-
 from peer.cli.arguments import id_argument
+from peer.cli.commands.steward import group
 from peer.cli.decisions import decide_request
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -12,8 +11,9 @@ from peer.cli.signing import passphrase_option
 from peer.formatting import output
 
 
-@click.command(
-    epilog=output.format_examples("peer approve k3vab2c7", "peer approve k3va --passphrase-file F")
+@group.command(
+    "approve",
+    epilog=output.format_examples("peer approve k3vab2c7", "peer approve k3va --passphrase-file F"),
 )
 @id_argument
 @passphrase_option

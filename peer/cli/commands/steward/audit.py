@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.visitors import open_as_visitor
@@ -23,10 +24,11 @@ from peer.stewards.audit import (
 _STATE_LABELS = {"in force": "in effect", "unsure": "unconfirmed"}
 
 
-@click.command(
+@group.command(
+    "audit",
     epilog=output.format_examples(
         "peer audit", "peer audit --details", "peer audit --network DIR --json"
-    )
+    ),
 )
 @click.option("--details", is_flag=True, help="Show the full content of each document")
 @common_options

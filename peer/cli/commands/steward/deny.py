@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import click
-
 from peer.cli.arguments import because_option, id_argument, require_single_line
+from peer.cli.commands.steward import group
 from peer.cli.decisions import decide_request
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -12,8 +11,8 @@ from peer.cli.signing import passphrase_option
 from peer.formatting import output
 
 
-@click.command(
-    epilog=output.format_examples('peer deny k3vab2c7 --because "not before the review"')
+@group.command(
+    "deny", epilog=output.format_examples('peer deny k3vab2c7 --because "not before the review"')
 )
 @id_argument
 @because_option()

@@ -8,7 +8,7 @@ from functools import partial
 import click
 
 from peer.cli.arguments import parse_directory, parse_name, parse_shared_folder
-from peer.cli.commands.steward.reset import move_key_offline, reset_stewards
+from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options
@@ -43,17 +43,7 @@ from soma_protocol.signing import is_valid_public_key
 DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
 
 
-@click.group(
-    epilog=output.format_examples(
-        "peer steward root", "peer steward create DIR --name ann", "peer steward rotate --new-key"
-    )
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Show and change the stewards: the people whose keys sign for a network."""
-
-
-@command.command(
+@group.command(
     "create",
     epilog=output.format_examples(
         "peer steward create DIR --name ann --root FP",
@@ -108,7 +98,7 @@ def create_steward_key(
     output.print_committed(invocation, value, lambda: lines)
 
 
-@command.command(
+@group.command(
     "backup",
     short_help="Back up your steward key.",
     epilog=output.format_examples("peer steward backup /media/stick", "peer steward backup --done"),
@@ -135,7 +125,7 @@ def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
     output.print_committed(invocation, {"steward": identity.name, "copy": copy}, lambda: lines)
 
 
-@command.command(
+@group.command(
     "restore",
     short_help="Restore your steward key from a backup.",
     epilog=output.format_examples(
@@ -160,7 +150,7 @@ def restore_key(invocation: Invocation, dir: str) -> None:
     output.print_committed(invocation, value, lambda: lines)
 
 
-@command.command(
+@group.command(
     "root", epilog=output.format_examples("peer steward root", "peer steward root --json")
 )
 @common_options
@@ -173,7 +163,7 @@ def show_root(invocation: Invocation) -> None:
     )
 
 
-@command.command(
+@group.command(
     "rotate",
     epilog=output.format_examples(
         "peer steward rotate --add ann:KEY --add bob:KEY --threshold 2",
@@ -260,7 +250,7 @@ def rotate_stewards(
     )
 
 
-@command.command(
+@group.command(
     "delegate",
     short_help="Let other stewards sign for a region or a cluster.",
     epilog=output.format_examples(
@@ -346,10 +336,6 @@ def delegate_scope(
         value,
         lambda: [f"{output.bold(scope)}: {summary}", *format_pending_signatures(signing)],
     )
-
-
-command.add_command(reset_stewards)
-command.add_command(move_key_offline)
 
 
 def _confirm_delegation(kept_scopes: list[str], document: StewardDocument) -> bool:

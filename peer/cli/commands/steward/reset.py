@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_age_ms, parse_directory, parse_timestamp_ms
+from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import (
@@ -37,7 +38,7 @@ from peer.storage.paths import list_identities
 from soma_protocol.errors import HumanNeededError, UsageError
 
 
-@click.command(
+@group.command(
     "reset",
     short_help="Undo everything that was signed with a stolen key.",
     epilog=output.format_examples(
@@ -209,7 +210,7 @@ def _report_plan(
     }
 
 
-@click.command(
+@group.command(
     "offline",
     short_help="Move your root key off this machine.",
     epilog=output.format_examples(

@@ -6,14 +6,16 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.stewards.verify import SignatureProof
 
 
-@click.command(
-    epilog=output.format_examples("peer verify clean-stock", "peer verify k3vab2c7 --json")
+@group.command(
+    "verify",
+    epilog=output.format_examples("peer verify clean-stock", "peer verify k3vab2c7 --json"),
 )
 @click.argument("id")
 @common_options

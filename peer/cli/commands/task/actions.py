@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from copy import copy
 
 import click
 
 from peer.api.peer import Peer
-from peer.cli.commands.task import allow
 from peer.cli.arguments import id_argument, require_text, text_options
+from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
@@ -37,22 +36,7 @@ _plan_option = click.option(
 )
 
 
-@click.group(
-    epilog=output.format_examples(
-        "peer task show k3vab2c7",
-        'peer task tell k3vab2c7 "leave the old plans alone"',
-        "peer task watch k3vab2c7",
-    )
-)
-@common_options
-def command(invocation: Invocation) -> None:
-    """Show, control, review and merge tasks.
-
-    ID may be a prefix of the task's ID. `peer tasks` lists the tasks.
-    """
-
-
-@command.command(
+@group.command(
     "show", epilog=output.format_examples("peer task show k3vab2c7", "peer task show k3va --json")
 )
 @id_argument
@@ -66,7 +50,7 @@ def show_task(invocation: Invocation, id: str) -> None:
     output.print_result(invocation, task, lambda: format_task_details(task))
 
 
-@command.command(
+@group.command(
     "diff", epilog=output.format_examples("peer task diff", "peer task diff k3vab2c7 --stat")
 )
 @click.argument("id", default="")
@@ -85,7 +69,7 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
     output.print_result(invocation, document, lambda: format_diff(diff, with_patches=not stat))
 
 
-@command.command(
+@group.command(
     "merge",
     epilog=output.format_examples(
         "peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"
@@ -117,7 +101,7 @@ def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_reche
     output.print_committed(invocation, outcome, lambda: format_merge(outcome, tasks))
 
 
-@command.command("rebase", epilog=output.format_examples("peer task rebase"))
+@group.command("rebase", epilog=output.format_examples("peer task rebase"))
 @click.argument("id", default="")
 @common_options
 def rebase_tasks(invocation: Invocation, id: str) -> None:
@@ -141,22 +125,7 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
     output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
 
 
-command.add_command(allow.allow_access)
-
-
-@command.command("watch", epilog=output.format_examples("peer task watch k3vab2c7"))
-@id_argument
-@common_options
-def watch_task(invocation: Invocation, id: str) -> None:
-    """Follow a task's output live.
-
-    Watching ends when the task does, or with Ctrl-C, which leaves the task running. At a terminal,
-    each line that you type is sent to the agent as a note.
-    """
-    follow_task(invocation, invocation.open_peer(), id)
-
-
-@command.command(
+@group.command(
     "attach",
     epilog=output.format_examples("peer task attach k3vab2c7", "peer task attach k3va --finish"),
 )
@@ -179,25 +148,31 @@ def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
     _print_task_change(invocation, task, summary)
 
 
-@command.command(
-    "tail", epilog=output.format_examples("peer task tail k3vab2c7", "peer task tail k3va -n 100")
+@group.command(
+    "log", epilog=output.format_examples("peer task log k3va -n 100", "peer task log k3va --follow")
 )
 @id_argument
 @click.option(
     "-n",
     "lines",
     type=click.IntRange(1, 100_000),
-    default=20,
     metavar="N",
     help="Number of lines  [default: 20]",
 )
+@click.option("--follow", is_flag=True, help="Keep printing the output until the task ends")
 @common_options
-def tail_task_log(invocation: Invocation, id: str, lines: int) -> None:
-    """Print the last lines of a task's log.
+def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bool) -> None:
+    """Print the last lines of a task's log, or follow it live.
 
-    For a task on another peer, the log has only the finished attempts.
+    For a task on another peer, the log has only the finished attempts. With --follow, each line
+    that you type at a terminal is sent to the agent as a note, and Ctrl-C leaves the task running.
     """
-    log_lines = read_last_lines(get_log_path(invocation.open_peer(), id), lines)
+    if follow:
+        if lines is not None:
+            raise UsageError("-n cannot be combined with --follow; remove one of them")
+        follow_task(invocation, invocation.open_peer(), id)
+        return
+    log_lines = read_last_lines(get_log_path(invocation.open_peer(), id), lines or 20)
     if invocation.json:
         output.print_json({"lines": log_lines})
     # The log is untrusted, so commands in it are not completed.
@@ -205,7 +180,7 @@ def tail_task_log(invocation: Invocation, id: str, lines: int) -> None:
         click.echo(output.sanitize_text(line))
 
 
-@command.command(
+@group.command(
     "tell", epilog=output.format_examples('peer task tell k3vab2c7 "leave the old plans alone"')
 )
 @id_argument
@@ -224,7 +199,7 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, summary)
 
 
-@command.command("answer", epilog=output.format_examples('peer task answer k3vab2c7 "use blue"'))
+@group.command("answer", epilog=output.format_examples('peer task answer k3vab2c7 "use blue"'))
 @id_argument
 @text_options
 @common_options
@@ -237,7 +212,7 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, "continues with your answer")
 
 
-@command.command("cancel", epilog=output.format_examples("peer task cancel k3vab2c7"))
+@group.command("cancel", epilog=output.format_examples("peer task cancel k3vab2c7"))
 @id_argument
 @click.option(
     "--because", "reason", default="", metavar="TEXT", help="The reason for stopping the task"
@@ -256,13 +231,7 @@ def stop_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) ->
         _print_task_change(invocation, peer.stop_task(id, reason), "is stopped")
 
 
-_stop_alias = copy(stop_task)
-_stop_alias.name = "stop"
-_stop_alias.hidden = True
-command.add_command(_stop_alias)
-
-
-@command.command("retry", epilog=output.format_examples("peer task retry k3vab2c7"))
+@group.command("retry", epilog=output.format_examples("peer task retry k3vab2c7"))
 @id_argument
 @_plan_option
 @click.option(
@@ -295,7 +264,7 @@ def retry_task(
         )
 
 
-@command.command("take", epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
+@group.command("claim", epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
 @click.argument("id", default="")
 @common_options
 def take_task(invocation: Invocation, id: str) -> None:
@@ -308,7 +277,7 @@ def take_task(invocation: Invocation, id: str) -> None:
     output.print_committed(invocation, task, lambda: format_taken_task(task))
 
 
-@command.command(
+@group.command(
     "done", epilog=output.format_examples('peer task done k3vab2c7 "north and harbour name it"')
 )
 @id_argument
@@ -320,7 +289,7 @@ def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, f"is done{_format_sync_note(task)}")
 
 
-@command.command(
+@group.command(
     "fail",
     short_help="Report that a task that you took has failed.",
     epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"'),
@@ -343,7 +312,7 @@ def _format_sync_note(task: Task) -> str:
     return "" if task.is_own else f"; {coordinator} is notified at its next tick"
 
 
-@command.command("accept", epilog=output.format_examples("peer task accept k3vab2c7"))
+@group.command("accept", epilog=output.format_examples("peer task accept k3vab2c7"))
 @id_argument
 @common_options
 def accept_result(invocation: Invocation, id: str) -> None:
@@ -352,8 +321,8 @@ def accept_result(invocation: Invocation, id: str) -> None:
     _print_task_change(invocation, task, describe_task_state(task))
 
 
-@command.command(
-    "return",
+@group.command(
+    "reject",
     epilog=output.format_examples('peer task return k3vab2c7 "the second table is missing"'),
 )
 @id_argument
@@ -369,7 +338,7 @@ def return_result(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, "was returned to its agent for more work")
 
 
-@command.command(
+@group.command(
     "drain",
     epilog=output.format_examples("peer task drain --dry-run", "peer task drain --label docs"),
 )
@@ -391,7 +360,7 @@ def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
     output.print_committed(invocation, value, lambda: [output.sanitize_line(summary)])
 
 
-@command.command(
+@group.command(
     "fetch",
     epilog=output.format_examples(
         "peer task fetch k3vab2c7",
@@ -426,7 +395,7 @@ def fetch_task_result(
     output.print_committed(invocation, fetched, format_fetched)
 
 
-@command.command("move", epilog=output.format_examples("peer task move --from server --to desktop"))
+@group.command("move", epilog=output.format_examples("peer task move --from server --to desktop"))
 @click.option("--from", "source", required=True, metavar="PEER", help="The current coordinator")
 @click.option("--to", "destination", required=True, metavar="PEER", help="The new coordinator")
 @common_options

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
@@ -14,7 +15,7 @@ from peer.tasks.workspace.network_access import AccessRequest, decide_access, li
 from soma_protocol.errors import UsageError
 
 
-@click.command(
+@group.command(
     "allow",
     epilog=output.format_examples(
         "peer task allow",

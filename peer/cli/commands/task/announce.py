@@ -5,17 +5,19 @@ from __future__ import annotations
 import click
 
 from peer.cli.arguments import require_text, text_options, topic_option
+from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
 from peer.core.validation import validate_goal_ids, validate_topics
 from peer.formatting import output
 
 
-@click.command(
+@group.command(
+    "announce",
     epilog=output.format_examples(
         'peer announce "sorting the alloys" --topic metal',
         'peer announce "sorting the alloys" --goal clean-stock',
-    )
+    ),
 )
 @text_options
 @topic_option

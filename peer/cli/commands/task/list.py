@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.task_watch import TaskWatch, watch_tasks
@@ -21,13 +22,14 @@ from soma_protocol.errors import UsageError
 _MAX_QUESTION_CHARS = 300
 
 
-@click.command(
+@group.command(
+    "list",
     epilog=output.format_examples(
         "peer tasks",
         "peer tasks --watch",
         "peer tasks --all --label docs",
         "peer tasks --count --as core --json",
-    )
+    ),
 )
 @click.option("--all", "include_all", is_flag=True, help="Include finished and stopped tasks")
 @click.option("--label", default="", metavar="L", help="Only tasks with this label")

@@ -1,0 +1,32 @@
+"""`peer agent briefing`: brief an agent that lost its context."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from peer.cli.commands.agent import group
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options
+from peer.formatting import output
+
+
+@group.command("briefing", epilog=output.format_examples("peer agent briefing --max-tokens 500"))
+@click.option("--since", metavar="CURSOR", help="List the changes since an earlier cursor")
+@click.option(
+    "--max-tokens",
+    type=click.IntRange(400),
+    default=2_000,
+    metavar="N",
+    help="Limit the output, at 3 bytes per token  [default: 2000]",
+)
+@common_options
+def command(invocation: Invocation, since: str | None, max_tokens: int) -> None:
+    """Brief an agent that lost its context.
+
+    The briefing covers past work, open items and changes, with the most urgent sections first.
+    """
+    size: dict[str, Any] = {"size": output.measure_json_bytes} if invocation.json else {}
+    briefing = invocation.open_peer().briefing(max_tokens, since=since, **size)
+    output.print_result(invocation, briefing, lambda: map(output.sanitize_text, briefing.lines()))

@@ -1,0 +1,13 @@
+"""Share, search and evaluate insights.
+
+Without a subcommand, list the topics.
+"""
+
+from peer.cli.groups import PackageGroup
+
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=['peer knowledge add "The tests need Postgres 16"', "peer knowledge search postgres"],
+    default="list",
+)

@@ -1,0 +1,9 @@
+"""Create, move and show a network, and link its clusters."""
+
+from peer.cli.groups import PackageGroup
+
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=["peer network create DIR --cluster lab --steward kay", "peer network show"],
+)

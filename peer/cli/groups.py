@@ -1,0 +1,68 @@
+"""The group behind each noun, such as `peer task`, whose verbs are defined in a directory."""
+
+from __future__ import annotations
+
+import importlib
+import os
+from collections.abc import Sequence
+
+import click
+
+from peer.cli.aliases import find_command_words
+from peer.cli.options import make_common_options, make_help_option
+from peer.formatting.output import format_examples
+
+
+class PackageGroup(click.Group):
+    """A group whose subcommands the modules of one package add with `@group.command(NAME)`.
+
+    The modules are imported on demand. A subcommand in a module of its own name imports no other.
+    """
+
+    def __init__(
+        self, package: str, help: str | None, *, examples: Sequence[str], default: str = ""
+    ) -> None:
+        """Create the group.
+
+        Args:
+            package: The dotted name of the package, whose last part names the group.
+            help: The description in the group's help.
+            examples: The command lines that end the help.
+            default: The subcommand that runs if none is given. Without one, the help is shown.
+        """
+        super().__init__(
+            package.rpartition(".")[2],
+            params=[*make_common_options(), make_help_option()],
+            help=help,
+            epilog=format_examples(*examples),
+            subcommand_metavar="[COMMAND] [ARGS]..." if default else None,
+        )
+        self._package = package
+        self._default = default
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the arguments, inserting the default subcommand if they name none."""
+        word = next((args[index] for index in find_command_words(args)), None)
+        # During shell completion, the missing word may be the one that is being typed.
+        is_omitted = not ctx.resilient_parsing if word is None else word.startswith("-")
+        if self._default and is_omitted and word not in ("-h", "--help", "--"):
+            args = [self._default, *args]
+        return super().parse_args(ctx, args)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Import every module and return the sorted names of the subcommands."""
+        self._import_until(None)
+        return super().list_commands(ctx)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Import and return a subcommand, or return None if it does not exist."""
+        self._import_until(cmd_name)
+        return self.commands.get(cmd_name)
+
+    def _import_until(self, name: str | None) -> None:
+        """Import modules until one has added the subcommand `name`, starting with its namesake."""
+        files = os.listdir(importlib.import_module(self._package).__path__[0])
+        modules = [file[:-3] for file in files if file.endswith(".py") and file[0].isalpha()]
+        for module in sorted(modules, key=lambda module: (module.rstrip("_") != name, module)):
+            if name not in self.commands:
+                importlib.import_module(f"{self._package}.{module}")
