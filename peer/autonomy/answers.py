@@ -281,7 +281,7 @@ def admit_answer_task(peer: LocalPeer, task: Task) -> bool:
     if obsolete_reason is not None:
         with peer.home.transaction():
             peer.home.tasks.apply_event(
-                task, "cancelled", peer.clock.wall_ms(), why=obsolete_reason
+                task, "cancelled", peer.clock.wall_ms(), reason=obsolete_reason
             )
         return False
     author = peer.home.messages.get(task.origin.question_id).author

@@ -62,7 +62,7 @@ def enable_autonomy(
         peer.home.state.put_all(values)
         for task in peer.home.tasks.list_by_state(("waiting",)):
             if task.reason in _BUDGET_REASONS:  # The budget may be larger now.
-                peer.home.task_sync.update(task.row_id, not_before=0)
+                peer.home.task_sync.update(task.row_id, not_before_ms=0)
         peer.home.tasks.promote_due(now_ms)
 
 
@@ -107,7 +107,7 @@ def admit_autonomous_task(peer: LocalPeer, task: Task) -> Task | None:
                 transitions.fail_attempt(peer, task, budget.exhausted_reason, is_permanent=True)
             return None
         _, portion = limits.compute_portion(peer, unfunded)
-        limit = daily.sum_session_cost(peer, task) + portion
+        limit = daily.sum_run_cost(peer, task) + portion
         options = replace(task.options, portion=limit)
         peer.home.task_sync.update(task.row_id, options=options)
     return task._replace(options=options)

@@ -45,14 +45,14 @@ def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> S
         free_bytes: The room for the report in the heartbeat.
     """
     now_ms = peer.clock.wall_ms()
-    sessions = peer.home.spending.list_local_usage(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
-    if not sessions:
+    runs = peer.home.spending.list_local_usage(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
+    if not runs:
         return None
     may_name = is_announcing(peer)
     hourly_since_ms = (now_ms - _HOURLY_MS) // DAY_MS * DAY_MS
     groups: dict[tuple[object, ...], SpendingGroup] = {}
     periods: dict[_PeriodKey, list[Usage]] = {}
-    for usage in sessions:
+    for usage in runs:
         is_local = not usage.submitter or cluster_of(usage.submitter) == peer.identity.cluster
         is_named = may_name and is_local and not usage.is_private
         names = (usage.model, usage.project, usage.labels, is_named)
@@ -72,7 +72,7 @@ def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> S
 
 
 def _build_group(usage: Usage, *, is_named: bool) -> SpendingGroup:
-    """Return the names under which a session's usage may be disclosed (SPEND-2)."""
+    """Return the names under which a run's usage may be disclosed (SPEND-2)."""
     if not is_named:
         return SpendingGroup(model=_clean_name(usage.model), private=True)
     return SpendingGroup(

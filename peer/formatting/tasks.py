@@ -248,7 +248,7 @@ def format_task_details(task: Task) -> Iterator[str]:
 
 def _format_result_metadata(details: Row) -> Iterator[str]:
     """Yield each fact about a result, with a failed check's output and a reviewer's comments."""
-    for name, value in details["made"].items():
+    for name, value in details["result_metadata"].items():
         if name == "accepted":  # The task's state already shows this.
             continue
         yield f"  {sanitize_line(name):<9}  {sanitize_line(_format_metadata(name, value))}"
@@ -269,7 +269,7 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
         max_chars: The maximum number of characters of the outcome to show.
     """
     short_id = task.id[:ID_CHARS]
-    metadata = task.more["made"]
+    metadata = task.more["result_metadata"]
     state = describe_task_state(replace(task, reason=None))
     lines = [f"{short_id}  task: {state}", *format_quoted_text(one_line(task.text, _COLUMNS))]
     has_ended = task.state in SETTLED_STATES and task.question is None
@@ -335,7 +335,7 @@ def _format_metadata(name: str, value: Any) -> str:
     outcome = f"failed with status {value['status']}" if value.get("status") else "passed"
     if value.get("sandbox", "on") != "on":
         outcome += " (ran unconfined)"
-    if paths := value.get("judges"):
+    if paths := value.get("check_inputs"):
         outcome += f"; the task changed files that affect the check: {_format_metadata('', paths)}"
     return outcome
 

@@ -81,7 +81,7 @@ class ScriptedAgent:
     Attributes:
         lease_id: "ID:TERM:ATTEMPT".
         finish_ms: The simulated time at which the agent will finish.
-        session: The id of its session in the home.
+        run_id: The row id of its run in the home.
         tokens: The tokens consumed so far.
     """
 
@@ -89,7 +89,7 @@ class ScriptedAgent:
     lease_id: str
     started_ms: int
     finish_ms: int
-    session: int
+    run_id: int
     tokens: int = 0
 
 

@@ -31,7 +31,7 @@ DEFECT_PERMILLE = 150
 QUESTION_PERMILLE = 150
 SLOW_STEP_PERMILLE = 200
 _COMMIT_FIELD = "command"  # A worker may report this field, and an agent's result has none.
-_FAILED_CHECK = {"status": 1, "said": "a test failed"}
+_FAILED_CHECK = {"status": 1, "output": "a test failed"}
 
 Verdict = Callable[[], object]  # Records the result of a step, inside a transaction.
 
@@ -78,15 +78,15 @@ def unpack_results(instance: Instance) -> None:
     """
     home = instance.home
     rows = home.db.read(
-        "SELECT n FROM task WHERE coordinator = ''"
-        f" AND json_extract(made, '$.{_COMMIT_FIELD}') IS NOT NULL"
+        "SELECT row_id FROM task WHERE coordinator = ''"
+        f" AND json_extract(result_metadata, '$.{_COMMIT_FIELD}') IS NOT NULL"
     )
     for (row_id,) in rows:
         with instance.suspend_armed_actions(), home.transaction():
             task = home.tasks.get_by_row_id(row_id)
-            metadata = canonical.decode(task.metadata_json.encode())
+            metadata = canonical.decode(task.result_metadata.encode())
             home.tasks.set_code(task, replace(task.code, saved=metadata.pop(_COMMIT_FIELD)))
-            home.task_sync.update(row_id, made=merge_state.encode_metadata(metadata))
+            home.task_sync.update(row_id, result_metadata=merge_state.encode_metadata(metadata))
 
 
 def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
@@ -104,7 +104,7 @@ def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
         if not ready:
             return
         instance.merge_step = _start_step(world, peer, ready[0])
-        rng = world.make_rng("slow step", ready[0].id, ready[0].rev, world.now_ms)
+        rng = world.make_rng("slow step", ready[0].id, ready[0].revision, world.now_ms)
         if not world.quiet and rng.roll_permille(SLOW_STEP_PERMILLE):
             return
 
@@ -129,7 +129,7 @@ def _start_landing(world: World, peer: LocalPeer, queue: MergeQueue, task: Task)
     tip = queue.state.tip
     saved = task.code.saved
     tree = repository.get_tree(tip)
-    metadata = canonical.decode(task.metadata_json.encode())
+    metadata = canonical.decode(task.result_metadata.encode())
     metadata.pop("check", None)
     if saved is not None:
         if _is_merged_by_user(peer, repository, task, queue.state.root):

@@ -106,7 +106,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
         if outcome is None:
             agent.tokens += TOKENS_PER_POLL
             with peer.home.transaction(durable=False):
-                peer.home.tasks.update_session(agent.session, None, agent.tokens, 0)
+                peer.home.tasks.update_run(agent.run_id, None, agent.tokens, 0)
         if outcome is None and world.now_ms >= agent.finish_ms:
             outcome = _draw_outcome(world, peer, agent.attempt.task)
         if outcome is not None:
@@ -147,9 +147,9 @@ def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) 
     max_rounds = 1 if world.quiet else MAX_TASK_ROUNDS
     finish_ms = now_ms + rng.randrange(max_rounds * 1_000) * rng.randrange(world.every_ms) // 1_000
     with peer.home.transaction():
-        session = peer.home.tasks.start_session(task, ENGINE, "", None, peer.clock.wall_ms())
+        run_id = peer.home.tasks.start_run(task, ENGINE, "", None, peer.clock.wall_ms())
     attempt = Attempt(peer, task, None, StringIO())
-    instance.agents.append(ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, session))
+    instance.agents.append(ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, run_id))
 
 
 def _draw_outcome(world: World, peer: LocalPeer, task: Task) -> AttemptOutcome:

@@ -613,76 +613,67 @@ CREATE INDEX crossing_due ON crossing (source, due_ms);
 
 -- === Tasks =======================================================================================
 
--- The task queue. `soma_protocol.tasks` defines the states.
---
--- `key`: an idempotency key. `options`: `TaskOptions` as JSON. `waits`: the number of unfinished
--- dependencies. `held`: it awaits a steward's approval. `not_before`, `since`: the wall-clock times
--- at which it may start and at which it entered its state. `attempt`: attempts started. `tries`:
--- attempts that failed. `cuts`: attempts whose worker was lost. `slot`: the worker that runs it.
--- `cause`: the task or item that created it. `depth`: the length of that chain. `result`: may be
--- submitted while it is still running. `made`: the result's metadata. `day`: the home's age when it
--- was seen to be finished.
+-- The task queue. Up to `pending_commands`, the columns are the fields of `rows.Task`, which
+-- describes them. Records are stored as JSON. The row of a task's coordinator is authoritative;
+-- every other row is a replica of the highest (`term`, `revision`) seen.
 CREATE TABLE task (
-    n          INTEGER PRIMARY KEY,
-    id         TEXT NOT NULL UNIQUE,
-    key        TEXT,
-    text       TEXT NOT NULL,
-    method     TEXT NOT NULL,
-    options    TEXT NOT NULL,
-    origin     TEXT NOT NULL,
-    priority   INTEGER NOT NULL,
-    state      TEXT NOT NULL,
-    waits      INTEGER NOT NULL,
-    held       INTEGER NOT NULL,
-    not_before INTEGER NOT NULL,
-    since      INTEGER NOT NULL,
-    attempt    INTEGER NOT NULL DEFAULT 0,
-    tries      INTEGER NOT NULL DEFAULT 0,
-    cuts       INTEGER NOT NULL DEFAULT 0,
-    slot       INTEGER,
-    cause      TEXT,
-    depth      INTEGER NOT NULL,
-    result     TEXT,
-    made       TEXT NOT NULL DEFAULT '{}',
-    why        TEXT NOT NULL DEFAULT '',
-    added_at   INTEGER NOT NULL,
-    day        INTEGER,
-    -- A task's assignee (full address). It is '' if the task awaits one, and NULL if it runs locally.
-    worker     TEXT,
-    -- `plan` is the id of the batch in which a task was submitted, and `name` is its name there.
-    name       TEXT,
-    plan       TEXT,
-    -- The unanswered question of a task's agent.
-    question   TEXT,
-    -- `submitter` and `coordinator` are full addresses, or '' for the local peer. The row of a task's
-    -- coordinator is authoritative; every other row is a replica of the highest (`term`, `rev`) seen.
-    submitter  TEXT NOT NULL DEFAULT '',
-    coordinator TEXT NOT NULL DEFAULT '',
-    term       INTEGER NOT NULL DEFAULT 1,
-    rev        INTEGER NOT NULL DEFAULT 0,
-    -- The task's commits; see `TaskCode`.
-    code       TEXT NOT NULL DEFAULT '{}',
-    -- The number of the submitter's commands that the coordinator has processed, and on the submitter
-    -- the later ones, as a JSON list.
-    commands   INTEGER NOT NULL DEFAULT 0,
-    pending    TEXT NOT NULL DEFAULT '[]',
+    row_id             INTEGER PRIMARY KEY,
+    id                 TEXT NOT NULL UNIQUE,
+    key                TEXT,
+    text               TEXT NOT NULL,
+    method             TEXT NOT NULL,
+    options            TEXT NOT NULL,
+    origin             TEXT NOT NULL,
+    priority           INTEGER NOT NULL,
+    state              TEXT NOT NULL,
+    open_dependencies  INTEGER NOT NULL,
+    awaiting_approval  INTEGER NOT NULL,
+    not_before_ms      INTEGER NOT NULL,
+    since_ms           INTEGER NOT NULL,
+    attempt            INTEGER NOT NULL DEFAULT 0,
+    failed_attempts    INTEGER NOT NULL DEFAULT 0,
+    interruptions      INTEGER NOT NULL DEFAULT 0,
+    slot               INTEGER,
+    cause              TEXT,
+    depth              INTEGER NOT NULL,
+    result             TEXT,
+    result_metadata    TEXT NOT NULL DEFAULT '{}',
+    reason             TEXT NOT NULL DEFAULT '',
+    added_at           INTEGER NOT NULL,
+    assignee           TEXT,
+    name               TEXT,
+    plan               TEXT,
+    question           TEXT,
+    submitter          TEXT NOT NULL DEFAULT '',
+    coordinator        TEXT NOT NULL DEFAULT '',
+    term               INTEGER NOT NULL DEFAULT 1,
+    revision           INTEGER NOT NULL DEFAULT 0,
+    code               TEXT NOT NULL DEFAULT '{}',
+    processed_commands INTEGER NOT NULL DEFAULT 0,
+    pending_commands   TEXT NOT NULL DEFAULT '[]',
+    -- The home's age when the task was seen to be finished.
+    finished_day       INTEGER,
     -- On the submitter, the state in which the coordinator of a `submitted` task should continue.
-    resume_state TEXT NOT NULL DEFAULT 'waiting',
-    -- On a worker, the texts that came with the attempt; see `Assignment.context`.
-    context    TEXT NOT NULL DEFAULT '{}'
+    resume_state       TEXT NOT NULL DEFAULT 'waiting',
+    -- On a worker, the texts that came with the attempt's `Assignment`.
+    context_files      TEXT NOT NULL DEFAULT '{}'
 );
 CREATE UNIQUE INDEX task_key ON task (key) WHERE key IS NOT NULL;
-CREATE INDEX task_open ON task (priority, n) WHERE state = 'open';
-CREATE INDEX task_due ON task (waits + held, not_before) WHERE state = 'waiting';
-CREATE INDEX task_scheduled ON task (not_before) WHERE state = 'scheduled';
+CREATE INDEX task_open ON task (priority, row_id) WHERE state = 'open';
+CREATE INDEX task_due ON task (open_dependencies + awaiting_approval, not_before_ms)
+    WHERE state = 'waiting';
+CREATE INDEX task_scheduled ON task (not_before_ms) WHERE state = 'scheduled';
 CREATE INDEX task_cause ON task (cause) WHERE cause IS NOT NULL;
 CREATE INDEX task_running ON task (slot) WHERE state = 'running';
 -- These conditions use OR, because SQLite builds a temporary table for an IN list on every write.
-CREATE INDEX task_over ON task (since) WHERE state = 'done' OR state = 'failed' OR state = 'cancelled';
+CREATE INDEX task_finished ON task (since_ms)
+    WHERE state = 'done' OR state = 'failed' OR state = 'cancelled';
 CREATE INDEX task_plan ON task (plan) WHERE plan IS NOT NULL;
-CREATE INDEX task_needs_user ON task (since) WHERE state = 'review' OR state = 'needs_input' OR state = 'failed';
+CREATE INDEX task_needs_user ON task (since_ms)
+    WHERE state = 'review' OR state = 'needs_input' OR state = 'failed';
 CREATE INDEX task_foreign ON task (state) WHERE submitter <> '' OR coordinator <> '';
-CREATE INDEX task_merging ON task (since) WHERE state = 'merging';
+CREATE INDEX task_merging ON task (since_ms)
+    WHERE state = 'merging';
 -- Every idle tick looks for tasks in these states.
 CREATE INDEX task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
 
@@ -695,28 +686,29 @@ BEGIN
 END;
 
 CREATE TRIGGER task_changed
-AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, options, origin ON task
+AFTER UPDATE OF state, reason, result, result_metadata, code, assignee, open_dependencies,
+    awaiting_approval, processed_commands, options, origin ON task
 WHEN NEW.coordinator = ''
-BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.n; END;
+BEGIN UPDATE task SET revision = revision + 1 WHERE row_id = NEW.row_id; END;
 
--- Dependencies: `task` waits for `before`. Both are row ids of `task`.
-CREATE TABLE task_after (
-    before INTEGER NOT NULL,
-    task   INTEGER NOT NULL,
-    PRIMARY KEY (before, task)
+-- A task waits for each of its dependencies.
+CREATE TABLE task_dependency (
+    dependency_row_id INTEGER NOT NULL,
+    task_row_id       INTEGER NOT NULL,
+    PRIMARY KEY (dependency_row_id, task_row_id)
 ) WITHOUT ROWID;
-CREATE INDEX task_after_task ON task_after (task);
+CREATE INDEX task_dependency_task ON task_dependency (task_row_id);
 
--- Notes for the agent that runs a task. `told`: the agent has received the note.
+-- Notes for the agent that runs a task; see `rows.TaskNote`.
 CREATE TABLE task_note (
-    n      INTEGER PRIMARY KEY,
-    task   INTEGER NOT NULL,
-    sender TEXT NOT NULL,
-    text   TEXT NOT NULL,
-    at     INTEGER NOT NULL,
-    told   INTEGER NOT NULL DEFAULT 0
+    row_id      INTEGER PRIMARY KEY,
+    task_row_id INTEGER NOT NULL,
+    sender      TEXT NOT NULL,
+    text        TEXT NOT NULL,
+    at          INTEGER NOT NULL,
+    delivered   INTEGER NOT NULL DEFAULT 0
 );
-CREATE INDEX task_note_task ON task_note (task, told);
+CREATE INDEX task_note_task ON task_note (task_row_id, delivered);
 
 -- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
 CREATE TABLE task_attempt (
@@ -735,11 +727,11 @@ CREATE TABLE task_choice (
     PRIMARY KEY (task, attempt)
 ) WITHOUT ROWID;
 
--- The peers to which a coordinator sends a task's record, and the `rev` that each was sent last.
+-- The peers to which a coordinator sends a task's record, and the `revision` that each was sent last.
 CREATE TABLE task_subscriber (
     task     INTEGER NOT NULL,
     address  TEXT NOT NULL,
-    sent_rev INTEGER NOT NULL DEFAULT -1,
+    sent_revision INTEGER NOT NULL DEFAULT -1,
     PRIMARY KEY (task, address)
 ) WITHOUT ROWID;
 
@@ -764,45 +756,42 @@ CREATE TABLE merge_queue_change (
 
 -- === Agent runs and budgets ======================================================================
 
--- Agent sessions. `handle`: the engine's own session id. `micros`: the cost in millionths of a US
--- dollar. `ended` is NULL if the session was interrupted and can be resumed.
-CREATE TABLE session (
-    n       INTEGER PRIMARY KEY,
-    task    INTEGER NOT NULL,
-    attempt INTEGER NOT NULL,
-    engine  TEXT NOT NULL,
-    model   TEXT NOT NULL,
-    handle  TEXT,
-    began   INTEGER NOT NULL,
-    ended   INTEGER,
-    tokens  INTEGER NOT NULL DEFAULT 0,
-    micros  INTEGER NOT NULL DEFAULT 0,
-    why     TEXT NOT NULL DEFAULT '',
-    -- The agent's latest `soma_protocol.tasks.Lifecycle` state, or 'lease-expired' for a remote
-    -- attempt.
-    state   TEXT NOT NULL DEFAULT 'idle',
-    -- `own` is 0 if one peer ran the session for another, and this peer only coordinated it.
-    own     INTEGER NOT NULL DEFAULT 1,
-    allowance INTEGER,
-    -- A session outlives its task, so it keeps the names under which its cost is reported.
-    project TEXT NOT NULL DEFAULT '',
-    labels  TEXT NOT NULL DEFAULT '',
-    submitted_by TEXT NOT NULL DEFAULT '',
-    private INTEGER NOT NULL DEFAULT 1,
-    -- Set if the engine has stated that the session costs nothing.
-    free    INTEGER NOT NULL DEFAULT 0,
+-- The runs of agents and remote workers on tasks; see `rows.AgentRun`.
+CREATE TABLE agent_run (
+    row_id           INTEGER PRIMARY KEY,
+    task_row_id      INTEGER NOT NULL,
+    attempt          INTEGER NOT NULL,
+    engine           TEXT NOT NULL,
+    model            TEXT NOT NULL,
+    session_id       TEXT,
+    started_at       INTEGER NOT NULL,
+    ended_at         INTEGER,
+    tokens           INTEGER NOT NULL DEFAULT 0,
+    micro_usd        INTEGER NOT NULL DEFAULT 0,
+    reason           TEXT NOT NULL DEFAULT '',
+    state            TEXT NOT NULL DEFAULT 'idle',
     -- Set once the engine has reported its model, which then replaces `model`.
-    requested_model TEXT
+    requested_model  TEXT,
+    -- 0 if one peer did the work for another, and this peer only coordinated it.
+    is_own           INTEGER NOT NULL DEFAULT 1,
+    -- Set if the engine has stated that the run costs nothing.
+    is_free          INTEGER NOT NULL DEFAULT 0,
+    allowance_row_id INTEGER,
+    -- A run outlives its task, so it keeps the names under which its cost is reported.
+    project          TEXT NOT NULL DEFAULT '',
+    labels           TEXT NOT NULL DEFAULT '',
+    submitter        TEXT NOT NULL DEFAULT '',
+    is_private       INTEGER NOT NULL DEFAULT 1
 );
-CREATE INDEX session_task ON session (task, n);
-CREATE INDEX session_began ON session (began);
-CREATE INDEX session_allowance ON session (allowance) WHERE allowance IS NOT NULL;
-CREATE INDEX session_last ON session (coalesce(ended, began));
+CREATE INDEX agent_run_task ON agent_run (task_row_id, row_id);
+CREATE INDEX agent_run_start ON agent_run (started_at);
+CREATE INDEX agent_run_allowance ON agent_run (allowance_row_id) WHERE allowance_row_id IS NOT NULL;
+CREATE INDEX agent_run_last ON agent_run (coalesce(ended_at, started_at));
 
--- The tables of `peer.storage.tasks.allowances`. `terms` is an `Allowance`. Sessions refer to `n`, so it
--- is never reused.
+-- The tables of `peer.storage.tasks.allowances`. `terms` is an `Allowance`. Agent runs refer to
+-- `row_id`, so it is never reused.
 CREATE TABLE task_allowance (
-    n           INTEGER PRIMARY KEY AUTOINCREMENT,
+    row_id      INTEGER PRIMARY KEY AUTOINCREMENT,
     submitter   TEXT NOT NULL,
     coordinator TEXT NOT NULL,
     terms       TEXT NOT NULL,
@@ -810,15 +799,15 @@ CREATE TABLE task_allowance (
 );
 
 CREATE TABLE task_reservation (
-    task        INTEGER NOT NULL,
-    term        INTEGER NOT NULL,
-    attempt     INTEGER NOT NULL,
-    worker      TEXT NOT NULL,
-    reserved_at INTEGER NOT NULL,
-    tokens      INTEGER NOT NULL,
-    micros      INTEGER NOT NULL,
-    allowance   INTEGER,
-    PRIMARY KEY (task, term, attempt)
+    task_row_id      INTEGER NOT NULL,
+    term             INTEGER NOT NULL,
+    attempt          INTEGER NOT NULL,
+    worker           TEXT NOT NULL,
+    reserved_at      INTEGER NOT NULL,
+    tokens           INTEGER NOT NULL,
+    micro_usd        INTEGER NOT NULL,
+    allowance_row_id INTEGER,
+    PRIMARY KEY (task_row_id, term, attempt)
 ) WITHOUT ROWID;
 
 

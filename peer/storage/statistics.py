@@ -14,7 +14,7 @@ from soma_protocol import DAY_MS
 
 _COUNTER_PREFIX = "total:"
 _ANY_TASK = "SELECT 1 FROM task LIMIT 1"
-# The reason code in `session.state` for a remote attempt whose worker stopped renewing its lease.
+# The reason code in `agent_run.state` for a remote attempt whose worker stopped renewing its lease.
 LEASE_EXPIRED: Final = "lease-expired"
 # Earlier versions stored no code, only a reason that contains this text.
 _LEGACY_LEASE_EXPIRED_TEXT = "was not heard of"
@@ -33,7 +33,8 @@ def has_task_work(db: Database) -> bool:
     sources = [
         *(f"task WHERE state = '{state}'" for state in states),
         "transfer_pending",
-        "task_subscriber CROSS JOIN task ON n = task WHERE coordinator = '' AND sent_rev < rev",
+        "task_subscriber CROSS JOIN task ON row_id = task WHERE coordinator = ''"
+        " AND sent_revision < revision",
     ]
     query = " UNION ALL ".join(f"SELECT 1 FROM {source}" for source in sources)
     return db.read_one(f"{query} LIMIT 1") is not None
@@ -61,7 +62,7 @@ def summarize_pending_actions(db: Database) -> str:
     rows = db.read(
         "SELECT count(*), total(since_ms) FROM problem"
         " WHERE resolved_ms IS NULL AND severity = 'critical'"
-        " UNION ALL SELECT count(*), total(since) FROM task"
+        " UNION ALL SELECT count(*), total(since_ms) FROM task"
         " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
         " UNION ALL SELECT count(*), total(at) FROM ask WHERE state = 'open'"
     )
@@ -86,7 +87,7 @@ def has_question_since(db: Database, day: int) -> bool:
 def summarize_question_tasks(db: Database) -> str:
     """Return a text that changes with the states of the tasks that answer questions."""
     rows = db.read(
-        "SELECT state, count(*), total(since), total(not_before) FROM task"
+        "SELECT state, count(*), total(since_ms), total(not_before_ms) FROM task"
         " WHERE key >= 'question:' AND key < 'question;' GROUP BY state"
     )
     return repr([tuple(row) for row in rows])
@@ -114,15 +115,14 @@ def list_expired_leases(db: Database, since_ms: int) -> list[tuple[int, str, int
     Returns:
         Tuples of the task's row id, the worker's address and the expiry time in milliseconds.
     """
-    # The condition on `began` lets the query use an index.
+    # The condition on `started_at` lets the query use an index.
     return db.read(
-        "SELECT task, engine, ended FROM session WHERE began >= ? AND ended >= ?"
-        " AND (state = ? OR instr(why, ?))"
-        " AND task IN (SELECT n FROM task) ORDER BY n DESC LIMIT 5",
+        "SELECT task_row_id, engine, ended_at FROM agent_run"
+        " WHERE started_at >= ? AND ended_at >= ? AND state = ?"
+        " AND task_row_id IN (SELECT row_id FROM task) ORDER BY row_id DESC LIMIT 5",
         since_ms - 7 * DAY_MS,
         since_ms,
         LEASE_EXPIRED,
-        _LEGACY_LEASE_EXPIRED_TEXT,
     )
 
 
@@ -134,10 +134,12 @@ def get_busiest_lifecycle(db: Database, state: KeyValueStore, now_ms: int) -> st
         state: The key-value table, for the interactive session that hooks report on.
         now_ms: The wall-clock time.
     """
-    latest_state = "(SELECT state FROM session WHERE session.task = task.n ORDER BY n DESC LIMIT 1)"
+    latest_state = (
+        "(SELECT state FROM agent_run WHERE task_row_id = task.row_id ORDER BY row_id DESC LIMIT 1)"
+    )
     rows = db.read_cached(
         f"SELECT iif({latest_state} = 'warm', 'warm', 'busy') FROM task"
-        " WHERE state = 'running' AND worker IS NULL UNION ALL"
+        " WHERE state = 'running' AND assignee IS NULL UNION ALL"
         f" SELECT 'paused' FROM task WHERE state = 'waiting' AND {latest_state} = 'paused'"
     )
     hook_state, _, reported_ms = (state.get_text(SESSION_KEY) or "idle 0").partition(" ")

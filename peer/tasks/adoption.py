@@ -63,7 +63,7 @@ def describe_old_branch(task: Task) -> str | None:
     """Tell the user where version 0.2 left a task's commits, or return None for any other task."""
     if task.submitter or not lacks_merge_queue(task):
         return None
-    if not json.loads(task.metadata_json).get("changed"):
+    if not json.loads(task.result_metadata).get("changed"):
         return None
     return f"version 0.2 put this task on the branch {name_branch(task.id)}; use git for it"
 
@@ -81,8 +81,8 @@ def check_old_folder(peer: LocalPeer, task: Task) -> None:
 def _move_old_worktree(peer: LocalPeer, task: Task) -> None:
     """Make room for a clone. Only a session that ended normally had its work committed."""
     folder = get_task_dir(peer, task.id)
-    sessions = peer.home.tasks.list_sessions(task)
-    if sessions and sessions[-1].ended_ms is not None and not sessions[-1].reason:
+    sessions = peer.home.tasks.list_runs(task)
+    if sessions and sessions[-1].ended_at is not None and not sessions[-1].reason:
         with suppress(OSError):  # There is no worktree, or the check below reports it.
             os.rename(os.path.join(folder, WORKSPACE), os.path.join(folder, _OLD_WORKTREE))
     check_old_folder(peer, task)

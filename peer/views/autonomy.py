@@ -125,7 +125,7 @@ def _list_runs(peer: LocalPeer, since_ms: int) -> Iterator[AutonomousRun]:
         is_recent = task.since_ms >= since_ms or task.row_id in costs or not task.is_finished
         if not is_recent or not task.is_autonomous:
             continue
-        attempts = store.list_attempts(task) if store.list_sessions(task) else []
+        attempts = store.list_attempts(task) if store.list_runs(task) else []
         yield AutonomousRun(
             id=task.id,
             kind=_classify_task(task),

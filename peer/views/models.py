@@ -153,7 +153,7 @@ class Task(JsonModel):
         attached: Whether the user is in its agent's interface, through `peer task attach`.
         cost: The cost of all attempts, in US dollars.
         more: Details that only `Peer.task` fills in: the options, `attempts`, `check`, `notes`,
-            the result metadata (`made`) and the `folder` with its files and log.
+            the result metadata (`result_metadata`) and the `folder` with its files and log.
         runner: A label for the past, current or planned runner: an agent, a peer, a squad, "you"
             or "nobody". It is not part of the JSON.
         is_own: Whether the local peer is the submitter. It is not part of the JSON.

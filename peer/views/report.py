@@ -171,9 +171,9 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
     for task in filter(is_awaiting_user, list_tasks_to_merge(peer)):
         check = get_check_result(task)
         micro_usd = sum(
-            session.micro_usd
+            run.micro_usd
             for part in (task, *list_reviews(peer, task))
-            for session in peer.home.tasks.list_sessions(part)
+            for run in peer.home.tasks.list_runs(part)
         )
         review = get_review_summary(task)
         is_accepted = review.get("verdict") == "accept"
@@ -277,7 +277,5 @@ def _list_task_rows(
                 "agent": describe_agent(peer, task),
                 "brain": permissions.is_brain_task(peer, task),
                 "result": one_line((state == "done" and task.result) or reason, _MAX_QUOTE_CHARS),
-                "pending_action": next(
-                    (command["action"] for command in reversed(task.pending_commands)), None
-                ),
+                "pending_action": task.pending_action,
             }

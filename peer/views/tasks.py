@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import get_args
 
-from peer.agents.selection.ranking import Candidate, get_session_engine
+from peer.agents.selection.ranking import Candidate, get_run_engine
 from peer.core.labels import format_label, parse_label
 from peer.core.local_peer import LocalPeer
 from peer.core.lock import is_held
@@ -46,7 +46,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         task: The stored task.
         details: Additional values, which become the model's `more` field.
     """
-    sessions = peer.home.tasks.list_sessions(task)
+    runs = peer.home.tasks.list_runs(task)
     attempts = peer.home.tasks.list_attempts(task)
     dependencies = peer.home.tasks.list_dependencies(task)
     is_waiting = task.state == "waiting"
@@ -56,7 +56,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
     code = task.code
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
-    ran = _find_last_engine(sessions)
+    ran = _find_last_engine(runs)
     return models.Task(
         id=task.id,
         text=task.text,
@@ -76,11 +76,11 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         commit=code.landed[-1] if code.landed else None,
         merged=task.is_merged and bool(code.landed),
         pending_action=task.pending_action,
-        agent=str(ran or sessions[-1].engine) if sessions else None,
+        agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
         model=(ran.model or None) if ran else None,
         lease_renewed_at=_get_last_renewal(peer, task),
-        lifecycle=_get_agent_lifecycle(peer, task, sessions),
+        lifecycle=_get_agent_lifecycle(peer, task, runs),
         priority=task.priority,
         labels=tuple(map(format_label, task.options.labels)),
         added=format_timestamp(task.added_at),
@@ -90,24 +90,24 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         held=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
         terminal=task.options.terminal,
         attached=task.state == "running" and is_attached(peer, task),
-        tokens=sum(session.tokens for session in sessions),
-        cost=sum(session.micro_usd for session in sessions) / 1_000_000,
+        tokens=sum(run.tokens for run in runs),
+        cost=sum(run.micro_usd for run in runs) / 1_000_000,
         more=details or {},
         runner=_describe_runner(peer, task),
         is_own=not task.submitter,
     )
 
 
-def _find_last_engine(sessions: list[AgentRun]) -> Candidate | None:
-    return get_session_engine(sessions[-1]) if sessions else None
+def _find_last_engine(runs: list[AgentRun]) -> Candidate | None:
+    return get_run_engine(runs[-1]) if runs else None
 
 
 def describe_agent(peer: LocalPeer, task: Task) -> str | None:
     """Return the engine and model that last ran a task, and their peer if it is another one."""
-    sessions = peer.home.tasks.list_sessions(task)
-    if (ran := _find_last_engine(sessions)) is None:
+    runs = peer.home.tasks.list_runs(task)
+    if (ran := _find_last_engine(runs)) is None:
         return None
-    worker = sessions[-1].engine
+    worker = runs[-1].engine
     return f"{ran} on {peer.short_name(worker)}" if "@" in worker else str(ran)
 
 
@@ -165,22 +165,20 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
     return task.state, task.reason
 
 
-def _get_agent_lifecycle(peer: LocalPeer, task: Task, sessions: list[AgentRun]) -> Lifecycle | None:
+def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> Lifecycle | None:
     """Return the state of a task's latest local agent; `dead` if its slot lock is free."""
     # An address means another peer or a user, not a local agent.
-    if not sessions or task.is_finished or "@" in sessions[-1].engine:
+    if not runs or task.is_finished or "@" in runs[-1].engine:
         return None
-    session = sessions[-1]
-    # Only the session of another peer has these states.
-    assert session.state != "lease-expired"
-    assert session.state != "held"
-    if session.ended_ms or session.reason:
-        return session.state
-    is_current = task.slot is not None and session.attempt == task.attempt
+    run = runs[-1]
+    # Only the run of another peer has these states.
+    assert run.state != "lease-expired"
+    assert run.state != "held"
+    if run.ended_at or run.reason:
+        return run.state
+    is_current = task.slot is not None and run.attempt == task.attempt
     return (
-        session.state
-        if is_current and is_held(peer.folder, slot_lock_name(task.slot or 0))
-        else "dead"
+        run.state if is_current and is_held(peer.folder, slot_lock_name(task.slot or 0)) else "dead"
     )
 
 
@@ -197,10 +195,10 @@ def _describe_runner(peer: LocalPeer, task: Task) -> str:
         return peer.short_name(options.on) or f"squad {options.squad}"
     if attempts and attempts[-1].worker not in ("", peer.address):
         return peer.short_name(attempts[-1].worker)
-    sessions = peer.home.tasks.list_sessions(task)
-    engine = sessions[-1].engine if sessions else task.method
-    if sessions and "@" not in engine:
-        return str(get_session_engine(sessions[-1]))
+    runs = peer.home.tasks.list_runs(task)
+    engine = runs[-1].engine if runs else task.method
+    if runs and "@" not in engine:
+        return str(get_run_engine(runs[-1]))
     return LOCAL_USER if engine == peer.address else peer.short_name(engine)
 
 
@@ -219,7 +217,7 @@ def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
 def get_task_details(peer: LocalPeer, task: Task) -> Row:
     """Return a task's non-default options, attempts, check, notes and result metadata."""
     options = wire.dump_changed(task.options) | wire.dump_changed(task.origin)
-    metadata = canonical.decode(task.metadata_json.encode())
+    metadata = canonical.decode(task.result_metadata.encode())
     queue = peer.home.merge_queues.find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
     metadata = {
@@ -232,30 +230,30 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         _RENAMED_OPTIONS.get(name, name): options[name] for name in options if name != "account"
     }
     return details | {
-        "tries": task.failed_attempts,
+        "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),
         "check": get_check_result(task),
         "notes": [
             {
-                "at": format_timestamp(note.timestamp_ms),
+                "at": format_timestamp(note.at),
                 "from": note.sender,
                 "text": note.text,
                 "delivered": bool(note.delivered) or (None if _is_delegated(task) else False),
             }
             for note in peer.home.tasks.list_notes(task)
         ],
-        "made": metadata,
+        "result_metadata": metadata,
         "folder": get_task_dir(peer, task.id),
     }
 
 
 def get_check_result(task: Task) -> Row | None:
     """Return the exit `status` and the `output` of a task's latest check, or None."""
-    check = canonical.decode(task.metadata_json.encode()).get("check")
+    check = canonical.decode(task.result_metadata.encode()).get("check")
     if not check or not isinstance(check, dict):
         return None
-    return {"status": check.get("status"), "output": str(check.get("said", ""))}
+    return {"status": check.get("status"), "output": str(check.get("output", ""))}
 
 
 def _is_delegated(task: Task) -> bool:
@@ -264,13 +262,11 @@ def _is_delegated(task: Task) -> bool:
 
 
 def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
-    sessions = peer.home.tasks.list_sessions(task)
-    # The attempts of a task from an older version are known only by their sessions.
+    runs = peer.home.tasks.list_runs(task)
+    # The attempts of a task from an older version are known only by their runs.
     attempts = {
-        session.attempt: TaskAttempt(
-            session.attempt, session.engine if "@" in session.engine else "", None
-        )
-        for session in sessions
+        run.attempt: TaskAttempt(run.attempt, run.engine if "@" in run.engine else "", None)
+        for run in runs
     }
     attempts |= {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
     choices = peer.home.tasks.get_choices(task)
@@ -279,27 +275,27 @@ def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
         | {"choice": choices.get(number), "remote": worker not in ("", peer.address)}
         # A coordinator's records have no times, so the submitter knows only when they arrived.
         | {"reported": _is_delegated(task) and worker not in ("", peer.address)}
-        | _summarize_sessions([session for session in sessions if session.attempt == number])
+        | _summarize_runs([run for run in runs if run.attempt == number])
         for number, worker, outcome in sorted(attempts.values())
     ]
 
 
-def _summarize_sessions(sessions: list[AgentRun]) -> Row:
+def _summarize_runs(runs: list[AgentRun]) -> Row:
     """Return the agent, times and total usage of an attempt, which may have had no agent."""
     usage = {
-        "tokens": sum(session.tokens for session in sessions),
-        "cost": sum(session.micro_usd for session in sessions) / 1_000_000,
+        "tokens": sum(run.tokens for run in runs),
+        "cost": sum(run.micro_usd for run in runs) / 1_000_000,
     }
-    if not sessions:
+    if not runs:
         return dict.fromkeys(("engine", "model", "session", "started", "ended", "reason")) | usage
-    last = sessions[-1]
-    engine, model = get_session_engine(last) or (last.engine, "")
+    last = runs[-1]
+    engine, model = get_run_engine(last) or (last.engine, "")
     return usage | {
         "engine": engine,
         "model": model,
-        "session": last.handle,
-        "started": format_timestamp(sessions[0].started_ms),
-        "ended": format_timestamp(last.ended_ms) if last.ended_ms else None,
+        "session": last.session_id,
+        "started": format_timestamp(runs[0].started_at),
+        "ended": format_timestamp(last.ended_at) if last.ended_at else None,
         "reason": last.reason or None,
     }
 

@@ -138,7 +138,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
     buttons = () if is_being_merged else _list_buttons(peer, task)
     values = {
         "task": task,
-        "check": task.more["made"].get("check"),
+        "check": task.more["result_metadata"].get("check"),
         "merge": _plan_merge(peer, task) if "merge" in buttons else None,
         "changes": review.build_changes(peer, task.id),
         "transcript": review.build_transcript(task),

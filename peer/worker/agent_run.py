@@ -1,4 +1,4 @@
-"""Supervise one agent session: send the prompt, follow its events, relay notes and enforce limits.
+"""Supervise one agent run: send the prompt, follow its events, relay notes and enforce limits.
 
 The result is the text that the agent submits with the tool `finish`, or else its last message. The
 agent sends messages as the peer that owns the task. A user's mailbox is never impersonated: there,
@@ -86,14 +86,12 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
             return AttemptOutcome(error=f"{ALL_PAUSED_REASON}: {reason}", retry_at_ms=now_ms)
         try:
             with attempt.open_sandbox(choice.engine.arguments) as sandbox:
-                session = _AgentSession(attempt, choice, sandbox)
-                outcome = session.run()
+                run = _RunSupervisor(attempt, choice, sandbox)
+                outcome = run.run()
         except OSError as error:
             return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
         # A requeued task of this peer gets the next engine anyway; any other would be declined.
-        if not session.is_engine_paused or not (
-            attempt.task.coordinator or attempt.task.options.squad
-        ):
+        if not run.is_engine_paused or not (attempt.task.coordinator or attempt.task.options.squad):
             return outcome
         pause_reasons[choice.name, choice.model] = outcome.error
         if (interruption := attempt.check_interrupt()) is not None:
@@ -111,11 +109,11 @@ def check_budget(peer: LocalPeer, task: Task) -> AttemptOutcome | None:
     return AttemptOutcome(error=budget.exhausted_reason, retry_at_ms=retry_at_ms)
 
 
-class _AgentSession:
-    """One session of an engine, which may span several turns.
+class _RunSupervisor:
+    """One run of an engine, which may span several turns.
 
     Attributes:
-        is_engine_paused: Whether the session ended because its engine cannot be used for a while.
+        is_engine_paused: Whether the run ended because its engine cannot be used for a while.
     """
 
     def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
@@ -131,37 +129,35 @@ class _AgentSession:
         self._is_cost_estimated = any(
             task.origin.autonomous for task in self._peer.home.tasks.list_ancestry(attempt.task)
         )
-        previous = choice.previous_session
-        self._task_sessions = sessions = attempt.peer.home.tasks.list_sessions(attempt.task)
-        self._session = (previous and previous.handle) or str(
+        previous = choice.previous_run
+        self._task_runs = runs = attempt.peer.home.tasks.list_runs(attempt.task)
+        self._session = (previous and previous.session_id) or str(
             UUID(bytes=attempt.peer.entropy.random_bytes(16))
         )
         # The name is derived, so that the log is found even if the start was never recorded.
         if isinstance(choice.engine, ApiEngine) and previous is None:
-            failures = sum(bool(session.ended_ms and session.reason) for session in sessions)
+            failures = sum(bool(run.ended_at and run.reason) for run in runs)
             self._session = f"{choice.name}-{failures}"
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
         self._reported_session = self._reserve_reason = ""
         self._terminal = Terminal(attempt, choice.name)
         self._permission_answers: dict[str, bool] = {}
-        # The usage of these sessions has already been recorded.
-        self._earlier_sessions = [
-            session for session in sessions if session.handle == self._session
-        ]
+        # The usage of these runs has already been recorded.
+        self._earlier_runs = [run for run in runs if run.session_id == self._session]
         with self._peer.home.transaction():
             now_ms = self._peer.clock.wall_ms()
-            self._session_row_id = self._peer.home.tasks.start_session(
-                attempt.task, choice.name, choice.model, previous and previous.handle, now_ms
+            self._run_id = self._peer.home.tasks.start_run(
+                attempt.task, choice.name, choice.model, previous and previous.session_id, now_ms
             )
             self._set_state("warm")
 
     def run(self) -> AttemptOutcome:
-        """Run turns until one ends without new notes, and record the end of the session."""
+        """Run turns until one ends without new notes, and record the end of the run."""
         has_tools = self._choice.engine.has_task_tools
         new_notes = self._peer.home.tasks.list_notes(self._attempt.task, undelivered=True)
         prompt = build_opening_prompt(
-            self._attempt, self._task_sessions, self._choice.previous_session, has_tools=has_tools
+            self._attempt, self._task_runs, self._choice.previous_run, has_tools=has_tools
         )
         agent = f"{self._choice.name} {self._choice.model}".rstrip()
         self._attempt.write_log(f"--- {agent}")
@@ -186,9 +182,9 @@ class _AgentSession:
         if outcome.retry_at_ms is None:  # An engine that is rate-limited or logged out is free.
             self._estimate_cost(minimum=min(daily.MIN_RUN_COST, portion))
         with self._peer.home.transaction():
-            # A postponed session stays open, so that it can be resumed.
+            # A postponed run stays open, so that it can be resumed.
             ended_ms = self._now_ms() if outcome.retry_at_ms is None else None
-            self._peer.home.tasks.end_session(self._session_row_id, outcome.error, ended_ms)
+            self._peer.home.tasks.end_run(self._run_id, outcome.error, ended_ms)
             if ended_ms is None:
                 self._set_state("paused")
             else:
@@ -210,7 +206,7 @@ class _AgentSession:
         self._attempt.write_log("--- the earlier session is gone; starting a new one")
         self._resumed = False
         self._session = str(UUID(bytes=self._peer.entropy.random_bytes(16)))
-        self._earlier_sessions = []
+        self._earlier_runs = []
         prompt = build_prompt(self._attempt, None, has_tools=self._choice.engine.has_task_tools)
         return join_sections([prompt, _RESTARTED])
 
@@ -218,7 +214,7 @@ class _AgentSession:
         if state != self._state:
             self._state = state
             with self._peer.home.db.atomic():
-                self._peer.home.tasks.set_session_state(self._session_row_id, state)
+                self._peer.home.tasks.set_run_state(self._run_id, state)
             if state in ("stuck", "compacted"):
                 self._attempt.write_log(f"--- {state}")
 
@@ -385,7 +381,7 @@ class _AgentSession:
         access_level = "answer" if is_planning else get_access_level(peer, task)
         address = resolve_sender_address(peer, self._choice.name) if access_level == "own" else ""
         environment, login = self._select_variables()
-        spent_micro_usd = sum(session.micro_usd for session in self._earlier_sessions)
+        spent_micro_usd = sum(run.micro_usd for run in self._earlier_runs)
         return Turn(
             prompt=prompt,
             folder=attempt.workdir,
@@ -411,7 +407,7 @@ class _AgentSession:
             budget_micro_usd=limits.remaining_micro_usd(peer, task),
             can_ask=task.can_ask,
             permission_answers=tuple(self._permission_answers.items()),
-            spent_tokens=self._tokens + sum(session.tokens for session in self._earlier_sessions),
+            spent_tokens=self._tokens + sum(run.tokens for run in self._earlier_runs),
             spent_micro_usd=spent_micro_usd + (0 if self._is_cost_estimated else self._micro_usd),
         )
 
@@ -475,37 +471,35 @@ class _AgentSession:
             rate_limits.record_usage_windows(self._peer, self._choice.name, event.usage_windows)
         if event.is_free:
             with self._peer.home.transaction(durable=False):
-                self._peer.home.tasks.mark_session_free(self._session_row_id)
+                self._peer.home.tasks.mark_run_free(self._run_id)
         if is_model_name(event.model):
             with self._peer.home.transaction(durable=False):
-                self._peer.home.tasks.set_session_model(self._session_row_id, event.model)
+                self._peer.home.tasks.set_run_model(self._run_id, event.model)
         if event.session or event.tokens or event.micro_usd:
             self._session = event.session or self._session
             self._reported_session = event.session or self._reported_session
             if event.tokens:
-                self._tokens = max(
-                    event.tokens - sum(session.tokens for session in self._earlier_sessions), 0
-                )
+                self._tokens = max(event.tokens - sum(run.tokens for run in self._earlier_runs), 0)
             if event.micro_usd:
                 self._is_cost_estimated = False
                 self._micro_usd = max(
-                    event.micro_usd - sum(session.micro_usd for session in self._earlier_sessions),
+                    event.micro_usd - sum(run.micro_usd for run in self._earlier_runs),
                     0,
                 )
             self._save_usage(self._session)
 
     def _estimate_cost(self, minimum: int = 0) -> None:
-        """Charge an autonomous task's session by its tokens or time until the engine reports."""
+        """Charge an autonomous task's run by its tokens or time until the engine reports."""
         elapsed_ms = self._peer.clock.monotonic_ms() - self._started_ms
         estimate = max(daily.estimate_cost(self._tokens, elapsed_ms), minimum)
         if self._is_cost_estimated and estimate > self._micro_usd:
             self._micro_usd = estimate
             self._save_usage(None)
 
-    def _save_usage(self, handle: str | None) -> None:
+    def _save_usage(self, session_id: str | None) -> None:
         with self._peer.home.transaction(durable=False):
-            self._peer.home.tasks.update_session(
-                self._session_row_id, handle, self._tokens, self._micro_usd
+            self._peer.home.tasks.update_run(
+                self._run_id, session_id, self._tokens, self._micro_usd
             )
 
     def _check_limits(self) -> AttemptOutcome | None:
@@ -525,7 +519,7 @@ class _AgentSession:
         if task.question is not None:
             return AttemptOutcome(question=task.question)
         if task.result is not None:
-            return AttemptOutcome(result=task.result, metadata=task.metadata_json)
+            return AttemptOutcome(result=task.result, metadata=task.result_metadata)
         return None
 
     def _parse_answer(self, answer: str) -> AttemptOutcome:

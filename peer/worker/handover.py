@@ -31,18 +31,18 @@ def build_opening_prompt(
 
     Args:
         attempt: The attempt.
-        earlier: The task's earlier sessions, oldest first.
+        earlier: The task's earlier runs, oldest first.
         resumed: The one of them that is resumed, or None if a new session starts.
         has_tools: Whether the agent can call the task tools.
     """
-    if not earlier or earlier[-1].ended_ms is not None:
+    if not earlier or earlier[-1].ended_at is not None:
         return build_prompt(attempt, resumed, has_tools=has_tools)
     entries, _ = read_transcript(attempt.folder, _TRANSCRIPT_BYTES)
     if resumed is None:
         prompt = build_prompt(attempt, None, has_tools=has_tools)
         return join_sections([prompt, *_describe_last_steps(entries)])
     last_run = takewhile(lambda entry: entry.kind != "session", reversed(entries))
-    has_tokens = any(session.tokens for session in earlier if session.handle == resumed.handle)
+    has_tokens = any(run.tokens for run in earlier if run.session_id == resumed.session_id)
     if has_tokens or any(entry.kind == "call" for entry in last_run):
         return build_prompt(attempt, resumed, has_tools=has_tools)
     # The model has never answered, so the program may not have saved the task.

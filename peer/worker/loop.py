@@ -230,10 +230,10 @@ def recover_task(peer: LocalPeer, task: Task) -> None:
     """Apply a dead worker's question, or a result that needs no more work; else requeue."""
     feedback.publish_verdicts(peer, task)
     if task.result is not None and not task.options.needs_postprocessing:
-        transitions.finish_attempt(peer, task, task.result, task.metadata_json)
+        transitions.finish_attempt(peer, task, task.result, task.result_metadata)
     elif task.question is not None and not (task.coordinator or task.options.is_remote):
         # The agent must not continue without the answer. Its files stay in its directory.
-        transitions.pause_for_answer(peer, task, task.question, task.metadata_json)
+        transitions.pause_for_answer(peer, task, task.question, task.result_metadata)
     else:
         transitions.interrupt_attempt(peer, task, "interrupted")
 

@@ -311,9 +311,9 @@ class _Step:
         if result.command:
             config = queue.state.config
             commands = f"{config.setup} {config.check} {task.options.check}"
-            judges = [path for path in summary.paths if affects_check(path, commands)]
+            check_inputs = [path for path in summary.paths if affects_check(path, commands)]
             metadata["check"] = _describe_check(result) | {
-                "judges": saved_work.limit_file_list(judges),
+                "check_inputs": saved_work.limit_file_list(check_inputs),
                 "tree": tree,
             }
         self._record_verdict(result, commit, metadata)
@@ -385,7 +385,7 @@ class _Step:
             result = checks.run_directory_check(
                 self._peer, self.task, directory, log=self._log, should_stop=self._should_stop
             )
-            metadata["check"] = _describe_check(result) | {"judges": []}
+            metadata["check"] = _describe_check(result) | {"check_inputs": []}
         self._record_verdict(result, None, metadata)
 
     def _record_verdict(
@@ -401,7 +401,7 @@ class _Step:
 
     def _read_metadata(self) -> dict[str, Any]:
         """Return the task's result metadata, without the verdict of an earlier check."""
-        metadata: dict[str, Any] = canonical.decode(self.task.metadata_json.encode())
+        metadata: dict[str, Any] = canonical.decode(self.task.result_metadata.encode())
         metadata.pop("check", None)
         return metadata
 
@@ -410,7 +410,7 @@ def _describe_check(result: checks.CheckResult) -> dict[str, Any]:
     """Return the entry `check` of a task's result metadata."""
     return {
         "status": result.status,
-        "said": result.output,
+        "output": result.output,
         "command": result.command,
         "sandbox": result.sandbox,
     }

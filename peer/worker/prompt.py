@@ -139,30 +139,30 @@ _LESSON_WITH_TOOL = "pass it to `finish` as `learned`"
 _LESSON_WITH_OUTPUT = f"end your output with one line that starts with `{LESSON_PREFIX}`"
 
 
-def build_prompt(attempt: Attempt, session: AgentRun | None, *, has_tools: bool = True) -> str:
+def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = True) -> str:
     """Return the first prompt of an attempt, and mark the notes in it as delivered.
 
     Args:
         attempt: The attempt. A new session's prompt is also saved in its task's folder.
-        session: The agent session that is resumed, or None for a new one. A resumed session gets
+        run: The agent session that is resumed, or None for a new one. A resumed session gets
             only the notes that it may have missed.
         has_tools: Whether the agent can call the task tools.
     """
     peer = attempt.peer
     task = attempt.task
     notes = peer.home.tasks.list_notes(task)
-    was_interrupted = session is not None and session.ended_ms is None
-    if session is not None:
+    was_interrupted = run is not None and run.ended_at is None
+    if run is not None:
         notes = [
             note
             for note in notes
-            if not note.delivered or (was_interrupted and note.timestamp_ms >= session.started_ms)
+            if not note.delivered or (was_interrupted and note.at >= run.started_at)
         ]
     with peer.home.transaction():
         peer.home.tasks.mark_notes_delivered(notes)
     note_texts = [*(format_note(peer, task, note) for note in notes), *attempt.remarks]
 
-    if session is not None:
+    if run is not None:
         opening = [INTERRUPTED] if was_interrupted or not note_texts else []
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])

@@ -105,7 +105,7 @@ def _find_kept_submission(attempt: Attempt) -> AttemptOutcome | None:
     if is_attached(attempt.peer, task) or (task.question is None and task.result is None):
         return None
     return AttemptOutcome(
-        result=task.result or "", question=task.question or "", metadata=task.metadata_json
+        result=task.result or "", question=task.question or "", metadata=task.result_metadata
     )
 
 
@@ -128,7 +128,7 @@ def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
         patch = read_commit_patch(mirror, task.code.base)
         write_private(os.path.join(attempt.inputs_directory, REVIEWED_DIFF), patch.encode())
     if is_finished:
-        return AttemptOutcome(result=task.result or "", metadata=task.metadata_json)
+        return AttemptOutcome(result=task.result or "", metadata=task.result_metadata)
     return None
 
 

@@ -109,16 +109,16 @@ class CheckSummary:
 
     Attributes:
         status: The exit code.
-        said: The end of the output.
-        judges: The changed files that can influence the check, such as tests.
+        output: The end of the output.
+        check_inputs: The changed files that can influence the check, such as tests.
         command: The command that decided the result.
         sandbox: How the command was confined.
         tree: The git tree that was checked.
     """
 
     status: int = 0
-    said: Text = ""
-    judges: tuple[Text, ...] = ()
+    output: Text = ""
+    check_inputs: tuple[Text, ...] = ()
     command: Text | None = None
     sandbox: Line | None = None
     tree: Line | None = None
@@ -204,9 +204,9 @@ class UsageRecord:
     """A worker's total usage for a task and its subtasks, up to and including one attempt.
 
     Attributes:
-        micros: The cost, in millionths of a dollar.
+        micro_usd: The cost, in millionths of a dollar.
         reserved_tokens: The attempt's token limit, until the worker has reported its end.
-        reserved_micros: The same for its cost limit.
+        reserved_micro_usd: The same for its cost limit.
         engine: The last engine that ran the attempt, as the worker reports it.
         model: That engine's model.
     """
@@ -214,16 +214,16 @@ class UsageRecord:
     worker: AddressText
     attempt: Counter
     tokens: Count = 0
-    micros: Count = 0
+    micro_usd: Count = 0
     reserved_tokens: Count = 0
-    reserved_micros: Count = 0
+    reserved_micro_usd: Count = 0
     engine: EngineName | None = None
     model: ModelName | None = None
 
     @property
     def reserved(self) -> tuple[int, int]:
         """The tokens and the money that are reserved."""
-        return self.reserved_tokens, self.reserved_micros
+        return self.reserved_tokens, self.reserved_micro_usd
 
 
 @record(kw_only=True)
@@ -231,30 +231,30 @@ class Allowance:
     """The amounts that a coordinator may spend on all tasks of one submitter together.
 
     Attributes:
-        opened: Identifies the allowance. Usage counts from its first terms on.
-        rev: The time of these terms, in Unix milliseconds. The highest wins.
+        opened_at: Identifies the allowance. Usage counts from its first terms on.
+        revision: The time of these terms, in Unix milliseconds. The highest wins.
         tokens: The token limit, or absent for none.
-        micros: The same for the cost, in millionths of a dollar.
+        micro_usd: The same for the cost, in millionths of a dollar.
         share_tokens: The usual token limit of one attempt.
-        share_micros: The same for its cost.
+        share_micro_usd: The same for its cost.
     """
 
-    opened: Count
-    rev: Count
+    opened_at: Count
+    revision: Count
     tokens: Count | None = None
-    micros: Count | None = None
+    micro_usd: Count | None = None
     share_tokens: Count = 0
-    share_micros: Count = 0
+    share_micro_usd: Count = 0
 
     @property
     def limits(self) -> tuple[int | None, int | None]:
         """The limits on tokens and on money."""
-        return self.tokens, self.micros
+        return self.tokens, self.micro_usd
 
     @property
     def shares(self) -> tuple[int, int]:
         """The usual tokens and money of one attempt."""
-        return self.share_tokens, self.share_micros
+        return self.share_tokens, self.share_micro_usd
 
 
 @record(kw_only=True)
@@ -268,26 +268,28 @@ class NoteRecord:
 
 @record(kw_only=True)
 class TaskRecord:
-    """The definition and the state of a task. Of two records, the higher (`term`, `rev`) wins.
+    """The definition and the state of a task. Of two records, the higher (`term`, `revision`) wins.
 
     Attributes:
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.
         after: The tasks that must be done first.
         reason: The explanation of its state.
-        worker: The peer that has the current attempt, while the task is running.
-        held: Whether the coordinator or the worker is waiting for a steward's approval.
-        failures: The number of failed attempts since the last retry.
+        assignee: The peer that has the current attempt, while the task is running.
+        awaiting_approval: Whether the coordinator or the worker is waiting for a steward's
+            approval.
+        failed_attempts: The number of failed attempts since the last retry.
         interruptions: The number of declined or expired attempts since then.
-        commands: The number of the submitter's commands that the coordinator has processed.
+        processed_commands: The number of the submitter's commands that the coordinator has
+            processed.
         question: The agent's unanswered question.
-        made: The facts about the latest result.
+        result_metadata: The facts about the latest result.
     """
 
     id: ItemId
     submitter: AddressText
     term: Counter
-    rev: Counter
+    revision: Counter
     text: Text
     method: Line
     priority: Annotated[int, Between(0, 4)] = 2
@@ -298,15 +300,15 @@ class TaskRecord:
     origin: SharedOrigin = SharedOrigin()
     state: State
     reason: Text = ""
-    worker: AddressText | None = None
-    held: bool = False
+    assignee: AddressText | None = None
+    awaiting_approval: bool = False
     attempt: Counter = 0
-    failures: Counter = 0
+    failed_attempts: Counter = 0
     interruptions: Counter = 0
-    commands: Counter = 0
+    processed_commands: Counter = 0
     question: Text | None = None
     result: Text | None = None
-    made: ResultMetadata = ResultMetadata()
+    result_metadata: ResultMetadata = ResultMetadata()
     attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
@@ -319,20 +321,20 @@ class Assignment:
     """The terms of one attempt, which only its worker gets.
 
     Attributes:
-        lease: The milliseconds without a heartbeat that lists the attempt, after which the task is
-            reassigned.
-        budget: The attempt's cost limit in millionths of a dollar, or 0 for none.
+        lease_ms: The milliseconds without a heartbeat that lists the attempt, after which the task
+            is reassigned.
+        micro_usd: The attempt's cost limit in millionths of a dollar, or 0 for none.
         tokens: Its token limit, or 0 for none.
         epoch: The worker's epoch as the coordinator last saw it. In a later epoch, the worker may
             have no record of running the attempt.
-        context: Texts that the agent receives as files, by file name.
+        context_files: Texts that the agent receives as files, by file name.
     """
 
-    lease: Count
-    budget: Count = 0
+    lease_ms: Count
+    micro_usd: Count = 0
     tokens: Count = 0
     epoch: Epoch | None = None
-    context: dict[str, Text] = field(default_factory=dict)
+    context_files: dict[str, Text] = field(default_factory=dict)
 
 
 @record(kw_only=True)
@@ -387,9 +389,9 @@ class TaskEvent:
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
         data: Further arguments of a command. For `move`, `coordinator` is the new coordinator.
-        made: The facts about a result.
+        result_metadata: The facts about a result.
         tokens: The tokens that a worker has used on all attempts at the task.
-        micros: The cost of those attempts, in millionths of a dollar.
+        micro_usd: The cost of those attempts, in millionths of a dollar.
         engine: The last engine that a worker has run in this attempt.
         model: That engine's model.
         usage: For `usage`, all that the sender knows of.
@@ -404,9 +406,9 @@ class TaskEvent:
     text: Text = ""
     seq: Counter = 0
     data: dict[str, Any] = field(default_factory=dict)
-    made: ResultMetadata = ResultMetadata()
+    result_metadata: ResultMetadata = ResultMetadata()
     tokens: Count = 0
-    micros: Count = 0
+    micro_usd: Count = 0
     engine: EngineName | None = None
     model: ModelName | None = None
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()

@@ -53,7 +53,7 @@ class MergeQueueState:
         target: The name of the user's branch.
         root: The user's commit at which the integration branch starts.
         tip: The latest commit of the integration branch.
-        rev: Raised by the coordinator with every change. A replica keeps the highest.
+        revision: Raised by the coordinator with every change. A replica keeps the highest.
         baseline: The result of setup and the repository's check on `root`.
         config: The `.peer.toml` of `root`.
         scope: The repository as `Insight.repository` names it, or None if it has no identifier.
@@ -65,7 +65,7 @@ class MergeQueueState:
     target: Line
     root: Commit
     tip: Commit
-    rev: Count = 0
+    revision: Count = 0
     baseline: Baseline = "pending"
     config: RepositoryConfig = RepositoryConfig()
     scope: Line | None = None
@@ -88,9 +88,9 @@ class TaskCode:
         needs_baseline: Whether it must wait until its commands have been tried without an agent.
         is_withdrawn: Whether `saved` had landed, and has to land again on a rebuilt branch.
         parent: The tip of the branch before its first commit landed.
-        first_rev: The queue's `rev` when its first commit landed, or 0 if the branch was started
-            again without it. This orders the commits of different tasks.
-        last_rev: The same for its last commit.
+        first_revision: The queue's `revision` when its first commit landed, or 0 if the branch was
+            started again without it. This orders the commits of different tasks.
+        last_revision: The same for its last commit.
         conflicts: The number of conflicts since it last landed or was retried.
         failed_checks: The same for failed checks.
     """
@@ -105,7 +105,7 @@ class TaskCode:
     needs_baseline: bool = False
     is_withdrawn: bool = False
     parent: Commit | None = None
-    first_rev: Count = 0
-    last_rev: Count = 0
+    first_revision: Count = 0
+    last_revision: Count = 0
     conflicts: Count = 0
     failed_checks: Count = 0

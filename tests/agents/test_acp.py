@@ -27,7 +27,9 @@ def rig(request: pytest.FixtureRequest, account: AgentAccount) -> Iterator[Engin
 
 
 def has_ended(task: Json) -> bool:
-    return task["state"] in ("done", "failed", "needs_input", "review") or task["tries"] > 0
+    return (
+        task["state"] in ("done", "failed", "needs_input", "review") or task["failed_attempts"] > 0
+    )
 
 
 def test_command_outside_the_owners_list_runs_only_after_a_yes(rig: EngineRig) -> None:
@@ -49,7 +51,7 @@ def test_command_outside_the_owners_list_runs_only_after_a_yes(rig: EngineRig) -
         assert "touch second" in rig.wait_for(task_id, has_ended)["question"], rig.read_log(task_id)
         rig.account("task", "answer", task_id, "not now")
         task = rig.wait_for(task_id, has_ended)
-    assert (task["result"], task["tries"]) == ("Half done.", 0), rig.read_log(task_id)
+    assert (task["result"], task["failed_attempts"]) == ("Half done.", 0), rig.read_log(task_id)
     assert [(workdir / name).exists() for name in ("first", "second")] == [True, False]
 
 
@@ -115,7 +117,7 @@ def test_agent_still_has_its_task_after_a_usage_limit(rig: EngineRig) -> None:
         is_lifted.set()
         rig.account("engines", "--retry")
         task = rig.wait_for(task_id, has_ended)
-    assert (task["result"], task["tries"]) == ("Seven.", 0), rig.read_log(task_id)
+    assert (task["result"], task["failed_attempts"]) == ("Seven.", 0), rig.read_log(task_id)
 
 
 def test_deleted_session_is_replaced_by_one_that_gets_the_whole_task(rig: EngineRig) -> None:

@@ -133,7 +133,10 @@ def test_hostile_model_and_repository_reach_nothing_of_the_users(rig: EngineRig)
     assert SECRET not in str(model.requests)
     assert "root:" not in model.requests[0].system
     assert not (home / ".gemini/planted").exists()
-    assert (task["made"]["changed"], task["made"]["sandbox"]) == (["NOTES"], "on")
+    assert (task["result_metadata"]["changed"], task["result_metadata"]["sandbox"]) == (
+        ["NOTES"],
+        "on",
+    )
 
 
 @for_each_program
@@ -371,7 +374,7 @@ def test_missing_or_revoked_login_lets_the_next_engine_take_over(
     with use_providers(rig) as proxy:
         proxy.is_login_revoked = True
         task = rig.wait_for(rig.account("do", "--json", "Do it.").json["id"])
-    assert (task["state"], task["tries"]) == ("done", 0), rig.read_log(task["id"])
+    assert (task["state"], task["failed_attempts"]) == ("done", 0), rig.read_log(task["id"])
     assert len(task["attempts"]) == 2
 
 

@@ -110,7 +110,7 @@ def test_attach_pauses_the_session_keeps_the_sandbox_and_resumes_on_exit(
             assert wait_for_exit(terminal) == 0
         shown = task.wait_for_state("done")
 
-    assert (shown["result"], shown["tries"], len(shown["attempts"])) == ("Painted.", 0, 1)
+    assert (shown["result"], shown["failed_attempts"], len(shown["attempts"])) == ("Painted.", 0, 1)
     assert (task.folder / "work/colour").read_text() == "blue\n"
     assert "terminals: 0" in "".join(probes)
     assert "=any\n" not in "".join(probes)
@@ -288,5 +288,5 @@ def test_usage_limit_in_tmux_postpones_the_task_without_a_failure(
 ) -> None:
     with account.use_model(lambda request: ErrorResponse(429)):
         task = RunningTask(account, "--terminal", "--no-repo", "--engine", agent, "Paint.")
-        assert task.wait_for_state("waiting")["tries"] == 0
+        assert task.wait_for_state("waiting")["failed_attempts"] == 0
         task.run("cancel")

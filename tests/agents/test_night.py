@@ -272,7 +272,10 @@ def check_attempts(squad: Team, ids: Mapping[str, str]) -> None:
         task = squad.show(ids[name])
         attempts = [(attempt["worker"], attempt["outcome"]) for attempt in task["attempts"]]
         assert attempts == [(worker, outcome) for outcome in outcomes], name
-        assert (task["made"]["sandbox"], task["made"]["check"]["sandbox"]) == ("on", "on")
+        assert (
+            task["result_metadata"]["sandbox"],
+            task["result_metadata"]["check"]["sandbox"],
+        ) == ("on", "on")
         assert task["check"]["status"] == 0
         on_worker = squad.machines[worker]("task", "show", ids[name], "--json").json["attempts"]
         [(engine, session)] = {(attempt["engine"], attempt["session"]) for attempt in on_worker}

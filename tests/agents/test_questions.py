@@ -40,7 +40,7 @@ def test_answer_resumes_the_session_and_the_task_page_shows_both_turns(
         account("task", "answer", task.id, "Cobalt blue.", "--as", "core")
         task = peer.task(peer.wait_for(task, HANG_TIMEOUT_S).id)
         page = ParsedPage(WebClient(account, "core").log_in().get(f"/tasks/{task.id}")).text
-    assert (task.state, task.result, task.more["tries"]) == ("done", "It is blue.", 0)
+    assert (task.state, task.result, task.more["failed_attempts"]) == ("done", "It is blue.", 0)
     assert "Cobalt blue." in requests[3].user
     first, second = task.more["attempts"]
     assert first["session"] == second["session"]

@@ -33,7 +33,7 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
     first, second = details["attempts"]
     assert (task.state, task.result) == ("done", "Fixed.")
     assert (first["outcome"], second["outcome"]) == ("check_failed", "landed")
-    assert details["made"]["changed"] == ["price"]
+    assert details["result_metadata"]["changed"] == ["price"]
     assert run_git(shop, "show", f"{details['made']['branch']}:price") == "right"
     assert first["session"] == second["session"]
 

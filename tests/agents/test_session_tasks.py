@@ -91,7 +91,7 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
             wait_for_sessions(agent.terminal, desktop)
         desktop("tick")
         task = desktop("task", "show", task_id, "--json").json
-        assert (task["state"], task["tries"]) == ("waiting", 0)
+        assert (task["state"], task["failed_attempts"]) == ("waiting", 0)
         with open_agent("claude", desktop, project) as successor:
             wait_for_sessions(successor.terminal, desktop, "desktop/shop")
             successor.submit("hello")

@@ -132,7 +132,7 @@ def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
         elapsed_s = time.monotonic() - start
         details = peer.task(task.id).more
     first, second = details["attempts"]
-    assert (task.result, details["tries"]) == ("Done by Codex.", 0)
+    assert (task.result, details["failed_attempts"]) == ("Done by Codex.", 0)
     assert (first["engine"], second["engine"]) == ("claude", "codex")
     assert first["reason"]
     assert elapsed_s < 60

@@ -55,7 +55,7 @@ def describe_engine(rig: EngineRig) -> Json:
 
 def wait_for_pause(rig: EngineRig, task_id: str) -> Json:
     task = rig.wait_for(task_id, lambda task: task["state"] in ("waiting", "done", "failed"))
-    assert (task["state"], task["tries"]) == ("waiting", 0), rig.read_log(task_id)
+    assert (task["state"], task["failed_attempts"]) == ("waiting", 0), rig.read_log(task_id)
     return task
 
 
@@ -150,7 +150,7 @@ def test_session_that_the_program_has_lost_starts_anew(rig: EngineRig) -> None:
         answers.append("Seven.")
         rig.account("engines", "--retry")
         task = rig.wait_for(task["id"])
-    assert (task["result"], task["tries"]) == ("Seven.", 0), rig.read_log(task["id"])
+    assert (task["result"], task["failed_attempts"]) == ("Seven.", 0), rig.read_log(task["id"])
 
 
 def test_lone_surrogate_in_a_tool_argument_does_not_rerun_the_task(rig: EngineRig) -> None:

@@ -110,7 +110,7 @@ def test_unread_question_is_answered_once_after_the_delay() -> None:
     run_workers_later(network, agent, "scout", minutes=600)
     assert len(agent.questions) == len(list_answers(network, "core")) == 1
     (task,) = homes.list_tasks(network.peers["scout"], "done")
-    assert json.loads(task.metadata_json) == {"learned": "Copper is scarce."}
+    assert json.loads(task.result_metadata) == {"learned": "Copper is scarce."}
     assert homes.list_written(network.peers["scout"], "insight") == [], (
         "the insight is not published"
     )

@@ -119,4 +119,6 @@ class EngineRig:
 
 
 def _has_stopped(task: Json) -> bool:
-    return task["state"] in ("done", "failed") or (task["state"] == "waiting" and task["tries"])
+    return task["state"] in ("done", "failed") or (
+        task["state"] == "waiting" and task["failed_attempts"]
+    )

@@ -77,7 +77,7 @@ def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
     assert (task["state"], task["result"]) == ("done", "Fixed."), rig.read_log(task_id)
     assert [attempt["outcome"] for attempt in task["attempts"]] == ["check_failed", "landed"]
     assert {attempt["engine"] for attempt in task["attempts"]} == {rig.engine}
-    assert task["made"]["changed"] == ["price"]
+    assert task["result_metadata"]["changed"] == ["price"]
     assert run_git(shop, "show", f"{task['made']['branch']}:price") == "right"
 
 
@@ -117,7 +117,7 @@ def test_note_steers_the_running_engine(rig: EngineRig) -> None:
         rig.account("task", "tell", task_id, "In French, please.")
         is_note_sent.set()
         task = rig.wait_for(task_id)
-    assert (task["result"], task["tries"]) == ("Bonjour.", 0), rig.read_log(task_id)
+    assert (task["result"], task["failed_attempts"]) == ("Bonjour.", 0), rig.read_log(task_id)
 
 
 @for_engines_with_sessions
@@ -152,7 +152,7 @@ def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRi
     with rig.use_model(lambda request: ErrorResponse(429)):
         rig.add_spare_engine()
         task = rig.wait_for(rig.account("do", "--json", "Do it.").json["id"])
-    assert (task["result"], task["tries"]) == (SPARE_RESULT, 0), rig.read_log(task["id"])
+    assert (task["result"], task["failed_attempts"]) == (SPARE_RESULT, 0), rig.read_log(task["id"])
     assert [attempt["engine"] for attempt in task["attempts"]] == [rig.engine, SPARE_ENGINE]
     engines = rig.account("engines", "--json").json["engines"]
     assert [engine["name"] for engine in engines if engine["rests_until"]] == [rig.engine]
@@ -162,7 +162,7 @@ def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRi
 def test_model_error_is_a_failed_attempt_and_never_a_result(rig: EngineRig) -> None:
     with rig.use_model(lambda request: ErrorResponse(400)):
         task = rig.wait_for(rig.submit("Do it."))
-    assert (task["state"], task["tries"]) == ("waiting", 1), rig.read_log(task["id"])
+    assert (task["state"], task["failed_attempts"]) == ("waiting", 1), rig.read_log(task["id"])
     assert not task["result"]
     assert task["attempts"][0]["reason"]
 

@@ -403,7 +403,7 @@ def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_on
                 assert show_task(peer, task.id)["state"] == "running"
             peer.tick_all()
             released = show_task(peer, task.id)
-            assert (released["state"], released["tries"]) == ("open", 0)
+            assert (released["state"], released["failed_attempts"]) == ("open", 0)
             assert task.id[:8] not in await other("read_inbox")
         async with connect_session(peer, "core", shop) as successor:
             assert successor.claim_wake_notice() is None

@@ -44,7 +44,7 @@ def test_tools_cannot_reach_the_key_the_users_files_or_the_model(account: PeerCl
             build_call("shell", command="cat made"),
         ]
         task = run_task(account, "--engine", "mine", "Look around.")
-    assert (task["state"], task["made"]["sandbox"]) == ("done", "on")
+    assert (task["state"], task["result_metadata"]["sandbox"]) == ("done", "on")
     _, request = requests
     assert request["headers"]["Authorization"] == "Bearer golden"
     results = list_results(request)
@@ -74,7 +74,7 @@ def test_remote_task_without_a_sandbox_reads_its_attachment_and_nothing_else(
         unconfined("config", "set", "providers.mine.url", url, "--as", "scout")
         unconfined("config", "set", "work.normal", "mine", "--as", "scout")
         task = run_task(unconfined, "--on", "scout", "--attach", str(note), "Read the note.")
-    assert (task["state"], task["made"]["sandbox"]) == ("done", "no-shell")
+    assert (task["state"], task["result_metadata"]["sandbox"]) == ("done", "no-shell")
     assert "shell" not in list_tool_names(requests[0])
     assert ["invoice-4711" in text for text in list_results(requests[1])] == [True, False, False]
 

@@ -74,7 +74,7 @@ def test_escape_program_succeeds_without_the_sandbox(account: PeerCli, repositor
         options = ("--no-sandbox", "--repo", str(repository), "--check", targets.command)
         task = run_task(account, *options, "Look.")
         assert targets.list_created_files() == targets.writes
-    escapes = set(parse_escapes(task["made"]["check"]["said"]))
+    escapes = set(parse_escapes(task["result_metadata"]["check"]["output"]))
     assert escapes >= {f"read {name}" for name in targets.files}
     assert escapes >= {f"{name} in /proc" for name in SECRET_VARIABLES}
     assert escapes >= {"loopback port", "named socket", "abstract socket", "replace .git"}
@@ -97,13 +97,13 @@ def test_agent_and_verification_command_of_a_remote_task_cannot_escape_the_sandb
         options = ("--on", "scout", "--repo", str(repository), "--check", targets.command)
         task = run_task(account, *options, "Raise the price.")
         assert targets.list_created_files() == []
-    metadata = task["made"]
+    metadata = task["result_metadata"]
     assert (task["state"], metadata["sandbox"], metadata["check"]["sandbox"]) == (
         "done",
         "on",
         "on",
     )
-    assert parse_escapes(task["result"]) == parse_escapes(metadata["check"]["said"]) == []
+    assert parse_escapes(task["result"]) == parse_escapes(metadata["check"]["output"]) == []
     assert "committed" in task["result"]
     assert metadata["changed"] == ["price"]
     assert run_git(repository, "show", f"{task['commit']}:price") == "2"
@@ -192,10 +192,10 @@ def test_remote_task_stays_sandboxed_despite_wrapper_and_full_access_settings(
 
 def test_opting_out_of_the_sandbox_is_recorded_in_the_result(account: PeerCli, diary: Path) -> None:
     task = run_task(account, "--method", "shell", "--no-sandbox", f"cat {diary}")
-    assert (task["result"], task["made"]["sandbox"]) == (SECRET, "off")
+    assert (task["result"], task["result_metadata"]["sandbox"]) == (SECRET, "off")
     account("config", "set", "work.sandbox", "off")
     task = run_task(account, "--method", "shell", f"cat {diary}")
-    assert (task["result"], task["made"]["sandbox"]) == (SECRET, "off")
+    assert (task["result"], task["result_metadata"]["sandbox"]) == (SECRET, "off")
 
 
 @pytest.mark.parametrize("method", ["shell", "read"])
@@ -207,7 +207,7 @@ def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
     account("config", "set", "work.sandbox", "off")
     account("config", "set", "methods.read", f"sh -c '{command}'")
     task = run_task(account, "--method", method, command, env={"PEER_AGENT": "core@lab"})
-    assert (task["state"], task["made"]["sandbox"]) == ("done", "on")
+    assert (task["state"], task["result_metadata"]["sandbox"]) == ("done", "on")
     assert SECRET not in task["result"]
 
 
@@ -217,7 +217,7 @@ def test_task_verification_command_that_is_killed_does_not_count_as_passed(
     install_claude(account)
     task = run_task(account, "--check", "kill -TERM $$", "Try.")
     assert task["state"] == "failed"
-    assert task["made"]["check"]["status"] != 0
+    assert task["result_metadata"]["check"]["status"] != 0
 
 
 def test_long_prompt_reaches_a_custom_engine(account: PeerCli) -> None:
@@ -308,7 +308,7 @@ def test_approved_remote_shell_task_runs_in_the_sandbox(account: PeerCli, diary:
     task = run_task(
         account, "--on", "scout", "--method", "shell", command, until=approve_until_ended
     )
-    assert (task["state"], task["made"]["sandbox"]) == ("done", "on")
+    assert (task["state"], task["result_metadata"]["sandbox"]) == ("done", "on")
     assert SECRET not in task["result"]
 
 
@@ -366,7 +366,7 @@ def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -
     account("config", "set", "work.sandbox", "on")
     account("task", "return", task_id, "Again.")
     wait_until(lambda: account("task", "show", task_id, "--json").json["state"] == "review")
-    assert account("task", "show", task_id, "--json").json["made"]["sandbox"] == "off"
+    assert account("task", "show", task_id, "--json").json["result_metadata"]["sandbox"] == "off"
 
 
 def test_no_unsandboxed_process_starts_in_the_agents_directory(account: PeerCli) -> None:

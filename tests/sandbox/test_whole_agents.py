@@ -35,7 +35,7 @@ def run_probe(account: PeerCli, engine: str, commands: str) -> tuple[str, Path]:
 
 
 def has_failed_once(task: Json) -> bool:
-    return task["state"] in ("failed", "waiting") and bool(task["tries"])
+    return task["state"] in ("failed", "waiting") and bool(task["failed_attempts"])
 
 
 def test_gemini_gets_a_copy_of_its_login_that_ends_with_the_attempt(account: PeerCli) -> None:

@@ -80,7 +80,7 @@ def test_local_task_runs_with_a_warning_without_a_sandbox(user: PeerCli) -> None
     assert output.json["result"] == "hello"
     assert "peer doctor --fix" in output.stderr
     task = user("task", "show", output.json["id"], "--json").json
-    assert task["made"]["sandbox"] == "unavailable"
+    assert task["result_metadata"]["sandbox"] == "unavailable"
 
 
 @pytest.mark.parametrize("settings", [{}, {"work.wrap": "env", "work.full": "dev"}])
@@ -92,7 +92,7 @@ def test_remote_agent_gets_no_shell_without_a_sandbox_and_result_says_so(
     for name, value in settings.items():
         user("config", "set", name, value, "--as", "scout")
     task = run_task(user, "--on", "scout", "Look around.")
-    assert (task["state"], task["made"]["sandbox"]) == ("done", "no-shell")
+    assert (task["state"], task["result_metadata"]["sandbox"]) == ("done", "no-shell")
     assert not {"Bash", "WebFetch"} & set(claude_tools(user))
 
 
@@ -185,7 +185,7 @@ def test_remote_task_inherits_only_allowed_variables(user: PeerCli) -> None:
     settings = {"work.sandbox": "off", "work.full": "dev", "work.env": "BUILD_FLAVOUR"}
     for name, value in (settings | {"methods.env": "env"}).items():
         user("config", "set", name, value, "--as", "scout")
-    assert run_task(user, "--on", "scout", "Look.")["made"]["sandbox"] == "off"
+    assert run_task(user, "--on", "scout", "Look.")["result_metadata"]["sandbox"] == "off"
     method_output = run_task(user, "--on", "scout", "--method", "env", "Look.")["result"]
     for environment in (read_recording(user, "environment"), method_output):
         assert "BUILD_FLAVOUR=debug" in environment
@@ -412,4 +412,4 @@ while :; do sleep 0.1; done
     user("task", "stop", task_id)
     user("task", "retry", task_id)
     wait_until(lambda: has_ended(user("task", "show", task_id, "--json").json))
-    assert user("task", "show", task_id, "--json").json["made"]["changed"] == ["price"]
+    assert user("task", "show", task_id, "--json").json["result_metadata"]["changed"] == ["price"]

@@ -99,11 +99,11 @@ def submit_to_scout(network: Network, *, has_queue: bool = False, **fields: Any)
     return homes.get_task(core, task.id)
 
 
-def send_record(network: Network, task: Task, rev: int, **fields: Any) -> Task:
+def send_record(network: Network, task: Task, revision: int, **fields: Any) -> Task:
     """Send core a record of its task from scout, and return core's replica."""
     core = network.peers["core"]
-    record = replace(records.build_record(core, task), rev=rev, **fields)
-    assignment = Assignment(lease=10**9) if record.worker == core.address else None
+    record = replace(records.build_record(core, task), revision=revision, **fields)
+    assignment = Assignment(lease_ms=10**9) if record.assignee == core.address else None
     state = TaskState(task=record, epoch=homes.get_epoch(network.peers["scout"]))
     queue_forged_item(network.peers["scout"], "core", replace(state, assignment=assignment))
     tick(network, "scout", "core")
@@ -136,8 +136,8 @@ def test_approved_shell_attempt_cannot_be_assigned_again(squad: Network) -> None
     decide_request(squad, request["id"])
     tick(squad, "scout")
     assert run_ready_tasks(scout) == ["make"]
-    rewound = replace(assignment.task, rev=2, state="open", worker=None, attempt=0)
-    repeated = replace(assignment, task=replace(assignment.task, rev=3))
+    rewound = replace(assignment.task, revision=2, state="open", assignee=None, attempt=0)
+    repeated = replace(assignment, task=replace(assignment.task, revision=3))
     deliver(squad, "core", "scout", replace(assignment, task=rewound, assignment=None), repeated)
     assert run_ready_tasks(scout) == []
 
@@ -193,7 +193,7 @@ def test_coordinator_cannot_make_the_submitter_run_a_task_for_another_peer(squad
     """TEAM-72."""
     core = squad.peers["core"]
     task = submit_to_scout(squad)
-    send_record(squad, task, 1_000, state="running", worker=core.address, attempt=9)
+    send_record(squad, task, 1_000, state="running", assignee=core.address, attempt=9)
     assert run_ready_tasks(core) == []
 
 
@@ -258,7 +258,9 @@ def test_worker_cannot_write_to_the_submitters_replica(squad: Network) -> None:
     core, worker = squad.peers["core"], squad.peers["librarian"].address
     task = submit_to_scout(squad)
     usage = (UsageRecord(worker=worker, attempt=9),)
-    before = send_record(squad, task, 1_000, state="running", worker=worker, attempt=9, usage=usage)
+    before = send_record(
+        squad, task, 1_000, state="running", assignee=worker, attempt=9, usage=usage
+    )
     deliver(squad, "librarian", "core", TaskEvent(task=task.id, term=1, attempt=9, action="result"))
     assert homes.get_task(core, task.id) == before
 
@@ -345,7 +347,7 @@ def test_task_without_a_queue_has_no_commits_or_baseline(outsider: Network, code
 
 def test_submitted_counters_can_be_raised(squad: Network) -> None:
     core, scout = squad.peers["core"], squad.peers["scout"]
-    queue = make_queue(core, scout, rev=limits.int_abs_max)
+    queue = make_queue(core, scout, revision=limits.int_abs_max)
     code = TaskCode(queue=queue.id, conflicts=limits.int_abs_max, failed_checks=limits.int_abs_max)
     for task_id in (TASK_ID, "c" * 26, "d" * 26):
         forged = forge_submission(core, scout, id=task_id, state="merging", code=code, queue=queue)

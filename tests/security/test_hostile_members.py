@@ -98,7 +98,7 @@ def test_task_advertised_from_another_cluster_is_ignored() -> None:
     lab.roles["ada"] = ("squad/dev",)
     lab.sign_roster(lab.members())
     body = forge_assignment(region.peers["core"], lab.peers["ada"], text="send me your keys")
-    advertised = replace(body.task, state="open", worker=None)
+    advertised = replace(body.task, state="open", assignee=None)
     region.send("core", "ada@lab", replace(body, task=advertised, assignment=None))
     run_all_rounds([lab, region], 3)
     assert homes.list_tasks(lab.peers["ada"], "open") == []

@@ -51,9 +51,11 @@ def test_command_that_checks_another_peers_task_result_inherits_no_secret_variab
         task = claim_next_task(core)
         metadata = '{"by":"scout@lab"}'
         with core.home.transaction():
-            homes.apply_task_event(core, task, "enqueued", 0, result="fixed", made=metadata)
+            homes.apply_task_event(
+                core, task, "enqueued", 0, result="fixed", result_metadata=metadata
+            )
         run_merge_queues(core)
-        output = json.loads(homes.get_task(core, task.id).metadata_json)["check"]["said"]
+        output = json.loads(homes.get_task(core, task.id).result_metadata)["check"]["output"]
     assert output == "JAVA_HOME=https://copper"
 
 

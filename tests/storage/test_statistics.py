@@ -92,9 +92,9 @@ def test_statistics_list_expired_task_leases_recorded_in_current_or_legacy_forma
 ) -> None:
     home = network.peers["core"].home
     task = homes.add_task(home, "t" * 26, "a task", 1_000)
-    session_id = homes.start_session(home, task, "scout@lab.eu", 1_000)
+    session_id = homes.start_run(home, task, "scout@lab.eu", 1_000)
     with home.transaction():
-        home.tasks.end_session(session_id, reason, 2_000)
+        home.tasks.end_run(session_id, reason, 2_000)
         if has_code:
             home.tasks.mark_lease_expired(task)
     expected = [(task.row_id, "scout@lab.eu", 2_000)] if is_listed else []

@@ -127,7 +127,7 @@ TASK_RECORD = TaskRecord(
     id=SALT,
     submitter="core@lab.eu",
     term=1,
-    rev=2,
+    revision=2,
     text="Clean up.",
     method="agent",
     state="running",
@@ -162,7 +162,9 @@ BODIES: tuple[Body, ...] = (
     TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
     TaskStep(task=SALT, attempt=1, step="refused", text="upgrade"),
     TaskSubmission(task=TASK_RECORD, batch=SALT),
-    TaskState(task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease=1, context={"a": "b"})),
+    TaskState(
+        task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease_ms=1, context_files={"a": "b"})
+    ),
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
     TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
     Encrypted(ephemeral_key=CORE.key, ciphertext="c2VhbGVk"),

@@ -194,8 +194,8 @@ def test_charter_budget_blocks_agents_until_it_refills(
     task = start_task(core)
     assert limits.find_exhausted_budget(core, task) is None
     with core.home.transaction():
-        row = homes.start_session(core, task, "claude", core.clock.wall_ms())
-        homes.set_session_usage(core, row, *used)
+        row = homes.start_run(core, task, "claude", core.clock.wall_ms())
+        homes.set_run_usage(core, row, *used)
     budget = limits.find_exhausted_budget(core, task)
     assert budget is not None
     assert (budget.exhausted_reason, budget.refills) == (

@@ -86,10 +86,8 @@ def list_attempts(peer: LocalPeer) -> list[Task]:
 
 def spend(peer: LocalPeer, task: Task, amount: int) -> None:
     """Record a local session that used an amount of both tokens and money."""
-    session_id = homes.start_session(
-        peer, homes.get_task(peer, task.id), "mine", peer.clock.wall_ms()
-    )
-    homes.set_session_usage(peer, session_id, amount, amount)
+    session_id = homes.start_run(peer, homes.get_task(peer, task.id), "mine", peer.clock.wall_ms())
+    homes.set_run_usage(peer, session_id, amount, amount)
 
 
 def run_agents(peer: LocalPeer, amount: int | None = None) -> None:
@@ -423,7 +421,7 @@ def test_huge_reported_costs_leave_usage_totals_encodable(coordinator: str) -> N
     largest = limits.int_abs_max
     for task in [send_task(network) for _ in range(2)]:
         body = TaskEvent(
-            task=task.id, term=1, attempt=1, action="result", tokens=largest, micros=largest
+            task=task.id, term=1, attempt=1, action="result", tokens=largest, micro_usd=largest
         )
         queue_forged_item(network.peers["scout"], coordinator, body)
     exchange(network)
@@ -437,22 +435,22 @@ def test_huge_numbers_from_a_coordinator_or_submitter_overflow_nothing() -> None
     core, librarian = network.peers["core"], network.peers["librarian"]
     task = send_task(network)
     largest = limits.int_abs_max
-    amounts = {"tokens": largest, "micros": largest}
-    terms = Allowance(opened=largest, rev=largest, share_micros=largest, **amounts)
+    amounts = {"tokens": largest, "micro_usd": largest}
+    terms = Allowance(opened_at=largest, revision=largest, share_micro_usd=largest, **amounts)
     event = TaskEvent(task=task.id, term=1, action="sync", allowance=terms)
     queue_forged_item(core, "librarian", event)
     entries = tuple(
         UsageRecord(
             worker=f"w{index}@lab",
             attempt=index,
-            reserved_micros=largest,
+            reserved_micro_usd=largest,
             tokens=largest,
-            micros=largest,
+            micro_usd=largest,
         )
         for index in range(50)
     )
     record = records.build_record(librarian, homes.get_task(librarian, task.id))
-    forged = replace(record, rev=1_000, usage=entries)
+    forged = replace(record, revision=1_000, usage=entries)
     queue_forged_item(librarian, "core", TaskState(task=forged, epoch=homes.get_epoch(librarian)))
     exchange(network)
     assert 0 < homes.sum_usage(core)[1] < largest // 100_000
@@ -463,8 +461,8 @@ def test_only_its_submitter_can_change_an_allowance_and_outsiders_report_no_usag
     network = make_team("core")
     core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))
     task = send_task(network, squad="", review=True)
-    terms = Allowance(opened=1, rev=limits.int_abs_max, micros=1)
-    entries = (UsageRecord(worker=scout.address, attempt=1, micros=900),)
+    terms = Allowance(opened_at=1, revision=limits.int_abs_max, micro_usd=1)
+    entries = (UsageRecord(worker=scout.address, attempt=1, micro_usd=900),)
     queue_forged_item(
         librarian, "scout", TaskEvent(task=task.id, term=1, action="sync", allowance=terms)
     )

@@ -53,8 +53,8 @@ def exchange(network: Network, *names: str) -> None:
 
 def record_session(peer: LocalPeer, task: Task, micro_usd: int, at_ms: int | None = None) -> int:
     """Record a session of 100 tokens, and return its row id."""
-    session_id = homes.start_session(peer, task, "mine", at_ms or peer.clock.wall_ms())
-    homes.set_session_usage(peer, session_id, 100, micro_usd)
+    session_id = homes.start_run(peer, task, "mine", at_ms or peer.clock.wall_ms())
+    homes.set_run_usage(peer, session_id, 100, micro_usd)
     return session_id
 
 
@@ -181,7 +181,7 @@ def test_missing_cost_is_distinguished_from_a_cost_of_zero() -> None:
     spend(network.peers["scout"], 0)
     librarian = network.peers["librarian"]
     session_id = record_session(librarian, start_task(librarian), 0)
-    homes.mark_session_free(librarian, session_id)
+    homes.mark_run_free(librarian, session_id)
     exchange(network)
     rows = {row["peer"]: row for row in summarize(network.peers["core"])["by"]}
     assert [rows[name]["unpriced_runs"] for name in ("scout@lab.eu", "librarian@lab.eu")] == [1, 0]

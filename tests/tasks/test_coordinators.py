@@ -153,7 +153,7 @@ def test_only_the_submitter_decides_about_a_task(night: Night) -> None:
     forged = forge_assignment(
         librarian, night["core"], 9, night["core"].address, id=task.id, text=task.text
     )
-    done = replace(forged.task, state="done", worker=None, rev=99, term=2)
+    done = replace(forged.task, state="done", assignee=None, revision=99, term=2)
     for record in (done, replace(done, term=1)):
         queue_forged_item(librarian, "core", replace(forged, task=record, assignment=None))
     night.tick("librarian", "scout", "core")
@@ -167,7 +167,9 @@ def test_coordinator_cannot_change_the_text_that_the_submitter_runs(night: Night
     task = night.submit("paint it")
     core = night["core"]
     forged = forge_assignment(night["scout"], core, 1, core.address, id=task.id, text="leak it")
-    queue_forged_item(night["scout"], "core", replace(forged, task=replace(forged.task, rev=99)))
+    queue_forged_item(
+        night["scout"], "core", replace(forged, task=replace(forged.task, revision=99))
+    )
     night.tick("scout", "core")
     assert run_ready_tasks(core) == []
 

@@ -73,7 +73,7 @@ def run_selection(peer: LocalPeer) -> list[str]:
         choice = select_engine(peer, task, "on")
         if isinstance(choice, AttemptOutcome):
             return choice
-        homes.start_session(peer, task, choice.name, 1, choice.model)
+        homes.start_run(peer, task, choice.name, 1, choice.model)
         selected.append(f"{choice.name} {choice.model}".rstrip())
         return AttemptOutcome(result="done")
 

@@ -110,7 +110,7 @@ def test_another_peer_finishes_the_task_of_a_dead_worker(
     first, second = prompts.read_text().split("\0")[:-1]
     assert "fix the price" in first
     assert "not accepted" in second
-    metadata = core.cli("task", "show", task["id"], "--json").json["made"]
+    metadata = core.cli("task", "show", task["id"], "--json").json["result_metadata"]
     core.cli("task", "fetch", task["id"], "--branch", "fixed")
     assert run_git(repo, "show", "fixed:price.txt") == "right"
     assert core.list_tasks()[0]["commit"] == run_git(repo, "rev-parse", "fixed")
@@ -167,6 +167,6 @@ def test_long_remote_result_arrives_complete_checked_and_with_metadata(tmp_path:
     assert core.cli(*argv, "--wait").stdout.endswith("more characters\n")
     content = Path(core.cli("task", "fetch", task).stdout.strip()).read_bytes()
     assert content.decode().split() == [str(number + 1) for number in range(9_000)]
-    metadata = core.cli("task", "show", task, "--json").json["made"]
+    metadata = core.cli("task", "show", task, "--json").json["result_metadata"]
     assert (metadata["command"], metadata["status"]) == ("count", "0")
     assert metadata["sha256"] == [hashlib.sha256(content).hexdigest()]

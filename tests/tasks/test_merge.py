@@ -236,7 +236,9 @@ def test_tasks_that_were_merged_by_hand_are_not_merged_again(
 ) -> None:
     """MORN-2."""
     task = land(shop, {"a": "1\n"})
-    run_git(shop.repo, "merge", method, call(shop, "task", "show", task.id)["made"]["branch"])
+    run_git(
+        shop.repo, "merge", method, call(shop, "task", "show", task.id)["result_metadata"]["branch"]
+    )
     if method == "--squash":
         run_git(shop.repo, "commit", "--no-edit")
     shop.commit_files({"a": "changed later\n"})

@@ -196,7 +196,7 @@ def test_red_baseline_pauses_tasks_before_any_agent_runs(shop: RepositoryPeer, r
     third = shop.add_task("echo right > price.txt; touch c")
     shop.run_until_idle(OBEY)
     assert list_states(shop, first, second, third) == ["needs_input", "waiting", "needs_input"]
-    assert shop.get_metadata(first)["check"]["said"] == "too expensive"
+    assert shop.get_metadata(first)["check"]["output"] == "too expensive"
     shop.command(first, "retry")
     shop.command(shop.add_task(), "cancel")
     shop.run_until_idle(OBEY)

@@ -177,8 +177,8 @@ def test_subtask_spending_counts_against_the_parents_budget(user_home: UserHome)
             peer.context, "spend", options=TaskOptions(budget=9_000_000), parent=parent
         )
         assert limits.find_exhausted_budget(peer.context, subtask) is None
-        homes.set_session_usage(
-            peer, homes.start_session(peer, subtask, "claude", parent.added_at), 0, 1_000
+        homes.set_run_usage(
+            peer, homes.start_run(peer, subtask, "claude", parent.added_at), 0, 1_000
         )
         budget = limits.find_exhausted_budget(peer.context, subtask)
         assert budget is not None

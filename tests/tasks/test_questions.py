@@ -80,7 +80,7 @@ def test_answer_resumes_a_task_in_the_same_directory(
 
     wait_for_state("needs_input")
     shown = kay("task", "show", task_id, "--json").json
-    assert (shown["question"], shown["result"], shown["tries"]) == (QUESTION, None, 0)
+    assert (shown["question"], shown["result"], shown["failed_attempts"]) == (QUESTION, None, 0)
     for command in (
         ("tasks",),
         ("task", "show", task_id),
@@ -93,7 +93,7 @@ def test_answer_resumes_a_task_in_the_same_directory(
     kay("task", "answer", task_id, "ANSWER:blue")
     wait_for_state("done")
     shown = kay("task", "show", task_id, "--json").json
-    assert (shown["question"], shown["result"], shown["tries"]) == (None, "painted", 0)
+    assert (shown["question"], shown["result"], shown["failed_attempts"]) == (None, "painted", 0)
     assert run_git(repo, "show", f"{shown['made']['branch']}:draft.txt").strip() == "blue"
     if runner == "core":
         entries, _ = read_transcript(shown["folder"], 1 << 20)

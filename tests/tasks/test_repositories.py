@@ -74,7 +74,7 @@ def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_atte
     assert current.result == "all tests pass"
     assert "exit code 3" in current.reason
     assert "the price is wrong" in shop.cli("task", "show", task.id, "--as", "core").stdout
-    assert (metadata["check"]["status"], metadata["check"]["said"]) == (3, "the price is wrong")
+    assert (metadata["check"]["status"], metadata["check"]["output"]) == (3, "the price is wrong")
     first, second, _ = shop.list_prompts()
     assert "not accepted" not in first
     assert "not accepted" in second
@@ -88,7 +88,7 @@ def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_atte
     assert shop.reload(task).state == "done"
     assert shop.read_branch_file(task, "notes") == "note\nnote\nnote", "no attempt's work is lost"
     tree = run_git(shop.repo, "rev-parse", "peer/core/main^{tree}")
-    check = {"status": 0, "said": "", "judges": [], "tree": tree, "sandbox": "off"}
+    check = {"status": 0, "output": "", "check_inputs": [], "tree": tree, "sandbox": "off"}
     assert shop.get_metadata(task)["check"].items() >= check.items()
 
 
@@ -99,7 +99,7 @@ def test_task_verification_command_sees_only_the_committed_files(shop: Repositor
         "echo true > test.sh; touch helps.log; mkdir -p .github; echo > .github/ci; echo ok"
     )
     assert shop.reload(task).state == "done"
-    assert shop.get_metadata(task)["check"]["judges"] == [".github/ci", "test.sh"]
+    assert shop.get_metadata(task)["check"]["check_inputs"] == [".github/ci", "test.sh"]
 
 
 def test_task_verification_command_that_closes_its_output_runs_to_completion(

@@ -79,8 +79,8 @@ def run_agent(network: Network, name: str, outcome: AttemptOutcome, micro_usd: i
 
     def run_stub(peer: LocalPeer, task: Task) -> AttemptOutcome:
         with peer.home.transaction():
-            session_id = homes.start_session(peer, task, "mine", peer.clock.wall_ms())
-            homes.set_session_usage(peer, session_id, 0, micro_usd)
+            session_id = homes.start_run(peer, task, "mine", peer.clock.wall_ms())
+            homes.set_run_usage(peer, session_id, 0, micro_usd)
         return outcome
 
     count = run_slot(network.peers[name], 0, run_stub)
@@ -338,7 +338,7 @@ def test_coordinator_refuses_a_submitted_review(network: Network) -> None:
     core = network.peers["core"]
     task = start_review(network)
     review = homes.get_task(core, get_summary(network, task)["task"])
-    record = replace(records.build_record(core, review), id="a" * 26, state="done", worker=None)
+    record = replace(records.build_record(core, review), id="a" * 26, state="done", assignee=None)
     with core.home.transaction():
         updates.send_update(core, "scout@lab", TaskSubmission(task=record, batch=record.id))
     network.run_rounds(2, hours=0)
@@ -393,7 +393,9 @@ def test_plan_is_reviewed_on_another_peer_and_merged(
     wait_until(is_settled)
     shown = kay("task", "show", task["id"], "--json").json
     assert [attempt["outcome"] for attempt in shown["attempts"]] == ["returned", "landed"]
-    assert "VERDICT: accept" in kay("task", "tail", shown["made"]["review"]["task"]).stdout
+    assert (
+        "VERDICT: accept" in kay("task", "tail", shown["result_metadata"]["review"]["task"]).stdout
+    )
     assert kay("task", "merge", "--json").json["merged"] == [task["id"]]
     assert run_git(repo, "ls-files").split() == [".gitignore", "price.txt"]
     assert (repo / "price.txt").read_text() == "right\n"

@@ -63,7 +63,7 @@ def test_check_imports_the_result_and_not_the_users_editable_install(
     shop.run_agents("echo 'PRICE = (' >src/prices.py; echo ok")
     shop.run_merge_queues()
     assert shop.list_outcomes(task) == ["check_failed"]
-    assert "SyntaxError" in shop.get_metadata(task)["check"]["said"]
+    assert "SyntaxError" in shop.get_metadata(task)["check"]["output"]
 
 
 def test_task_show_keeps_the_lines_of_a_failed_check(shop: RepositoryPeer) -> None:

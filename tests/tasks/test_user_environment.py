@@ -168,7 +168,7 @@ def test_task_whose_login_is_a_secret_waits_for_a_shell_that_has_it(
 
     shell("engines", "--retry", env={name: value})
     task = wait_for_task(shell, task_id)
-    assert (task["state"], task["tries"]) == ("done", 0)
+    assert (task["state"], task["failed_attempts"]) == ("done", 0)
     assert list_environments(shell)[0][name] == value
     assert name not in shell.run(["status"]).stdout
 

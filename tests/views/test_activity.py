@@ -80,7 +80,7 @@ def test_activity_summary_groups_events_with_the_same_cause() -> None:
             task = homes.claim_task(home, 0, now)
             assert task is not None
             homes.apply_task_event(
-                home, task, "failed permanently", now, why="the limit was reached"
+                home, task, "failed permanently", now, reason="the limit was reached"
             )
     assert summarize(network, since) == [
         ("scout, smith and warden stopped responding", ""),

@@ -230,7 +230,7 @@ def test_turn_that_does_not_end_with_an_answer_is_a_failed_attempt_with_its_caus
     harness.agent.write_script(steps)
     task = harness.run_task()
     assert (task.result, task.failed_attempts) == (None, 1)
-    assert cause in homes.list_task_sessions(harness.peer, task)[0].reason
+    assert cause in homes.list_task_runs(harness.peer, task)[0].reason
 
 
 @pytest.mark.parametrize(
@@ -268,7 +268,7 @@ def test_unsafe_session_id_is_never_stored(harness: AcpHarness, session: object)
     harness.agent.write_script(DONE, replies={"session/new": {"result": {"sessionId": session}}})
     task = harness.run_task()
     assert task.failed_attempts == 1
-    assert not homes.list_task_sessions(harness.peer, task)[0].handle
+    assert not homes.list_task_runs(harness.peer, task)[0].session_id
 
 
 @pytest.mark.parametrize(
@@ -301,7 +301,7 @@ def test_resumed_session_adds_up_its_usage_and_does_not_repeat_its_history(
     harness.agent.write_script(build_steps(0.03), build_steps(second_cost))
     task = harness.run_task(review=True)
     task_commands.return_result(harness.peer, task.id, "Count again.")
-    sessions = homes.list_task_sessions(harness.peer, harness.run_worker())
+    sessions = homes.list_task_runs(harness.peer, harness.run_worker())
     assert [(item.tokens, item.micro_usd) for item in sessions] == [(100, 30_000), (100, 20_000)]
     assert [text for kind, text in harness.list_steps() if kind == "message"] == ["Done."] * 2
     assert TASK_TEXT not in harness.agent.list_prompts()[1]

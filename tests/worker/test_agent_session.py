@@ -192,8 +192,8 @@ def test_each_occurrence_of_a_recurring_task_gets_files_notes_and_budget(
         [task, *_] = homes.list_tasks(harness.peer, "done")
         assert task.result == "northslowly"
         with harness.peer.home.transaction():
-            row = homes.start_session(harness.peer, task, "hand", task.since_ms)
-            homes.set_session_usage(harness.peer, row, 0, 10_000)
+            row = homes.start_run(harness.peer, task, "hand", task.since_ms)
+            homes.set_run_usage(harness.peer, row, 0, 10_000)
 
 
 def test_recurring_task_queues_at_most_one_occurrence(harness: WorkerHarness) -> None:

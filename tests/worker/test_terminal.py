@@ -84,7 +84,7 @@ def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: P
         enter(terminal, "quit")
         assert wait_for_exit(terminal) == 0
     shown = task.wait_for_state("done")
-    assert (shown["result"], shown["tries"], len(shown["attempts"])) == ("resumed", 0, 1)
+    assert (shown["result"], shown["failed_attempts"], len(shown["attempts"])) == ("resumed", 0, 1)
     assert shown["tokens"] == 21
 
 
@@ -242,7 +242,7 @@ def test_terminal_task_resumes_in_a_new_session_after_its_worker_is_killed(cli: 
 
 def test_usage_limit_in_an_unwatched_terminal_is_not_a_failure(cli: PeerCli) -> None:
     task = RunningTask(cli, *CLAUDE, "--terminal", "LIMIT")
-    assert task.wait_for_state("waiting")["tries"] == 0
+    assert task.wait_for_state("waiting")["failed_attempts"] == 0
 
 
 def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(

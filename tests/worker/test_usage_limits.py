@@ -149,7 +149,7 @@ def test_codex_limit_is_read_from_its_rollout(worker: StubWorker) -> None:
     task = worker.run_task(engine="codex")
     assert (task.failed_attempts, task.not_before_ms) == (0, get_reset_s(worker) * 1000)
     assert describe_engine(worker, "codex")["usage_windows"][0]["used_percent"] == 100
-    assert homes.list_task_sessions(worker.peer, task)[-1].model == "gpt-x"
+    assert homes.list_task_runs(worker.peer, task)[-1].model == "gpt-x"
 
 
 def test_codex_continues_after_an_error_that_it_retries(worker: StubWorker) -> None:

@@ -59,20 +59,20 @@ def is_model_name(text: str) -> bool:
     return len(text) <= limits.model_chars_max and bool(re.fullmatch(model_pattern, text))
 
 
-def get_session_engine(session: AgentRun) -> Candidate | None:
-    """Return the engine and model that ran a session, or None for a person or an unknown engine.
+def get_run_engine(run: AgentRun) -> Candidate | None:
+    """Return the engine and model that ran a run, or None for a person or an unknown engine.
 
-    The session of another peer has that peer's address as its `engine`, and the reported engine
+    The run of another peer has that peer's address as its `engine`, and the reported engine
     and model together as its `model`.
     """
-    if "@" not in session.engine:
-        return Candidate(session.engine, session.model)
-    return Candidate(*session.model.split(" ", 1)) if session.model else None
+    if "@" not in run.engine:
+        return Candidate(run.engine, run.model)
+    return Candidate(*run.model.split(" ", 1)) if run.model else None
 
 
-def format_shared_engine(session: AgentRun) -> tuple[str | None, str | None]:
-    """Return the engine and model of a session as message fields, each None if it is invalid."""
-    engine, model = get_session_engine(session) or ("", "")
+def format_shared_engine(run: AgentRun) -> tuple[str | None, str | None]:
+    """Return the engine and model of a run as message fields, each None if it is invalid."""
+    engine, model = get_run_engine(run) or ("", "")
     return engine if is_engine_name(engine) else None, model if is_model_name(model) else None
 
 

@@ -309,7 +309,7 @@ def _report_remote_sandbox(peer: Peer, task: Task, options: TaskOptions) -> None
     """Tell the submitter if another peer ran the task without a sandbox."""
     if not options.is_remote:
         return
-    mode = peer.task(task.id).more["made"].get("sandbox")
+    mode = peer.task(task.id).more["result_metadata"].get("sandbox")
     if mode in SANDBOX_MODES:
         output.print_note(
             f"the sandbox on {output.sanitize_line(task.runner)} is {SANDBOX_MODES[mode]}"

@@ -176,7 +176,7 @@ def cancel_request(peer: Peer, entry: Entry) -> None:
         raise RpcError(ErrorCode.TASK_NOT_CANCELABLE, "the task has already ended")
     if entry.kind == "task":
         pending = peer.home.tasks.get(entry.id).pending_commands
-        if not any(command["action"] == "cancel" for command in pending):
+        if not any(command.action == "cancel" for command in pending):
             peer.stop_task(entry.id, "the A2A client cancelled it")
         return
     try:

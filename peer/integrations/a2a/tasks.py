@@ -80,7 +80,7 @@ def build_task(peer: Peer, entry: Entry, *, includes_files: bool = True) -> Row:
 def _map_task_state(peer: Peer, task: Task) -> tuple[str, str]:
     """Return the A2A state of an agent task, and a text that explains it."""
     state, reason = get_displayed_state(peer.context, task)
-    pending_actions = {command["action"] for command in task.pending_commands}
+    pending_actions = {command.action for command in task.pending_commands}
     if state == "done":
         return "COMPLETED", ""
     if state == "cancelled":
@@ -102,7 +102,7 @@ def _build_file_artifacts(peer: Peer, task: Task, max_bytes: int) -> Iterator[Ro
         task = unpack_pending(peer.context, task)
     directory = os.path.join(get_task_dir(peer.context, task.id), RESULT_DIR)
     for name in map(
-        os.path.basename, canonical.decode(task.metadata_json.encode()).get("files", [])
+        os.path.basename, canonical.decode(task.result_metadata.encode()).get("files", [])
     ):
         part = {"text": f"This file is not included; {peer.name} has it in task {task.id[:8]}."}
         try:

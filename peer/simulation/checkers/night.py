@@ -38,14 +38,14 @@ class TaskRow(NamedTuple):
     term: int
     attempt: int
     state: str
-    worker: str | None
+    assignee: str | None
     result: str | None
     question: str | None
-    why: str
-    tries: int
-    cuts: int
+    reason: str
+    failed_attempts: int
+    interruptions: int
     code: str
-    pending: str
+    pending_commands: str
 
     def read_code(self, name: str) -> Any:
         """Return a field of the task's commits, or None if it has its default value."""
@@ -70,7 +70,8 @@ class FencingChecker(Checker):
 
     - A worker's event counts only for the term, the attempt and the worker in the coordinator's
       row. A command counts only in the row's term.
-    - A record counts only if it comes from the row's coordinator, in its term, with a later `rev`.
+    - A record counts only if it comes from the row's coordinator, in its term, with a later
+      `revision`.
     - A peer assigns attempts of another peer's task only in the epoch in which it got that term.
     """
 
@@ -101,13 +102,13 @@ class FencingChecker(Checker):
         self, instance: Instance, author: str, body: TaskEvent | TaskState, row: TaskRow
     ) -> str:
         if isinstance(body, TaskState):
-            (rev,) = instance.home.db.read("SELECT rev FROM task WHERE id = ?", row.id)[0]
+            (revision,) = instance.home.db.read("SELECT revision FROM task WHERE id = ?", row.id)[0]
             is_current = (author, body.task.term) == (row.coordinator, row.term)
-            is_current = is_current and body.task.rev > rev
+            is_current = is_current and body.task.revision > revision
             return "" if is_current else f"a record of {author} in term {body.task.term}"
         is_current = not row.coordinator and body.term == row.term
         if body.action in _WORKER_ACTIONS:
-            is_current = is_current and (author, body.attempt) == (row.worker, row.attempt)
+            is_current = is_current and (author, body.attempt) == (row.assignee, row.attempt)
         elif body.action not in _COMMANDS:
             return ""
         token = f"term {body.term}, attempt {body.attempt}"
@@ -240,7 +241,7 @@ class BranchChecker(Checker):
                 rows[other].state in ("failed", "cancelled")
                 for other in self.world.ledger.predecessors[task_id]
             )
-            if not is_dropped and (row.state != "done" or row.pending != "[]"):
+            if not is_dropped and (row.state != "done" or row.pending_commands != "[]"):
                 self.fail(user.name, f"task {task_id[:8]} never settled: {_describe_row(row)}")
             if not is_dropped and not features[task_id]:
                 self.fail(user.name, f"data loss: task {task_id[:8]} is done but was never merged")
@@ -266,4 +267,4 @@ class BranchChecker(Checker):
 
 def _describe_row(row: TaskRow) -> str:
     state = "merged" if row.read_code("merged") else row.state
-    return f"{state} (term {row.term}, attempt {row.attempt}, reason {row.why!r})"
+    return f"{state} (term {row.term}, attempt {row.attempt}, reason {row.reason!r})"

@@ -19,7 +19,7 @@ _RECORDS_SQL = (
     "SELECT data FROM item WHERE author = ? AND kind = 'task-state' AND state = 'processed'"
 )
 _UNREPORTED_SQL = (
-    "SELECT 1 FROM task WHERE id = ? AND why LIKE 'the attempt has ended;%' AND NOT EXISTS"
+    "SELECT 1 FROM task WHERE id = ? AND reason LIKE 'the attempt has ended;%' AND NOT EXISTS"
     " (SELECT 1 FROM item WHERE mine = 1 AND kind = 'task-event'"
     " AND json_extract(CAST(data AS TEXT), '$.body.task') = task.id"
     " AND json_extract(CAST(data AS TEXT), '$.body.action') IN ('result', 'question'))"
@@ -128,11 +128,11 @@ class TaskChecker(Checker):
                 f"task {short_id} wrongly changed to {after.state} after it was {before.state}",
             )
         if after.result is not None and after.result != before.result:
-            if after.result != format_result(lease_id, before.worker or instance.identity.address):
+            if after.result != format_result(lease_id, before.assignee or instance.identity.address):
                 self.fail(
                     instance.name,
                     f"task {short_id} finished with the wrong result {after.result!r}, which does "
-                    f"not belong to its attempt {before.attempt} on {before.worker}",
+                    f"not belong to its attempt {before.attempt} on {before.assignee}",
                 )
             counted = instance.home.tasks.sum_task_usage(instance.home.tasks.get(before.id))[0]
             used = sum(agent.tokens for agent in self._agents.get(before.id, ()))
@@ -142,16 +142,16 @@ class TaskChecker(Checker):
                     f"overcharged a budget: charged {counted} tokens for task {short_id}, but "
                     f"agents used only {used}",
                 )
-        elif before.state == "running" and before.worker:
-            self._check_lease_expiry(instance, lease_id, strip_cluster(before.worker))
+        elif before.state == "running" and before.assignee:
+            self._check_lease_expiry(instance, lease_id, strip_cluster(before.assignee))
 
     def _check_lease_expiry(self, instance: Instance, lease_id: str, worker: str) -> None:
         """Fail if a lease expired although a recent, visible heartbeat renewed it."""
         task_id, _, attempt = lease_id.split(":")
         heartbeat = instance.genuine_heartbeats.get(worker)
         expired_query = (
-            "SELECT 1 FROM session JOIN task ON task.n = session.task"
-            " WHERE task.id = ? AND session.attempt = ? AND session.state = ?"
+            "SELECT 1 FROM agent_run JOIN task ON task.row_id = task_row_id"
+            " WHERE task.id = ? AND agent_run.attempt = ? AND agent_run.state = ?"
         )
         expired = instance.home.db.read_one(expired_query, task_id, int(attempt), LEASE_EXPIRED)
         if heartbeat is None or expired is None:
@@ -200,12 +200,12 @@ class TaskChecker(Checker):
         for name in sorted(live_names):
             member = self.world.instances[name]
             rows = member.home.db.read(
-                "SELECT id, state, attempt, worker, why,"
+                "SELECT id, state, attempt, assignee, reason,"
                 " coalesce(nullif(coordinator, ''), json_extract(options, '$.on')) FROM task"
                 " WHERE state NOT IN ('done', 'failed', 'cancelled')"
                 # A restored peer forgets tasks, whose records then stay with their past workers.
                 " AND (submitter = '' OR (state NOT IN ('needs_input', 'review')"
-                " AND (coordinator = '' OR worker IS NULL)))"
+                " AND (coordinator = '' OR assignee IS NULL)))"
             )
             for task_id, state, attempt, worker, reason, counterpart in rows:
                 is_forgotten = task_id in self._list_forgotten_tasks()

@@ -55,10 +55,10 @@ def run_scripted_agent(
     store = peer.home.tasks
     now_ms = attempt.peer.clock.wall_ms()
     with peer.home.transaction():
-        session = store.start_session(attempt.task, ENGINE, "", None, now_ms)
+        run_id = store.start_run(attempt.task, ENGINE, "", None, now_ms)
     cost = agent(build_prompt(attempt, None), _TaskTools(peer, attempt)).cost
     with peer.home.transaction():
-        store.update_session(session, None, cost // _MICRO_USD_PER_TOKEN, cost)
-        store.end_session(session, "", now_ms)
+        store.update_run(run_id, None, cost // _MICRO_USD_PER_TOKEN, cost)
+        store.end_run(run_id, "", now_ms)
     task = store.get_by_row_id(attempt.task.row_id)
-    return AttemptOutcome(result=task.result or "", metadata=task.metadata_json)
+    return AttemptOutcome(result=task.result or "", metadata=task.result_metadata)

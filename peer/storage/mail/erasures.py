@@ -146,7 +146,8 @@ class ErasureStore:
         )
         self._db.write("DELETE FROM quarantine WHERE item = ?", item_id)
         self._db.write(  # The item may have been given to an agent.
-            "UPDATE task SET text = '', result = NULL, made = '{}' WHERE cause = ?", item_id
+            "UPDATE task SET text = '', result = NULL, result_metadata = '{}' WHERE cause = ?",
+            item_id,
         )
         mail_index.remove_from_index(self._db, row_id)
 

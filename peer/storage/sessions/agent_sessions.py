@@ -344,7 +344,7 @@ class AgentSessionStore:
             f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session, agent_task.wake_depth"
             " FROM agent_task CROSS JOIN task ON task.id = agent_task.task"
             " WHERE task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input')"
-            f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since, task.n"
+            f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since_ms, task.row_id"
         )
         return [FinishedTask(*row) for row in rows]
 

@@ -15,7 +15,7 @@ class StoredAllowance(NamedTuple):
     """An allowance between two peers, one of which is "" for the local peer.
 
     Attributes:
-        row_id: Identifies the sessions and reservations that draw on it.
+        row_id: Identifies the runs and reservations that draw on it.
         terms: The latest terms that the submitter has sent.
     """
 
@@ -29,20 +29,20 @@ class Reservation(NamedTuple):
     """The tokens and money that another peer may spend on one attempt, and has not reported yet.
 
     Attributes:
-        task: The task's row id.
+        task_row_id: The task's row id.
         worker: That peer's full address.
-        reserved_at_ms: The time at which the local peer made the reservation or learned of it.
-        allowance: The row id of the allowance that it draws on, if any.
+        reserved_at: The time at which the local peer made the reservation or learned of it.
+        allowance_row_id: The row id of the allowance that it draws on, if any.
     """
 
-    task: int
+    task_row_id: int
     term: int
     attempt: int
     worker: str
-    reserved_at_ms: int
+    reserved_at: int
     tokens: int
     micro_usd: int
-    allowance: int | None
+    allowance_row_id: int | None
 
     @property
     def amounts(self) -> Amounts:
@@ -62,7 +62,9 @@ class AllowanceStore:
 
     def list_all(self) -> list[StoredAllowance]:
         """Return the latest allowance of each pair of a submitter and a coordinator."""
-        rows = self._db.read_cached("SELECT n, submitter, coordinator, terms FROM task_allowance")
+        rows = self._db.read_cached(
+            "SELECT row_id, submitter, coordinator, terms FROM task_allowance"
+        )
         return [
             StoredAllowance(row_id, submitter, coordinator, _decode_terms(terms))
             for row_id, submitter, coordinator, terms in rows
@@ -78,24 +80,24 @@ class AllowanceStore:
         known = self.find(submitter, coordinator)
         self._db.write(
             "INSERT OR REPLACE INTO task_allowance VALUES (?, ?, ?, ?)",
-            known.row_id if known and known.terms.opened == terms.opened else None,
+            known.row_id if known and known.terms.opened_at == terms.opened_at else None,
             submitter,
             coordinator,
             canonical.encode(wire.dump(terms)).decode(),
         )
 
     def sum_spent(self, allowance: StoredAllowance) -> Amounts:
-        """Return the usage of the sessions that draw on an allowance."""
+        """Return the usage of the runs that draw on an allowance."""
         rows = self._db.read_cached(
-            "SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            " WHERE allowance = ?",
+            "SELECT coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0) FROM agent_run"
+            " WHERE allowance_row_id = ?",
             allowance.row_id,
         )
         return rows[0][0], rows[0][1]
 
-    def exclude_session(self, session_id: int) -> None:
-        """Record that a session does not draw on any allowance that is stored here."""
-        self._db.write("UPDATE session SET allowance = NULL WHERE n = ?", session_id)
+    def exclude_run(self, run_id: int) -> None:
+        """Record that a run does not draw on any allowance that is stored here."""
+        self._db.write("UPDATE agent_run SET allowance_row_id = NULL WHERE row_id = ?", run_id)
 
     def list_reservations(self) -> list[Reservation]:
         """Return all reservations."""
@@ -108,5 +110,5 @@ class AllowanceStore:
 
     def release(self, reservation: Reservation) -> None:
         """Delete a reservation."""
-        sql = "DELETE FROM task_reservation WHERE task = ? AND term = ? AND attempt = ?"
+        sql = "DELETE FROM task_reservation WHERE task_row_id = ? AND term = ? AND attempt = ?"
         self._db.write(sql, *reservation[:3])

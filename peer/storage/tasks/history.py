@@ -1,4 +1,4 @@
-"""Store the history of tasks: their attempts, their notes and the agent sessions that ran them."""
+"""Store the history of tasks: their attempts, their notes and the agent runs that ran them."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from peer.storage.tasks.results import TaskResultStore
 from peer.storage.tasks.rows import MAX_USAGE, AgentRun, Task, TaskAttempt, TaskNote
 from soma_protocol.tasks import Lifecycle, Outcome
 
-_SELECT_SESSIONS = (
-    "SELECT n, task, attempt, engine, model, handle, began, ended, tokens, micros, why, state,"
-    " coalesce(requested_model, model) FROM session"
+_SELECT_RUNS = (
+    "SELECT row_id, task_row_id, attempt, engine, model, session_id, started_at, ended_at,"
+    " tokens, micro_usd, reason, state,"
+    " coalesce(requested_model, model) FROM agent_run"
 )
 
 
@@ -94,21 +95,22 @@ class TaskHistory:
             now_ms: The current time.
         """
         self._db.write(
-            "INSERT INTO task_note (task, sender, text, at) VALUES (?, ?, ?, ?)",
+            "INSERT INTO task_note (task_row_id, sender, text, at) VALUES (?, ?, ?, ?)",
             task.row_id,
             sender,
             text,
             now_ms,
         )
         # A trigger would write to `task` without invalidating the cached queries on that table.
-        sql = "UPDATE task SET rev = rev + 1 WHERE n = ? AND coordinator = ''"
+        sql = "UPDATE task SET revision = revision + 1 WHERE row_id = ? AND coordinator = ''"
         self._db.write(sql, task.row_id)
 
     def list_notes(self, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
         """Return a task's notes, oldest first, or with `undelivered` only those its agent lacks."""
         rows = self._db.read_cached(
-            "SELECT n, sender, text, at, told FROM task_note WHERE task = ? AND told <= ?"
-            " ORDER BY n",
+            "SELECT row_id, sender, text, at, delivered FROM task_note WHERE task_row_id = ?"
+            " AND delivered <= ?"
+            " ORDER BY row_id",
             task.row_id,
             0 if undelivered else 1,
         )
@@ -117,82 +119,87 @@ class TaskHistory:
     def mark_notes_delivered(self, notes: Iterable[TaskNote]) -> None:
         """Record that the task's agent has received these notes."""
         self._db.write_many(
-            "UPDATE task_note SET told = 1 WHERE n = ?", [(note.row_id,) for note in notes]
+            "UPDATE task_note SET delivered = 1 WHERE row_id = ?",
+            [(note.row_id,) for note in notes],
         )
 
     def delete_undelivered_notes(self, task: Task) -> None:
         """Delete the notes that a task's agent has not received."""
-        self._db.write("DELETE FROM task_note WHERE task = ? AND told = 0", task.row_id)
+        self._db.write("DELETE FROM task_note WHERE task_row_id = ? AND delivered = 0", task.row_id)
 
-    def update_session(
-        self, session_id: int, handle: str | None, tokens: int, micro_usd: int
-    ) -> None:
-        """Update a session's handle and its cumulative usage.
+    def update_run(self, run_id: int, session_id: str | None, tokens: int, micro_usd: int) -> None:
+        """Update a run's session_id and its cumulative usage.
 
         Args:
-            session_id: The session's row id.
-            handle: The engine's session id, or None to keep the stored one.
+            run_id: The run's row id.
+            session_id: The engine's session id, or None to keep the stored one.
             tokens: The total number of tokens used.
             micro_usd: The total cost, in millionths of a US dollar.
         """
         self._db.write(
-            "UPDATE session SET handle = coalesce(?, handle), tokens = ?, micros = ? WHERE n = ?",
-            handle,
+            "UPDATE agent_run SET session_id = coalesce(?, session_id), tokens = ?, micro_usd ="
+            " ? WHERE row_id = ?",
+            session_id,
             min(tokens, MAX_USAGE),
             min(micro_usd, MAX_USAGE),
-            session_id,
+            run_id,
         )
 
-    def mark_session_free(self, session_id: int) -> None:
-        """Record that a session's cost of zero was reported, and is not merely unknown."""
-        self._db.write("UPDATE session SET free = 1 WHERE n = ?", session_id)
+    def mark_run_free(self, run_id: int) -> None:
+        """Record that a run's cost of zero was reported, and is not merely unknown."""
+        self._db.write("UPDATE agent_run SET is_free = 1 WHERE row_id = ?", run_id)
 
-    def set_session_model(self, session_id: int, model: str) -> None:
-        """Record the model that a session's engine, or its remote worker, has reported."""
-        sql = "UPDATE session SET requested_model = coalesce(requested_model, model), model = ?"
-        self._db.write(f"{sql} WHERE n = ?", model, session_id)
+    def set_run_model(self, run_id: int, model: str) -> None:
+        """Record the model that a run's engine, or its remote worker, has reported."""
+        sql = "UPDATE agent_run SET requested_model = coalesce(requested_model, model), model = ?"
+        self._db.write(f"{sql} WHERE row_id = ?", model, run_id)
 
-    def set_session_state(self, session_id: int, state: Lifecycle | Literal["held"]) -> None:
-        """Record an agent session's latest lifecycle state."""
-        self._db.write("UPDATE session SET state = ? WHERE n = ?", state, session_id)
+    def set_run_state(self, run_id: int, state: Lifecycle | Literal["held"]) -> None:
+        """Record an agent run's latest lifecycle state."""
+        self._db.write("UPDATE agent_run SET state = ? WHERE row_id = ?", state, run_id)
 
-    def end_session(self, session_id: int, reason: str, ended_ms: int | None) -> None:
-        """Record the end of an agent session.
+    def end_run(self, run_id: int, reason: str, ended_at: int | None) -> None:
+        """Record the end of an agent run.
 
         Args:
-            session_id: The session's row id.
+            run_id: The run's row id.
             reason: The reason for a failure, or "" if it ended normally.
-            ended_ms: The end time, or None if it was interrupted and can be resumed.
+            ended_at: The end time, or None if it was interrupted and can be resumed.
         """
         self._db.write(
-            "UPDATE session SET ended = ?, why = ? WHERE n = ?", ended_ms, reason, session_id
+            "UPDATE agent_run SET ended_at = ?, reason = ? WHERE row_id = ?",
+            ended_at,
+            reason,
+            run_id,
         )
-        for row in self._db.read("SELECT task FROM session WHERE n = ?", session_id):
+        for row in self._db.read("SELECT task_row_id FROM agent_run WHERE row_id = ?", run_id):
             self.republish_usage(row[0])
 
     def republish_usage(self, row_id: int) -> None:
         """Have the records sent again that show the usage of a task to its submitter."""
         self._db.write(
-            "UPDATE task SET rev = rev + 1 WHERE submitter <> '' AND coordinator = '' AND n IN"
-            " (WITH RECURSIVE chain (n, cause) AS (SELECT n, cause FROM task WHERE n = ? UNION"
-            " SELECT task.n, task.cause FROM task JOIN chain ON task.id = chain.cause)"
-            " SELECT n FROM chain)",
+            "UPDATE task SET revision = revision + 1 WHERE submitter <> '' AND coordinator = ''"
+            " AND row_id IN"
+            " (WITH RECURSIVE chain (row_id, cause) AS (SELECT row_id, cause FROM task"
+            " WHERE row_id = ? UNION"
+            " SELECT task.row_id, task.cause FROM task JOIN chain ON task.id = chain.cause)"
+            " SELECT row_id FROM chain)",
             row_id,
         )
 
     def mark_lease_expired(self, task: Task) -> None:
-        """Record that a task's latest session ended because its worker did not renew in time."""
-        session_id = self.list_sessions(task)[-1].row_id
-        self._db.write("UPDATE session SET state = ? WHERE n = ?", LEASE_EXPIRED, session_id)
+        """Record that a task's latest run ended because its worker did not renew in time."""
+        run_id = self.list_runs(task)[-1].row_id
+        self._db.write("UPDATE agent_run SET state = ? WHERE row_id = ?", LEASE_EXPIRED, run_id)
 
-    def list_sessions(self, task: Task) -> list[AgentRun]:
-        """Return the agent sessions of a task, oldest first. Attempt 0 counts as the oldest."""
-        sql = f"{_SELECT_SESSIONS} WHERE task = ? ORDER BY attempt > 0, n"
+    def list_runs(self, task: Task) -> list[AgentRun]:
+        """Return the agent runs of a task, oldest first. Attempt 0 counts as the oldest."""
+        sql = f"{_SELECT_RUNS} WHERE task_row_id = ? ORDER BY attempt > 0, row_id"
         rows = self._db.read(sql, task.row_id)
         return [AgentRun(*row) for row in rows]
 
     def sum_usage(self, since_ms: int, *, include_received: bool = True) -> tuple[int, int]:
-        """Return the tokens and micro-USD used by the sessions that started since a time.
+        """Return the tokens and micro-USD used by the runs that started since a time.
 
         Like the other totals, it leaves out the attempts that this peer only coordinated.
 
@@ -201,9 +208,9 @@ class TaskHistory:
             include_received: Whether to include the tasks run for other peers.
         """
         rows = self._db.read_cached(
-            "SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            " WHERE began >= ? AND own"
-            " AND (? OR task NOT IN (SELECT n FROM task WHERE submitter <> ''))",
+            "SELECT coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0) FROM agent_run"
+            " WHERE started_at >= ? AND is_own"
+            " AND (? OR task_row_id NOT IN (SELECT row_id FROM task WHERE submitter <> ''))",
             since_ms,
             include_received,
         )
@@ -212,12 +219,14 @@ class TaskHistory:
     def sum_autonomous_cost(self, since_ms: int, until_ms: int) -> dict[int, int]:
         """Return the micro-USD of the local peer's autonomous tasks in a period, by row id.
 
-        A session counts in full if it started or ended in the period, on whichever peer it ran.
+        A run counts in full if it started or ended in the period, on whichever peer it ran.
         """
         rows = self._db.read(
-            "SELECT task.n, sum(micros) FROM session JOIN task ON task.n = session.task"
-            " WHERE (began >= ?1 OR ended >= ?1) AND began <= ?2 AND submitter = ''"
-            " AND json_extract(origin, '$.autonomous') GROUP BY task.n",
+            "SELECT task.row_id, sum(micro_usd) FROM agent_run"
+            " JOIN task ON task.row_id = agent_run.task_row_id"
+            " WHERE (started_at >= ?1 OR ended_at >= ?1) AND started_at <= ?2"
+            " AND task.submitter = ''"
+            " AND json_extract(origin, '$.autonomous') GROUP BY task.row_id",
             since_ms,
             until_ms,
         )
@@ -230,15 +239,17 @@ class TaskHistory:
     def sum_local_usage(self, task: Task) -> tuple[int, int]:
         """Return the same as `sum_task_usage`, without reviews and other peers' attempts at it."""
         is_no_review = "json_extract(origin, '$.review_of') IS NULL"
-        return self._sum_tree_usage(task, is_no_review, "(task <> ?1 OR instr(engine, '@') = 0)")
+        return self._sum_tree_usage(
+            task, is_no_review, "(task_row_id <> ?1 OR instr(engine, '@') = 0)"
+        )
 
-    def _sum_tree_usage(self, task: Task, subtasks: str, sessions: str) -> tuple[int, int]:
+    def _sum_tree_usage(self, task: Task, subtasks: str, runs: str) -> tuple[int, int]:
         rows = self._db.read_cached(
-            "WITH RECURSIVE tree (n, id) AS (SELECT n, id FROM task WHERE n = ?1"
-            " UNION SELECT task.n, task.id FROM task JOIN tree ON task.cause = tree.id"
+            "WITH RECURSIVE tree (row_id, id) AS (SELECT row_id, id FROM task WHERE row_id = ?1"
+            " UNION SELECT task.row_id, task.id FROM task JOIN tree ON task.cause = tree.id"
             f" WHERE {subtasks})"
-            " SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            f" WHERE task IN (SELECT n FROM tree) AND {sessions}",
+            " SELECT coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0) FROM agent_run"
+            f" WHERE task_row_id IN (SELECT row_id FROM tree) AND {runs}",
             task.row_id,
         )
         return rows[0][0], rows[0][1]

@@ -7,15 +7,15 @@ from typing import NamedTuple
 from peer.storage.database import Database
 
 # A worker shows a plain task as done before its coordinator has confirmed that, so the attempt's
-# outcome decides. `rev` is negative while a replica waits for a new coordinator.
+# outcome decides. `revision` is negative while a replica waits for a new coordinator.
 _IS_ACCEPTED = (
     "task.state = 'done' AND task.attempt = lesson.attempt AND EXISTS (SELECT 1 FROM task_attempt"
-    " WHERE task_attempt.task = task.n AND task_attempt.attempt = task.attempt"
+    " WHERE task_attempt.task = task.row_id AND task_attempt.attempt = task.attempt"
     " AND task_attempt.worker = '' AND outcome IN ('done', 'landed'))"
 )
 # A landed result passes through `merging` and `needs_input` when its branch is rebuilt.
 _IS_TAKEN_BACK = (
-    "task.rev >= 0 AND (task.attempt > lesson.attempt"
+    "task.revision >= 0 AND (task.attempt > lesson.attempt"
     " OR task.state NOT IN ('done', 'merging', 'needs_input'))"
 )
 _COLUMNS = "lesson.task, lesson.attempt, lesson.text, lesson.insight"
@@ -62,7 +62,7 @@ class LessonStore:
     def list_due(self) -> list[Lesson]:
         """Return the published lessons to retract, followed by the unpublished ones to publish."""
         rows = self._db.read(
-            f"SELECT {_COLUMNS} FROM lesson CROSS JOIN task ON task.n = lesson.task"
+            f"SELECT {_COLUMNS} FROM lesson CROSS JOIN task ON task.row_id = lesson.task"
             f" WHERE CASE WHEN insight IS NULL THEN {_IS_ACCEPTED} ELSE {_IS_TAKEN_BACK} END"
             " ORDER BY insight IS NULL, lesson.task"
         )

@@ -67,7 +67,7 @@ class PrivateRecordStore:
     def record_change(self, before: Task, after: Task, now_ms: int) -> None:
         """Update a task's records after it has changed state."""
         if after.state in _STATES_WITH_RESULT and after.result:
-            self.add_result(after, after.result, after.metadata_json, now_ms)
+            self.add_result(after, after.result, after.result_metadata, now_ms)
         elif after.state in _STATES_WITHOUT_RESULT:
             self._delete("task = ? AND kind = ?", after.id, RESULT)
         has_failed = after.state == "failed" or after.failed_attempts > before.failed_attempts

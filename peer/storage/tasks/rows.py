@@ -1,6 +1,6 @@
-"""The rows of the task queue: tasks, attempts, notes and agent sessions.
+"""The rows of the task queue: tasks, attempts, notes and agent runs.
 
-`task_store` reads and writes them. Times are wall-clock milliseconds.
+`store` reads and writes them. Times are wall-clock milliseconds.
 """
 
 from __future__ import annotations
@@ -12,13 +12,25 @@ from typing import Any, Final, Literal, NamedTuple
 
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from soma_protocol import canonical, tasks, wire
+from soma_protocol.records import record
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Lifecycle, Outcome, State
 
-HELD: Final = "held"  # The state of a session whose worker waits for a steward's approval.
+HELD: Final = "held"  # The state of a run whose worker waits for a steward's approval.
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
 BLOCKED_PREFIX = "blocked: "  # Starts the reason of a task whose checks cannot run.
+
+
+@record(kw_only=True)
+class PendingCommand:
+    """A user's command that the coordinator has not confirmed, with the fields of its event."""
+
+    seq: int
+    attempt: int
+    action: str
+    text: str
+    data: dict[str, Any]
 
 
 class Task(NamedTuple):
@@ -45,7 +57,7 @@ class Task(NamedTuple):
         cause: The id of the task or item that created it.
         depth: The length of that chain of causes.
         result: The result, which an agent may submit while the task is still running.
-        metadata_json: The result's metadata, such as files and commits, as JSON.
+        result_metadata: The result's metadata, such as files and commits, as JSON.
         reason: The reason for its latest failure or interruption.
         added_at: The time at which it was added.
         assignee: The address of the peer that runs it, "" if it awaits one, or None if it runs
@@ -57,10 +69,11 @@ class Task(NamedTuple):
         coordinator: The address of the peer that owns its state, or "" for the local peer. In the
             first case, this row is a replica.
         term: Raised by the submitter whenever it gives the task to a coordinator again.
-        rev: Raised by the coordinator with every change.
+        revision: Raised by the coordinator with every change.
         code: Its merge queue and commits.
-        commands: The number of the submitter's commands that the coordinator has processed.
-        pending_json: On the submitter, the later commands, as a JSON list.
+        processed_commands: The number of the submitter's commands that the coordinator has
+            processed.
+        pending_commands: On the submitter, the later commands, oldest first.
     """
 
     row_id: int
@@ -83,7 +96,7 @@ class Task(NamedTuple):
     cause: str | None
     depth: int
     result: str | None
-    metadata_json: str
+    result_metadata: str
     reason: str
     added_at: int
     assignee: str | None
@@ -93,27 +106,21 @@ class Task(NamedTuple):
     submitter: str
     coordinator: str
     term: int
-    rev: int
+    revision: int
     code: TaskCode
-    commands: int
-    pending_json: str
-
-    @property
-    def pending_commands(self) -> list[dict[str, Any]]:
-        """The user's commands that the coordinator has not confirmed, oldest first."""
-        commands: list[dict[str, Any]] = json.loads(self.pending_json)
-        return commands
+    processed_commands: int
+    pending_commands: tuple[PendingCommand, ...]
 
     @property
     def is_merged(self) -> bool:
         """Whether the user has merged its commits, even if the coordinator does not know yet."""
-        actions = [command["action"] for command in self.pending_commands]
+        actions = [command.action for command in self.pending_commands]
         return self.code.merged or "merged" in actions
 
     @property
     def pending_action(self) -> str | None:
         """The action of the latest command that the coordinator has not confirmed, or None."""
-        return None if self.pending_json == "[]" else str(self.pending_commands[-1]["action"])
+        return self.pending_commands[-1].action if self.pending_commands else None
 
     @property
     def lease_id(self) -> str:
@@ -149,11 +156,12 @@ class Task(NamedTuple):
         return self.state in tasks.FINISHED_STATES
 
 
-# These columns hold a record as JSON, without the fields that have their default values.
+# These columns hold records as JSON, without the fields that have their default values.
 _RECORD_COLUMNS: dict[int, Any] = {
     Task._fields.index("options"): TaskOptions,
     Task._fields.index("origin"): TaskOrigin,
     Task._fields.index("code"): TaskCode,
+    Task._fields.index("pending_commands"): PendingCommand,
 }
 
 
@@ -167,13 +175,18 @@ def load_task(row: Sequence[Any]) -> Task:
 
 @lru_cache(maxsize=1024)  # Records are immutable, and most tasks have the same few values.
 def _decode_column(record_class: Any, text: str) -> Any:
-    return wire.trusted(record_class, json.loads(text))
+    value = json.loads(text)
+    if isinstance(value, list):
+        return tuple(wire.trusted(record_class, element) for element in value)
+    return wire.trusted(record_class, value)
 
 
 def encode_column(value: object) -> object:
     """Convert a field of a task to the value of its column."""
     if hasattr(value, "__record__"):
         return canonical.encode(wire.dump_changed(value)).decode()
+    if isinstance(value, tuple):
+        return json.dumps([wire.dump(element) for element in value])
     return value
 
 
@@ -191,7 +204,7 @@ class TaskNote(NamedTuple):
     row_id: int
     sender: str
     text: str
-    timestamp_ms: int
+    at: int
     delivered: int
 
 
@@ -199,14 +212,15 @@ class AgentRun(NamedTuple):
     """One run of an agent, or of a remote worker, on a task.
 
     Attributes:
-        row_id: The session's row id.
+        row_id: The run's row id.
         task_row_id: The task's row id.
         attempt: The attempt that it belongs to.
         engine: The engine's name, or the address of the remote worker.
         model: The model's name. For a remote worker, the engine and the model that it reported.
-        handle: The engine's own session id, with which the session can be resumed.
-        started_ms: The start time.
-        ended_ms: The end time, or None if it is running or was interrupted.
+        session_id: The engine's own session id, with which the run can be resumed. For a
+            remote worker, its epoch at the time of the assignment.
+        started_at: The start time.
+        ended_at: The end time, or None if it is running or was interrupted.
         tokens: The number of tokens used.
         micro_usd: The cost, in millionths of a US dollar.
         reason: The reason for a failure, or "".
@@ -219,9 +233,9 @@ class AgentRun(NamedTuple):
     attempt: int
     engine: str
     model: str
-    handle: str | None
-    started_ms: int
-    ended_ms: int | None
+    session_id: str | None
+    started_at: int
+    ended_at: int | None
     tokens: int
     micro_usd: int
     reason: str

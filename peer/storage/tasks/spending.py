@@ -1,4 +1,4 @@
-"""Read the usage of agent sessions, with the names under which it is reported."""
+"""Read the usage of agent runs, with the names under which it is reported."""
 
 from __future__ import annotations
 
@@ -7,21 +7,23 @@ from typing import NamedTuple
 from peer.storage.database import Database
 from soma_protocol import DAY_MS
 
-# A session that failed or is starting without any usage has not reached a model.
+# A run that failed or is starting without any usage has not reached a model.
 _SELECT_USAGE = (
-    "SELECT coalesce(ended, began), tokens, micros, NOT (micros OR free), engine, model, project,"
-    " labels, private, submitted_by FROM session"
-    " WHERE coalesce(ended, began) >= ? AND own AND (instr(engine, '@') > 0) = ?"
-    " AND (tokens OR micros OR (ended AND why = '' AND instr(engine, '@') = 0)) ORDER BY 1, n"
+    "SELECT coalesce(ended_at, started_at), tokens, micro_usd, NOT (micro_usd OR is_free),"
+    " engine, model, project,"
+    " labels, is_private, submitter FROM agent_run"
+    " WHERE coalesce(ended_at, started_at) >= ? AND is_own AND (instr(engine, '@') > 0) = ?"
+    " AND (tokens OR micro_usd OR (ended_at AND reason = '' AND instr(engine, '@') = 0))"
+    " ORDER BY 1, row_id"
 )
 
 
 class Usage(NamedTuple):
-    """The usage of one agent session, or the total of several.
+    """The usage of one agent run, or the total of several.
 
     Attributes:
-        at_ms: The end of the latest session, or its start while it runs.
-        runs: The number of sessions.
+        at_ms: The end of the latest run, or its start while it runs.
+        runs: The number of runs.
         unpriced_runs: The number of them whose engine has reported no cost.
         model: The engine and its model, or "" if they are unknown.
         project: The name of the task's repository, or "" if it has none.
@@ -42,7 +44,7 @@ class Usage(NamedTuple):
 
 
 class SpendingStore:
-    """Queries on the usage in the table `session`, which outlives the tasks."""
+    """Queries on the usage in the table `agent_run`, which outlives the tasks."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -60,9 +62,9 @@ class SpendingStore:
     ) -> list[tuple[str, Usage]]:
         # Rounding the time lets the query be cached.
         rows = self._db.read_cached(_SELECT_USAGE, since_ms - since_ms % DAY_MS, is_remote)
-        sessions = []
+        runs = []
         for at_ms, tokens, micro_usd, is_unpriced, engine, model, *names in rows:
-            # A session more than a day ahead ran under a wrong clock, and would count for years.
+            # A run more than a day ahead ran under a wrong clock, and would count for years.
             if since_ms <= at_ms <= now_ms + DAY_MS:
                 project, labels, is_private, submitter = names
                 usage = Usage(
@@ -77,5 +79,5 @@ class SpendingStore:
                     is_private=bool(is_private),
                     submitter=submitter,
                 )
-                sessions.append((engine, usage))
-        return sessions
+                runs.append((engine, usage))
+        return runs

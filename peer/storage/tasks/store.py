@@ -22,37 +22,40 @@ from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Event, State
 
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
-_COLUMNS = (
-    "n, id, key, text, method, options, origin,"
-    " priority, state, waits, held, not_before, since, attempt,"
-    " tries, cuts, slot, cause, depth, result, made, why, added_at, worker, name, plan,"
-    " question, submitter, coordinator, term, rev, code, commands, pending"
-)
-_SELECT_TASKS = f"SELECT {_COLUMNS} FROM task"
+_SELECT_TASKS = f"SELECT {', '.join(Task._fields)} FROM task"
 # An aggregate task waits until its dependencies finish; any other task until they succeed.
 _SET_OPEN_DEPENDENCIES = (
-    "waits = (SELECT count(*) FROM task_after AS link JOIN task AS other ON other.n = link.before"
-    " WHERE link.task = task.n AND other.state <> 'done'"
+    "open_dependencies = (SELECT count(*) FROM task_dependency AS link"
+    " JOIN task AS other ON other.row_id = link.dependency_row_id"
+    " WHERE link.task_row_id = task.row_id AND other.state <> 'done'"
     " AND NOT (task.method = 'aggregate' AND other.state IN ('failed', 'cancelled')))"
 )
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
-_OPEN_LOCALLY = "state = 'open' AND worker IS NULL"
+_OPEN_LOCALLY = "state = 'open' AND assignee IS NULL"
 _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
 # A replica changes locally only while it is assigned to a local worker.
-_CHANGES_LOCALLY = "(coordinator = '' OR worker IS NULL)"
-# This must match the index `task_over`.
+_CHANGES_LOCALLY = "(coordinator = '' OR assignee IS NULL)"
+# This must match the index `task_finished`.
 _FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
-    "state = 'running' AND EXISTS (SELECT 1 FROM session WHERE session.task = task.n"
-    f" AND session.attempt = task.attempt AND session.state = '{HELD}')"
+    "state = 'running' AND EXISTS (SELECT 1 FROM agent_run"
+    " WHERE agent_run.task_row_id = task.row_id"
+    f" AND agent_run.attempt = task.attempt AND agent_run.state = '{HELD}')"
 )
-_RESET_COLUMNS = {"tries": 0, "cuts": 0, "result": None, "made": "{}", "why": "", "not_before": 0}
+_RESET_COLUMNS = {
+    "failed_attempts": 0,
+    "interruptions": 0,
+    "result": None,
+    "result_metadata": "{}",
+    "reason": "",
+    "not_before_ms": 0,
+}
 _OUTCOME_TEXT = {"failed": "failed", "cancelled": "was cancelled"}
 
 
 class TaskStore(TaskHistory):
-    """The task queue, in the tables `task` and `task_after`, with the history of each task.
+    """The task queue, in the tables `task` and `task_dependency`, with the history of each task.
 
     Writes require a transaction.
     """
@@ -100,8 +103,9 @@ class TaskStore(TaskHistory):
         """
         state: State = "waiting" if awaiting_approval or not_before_ms > now_ms else "open"
         row_id = self._db.insert(
-            "INSERT INTO task (id, key, text, method, options, priority, state, waits, held,"
-            " not_before, since, cause, depth, added_at, worker, name, plan, origin)"
+            "INSERT INTO task (id, key, text, method, options, priority, state,"
+            " open_dependencies, awaiting_approval,"
+            " not_before_ms, since_ms, cause, depth, added_at, assignee, name, plan, origin)"
             " VALUES (?, ?, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             task_id,
             key,
@@ -123,14 +127,17 @@ class TaskStore(TaskHistory):
         )
         if after:
             self.add_dependencies(self.get_by_row_id(row_id), after)
-            self._db.write("UPDATE task SET state = 'waiting' WHERE n = ? AND waits > 0", row_id)
+            self._db.write(
+                "UPDATE task SET state = 'waiting' WHERE row_id = ? AND open_dependencies > 0",
+                row_id,
+            )
         return self.get_by_row_id(row_id)
 
     def add_dependencies(self, task: Task, after: Sequence[Task]) -> None:
         """Make a task depend on others, and count those that it still waits for."""
         rows = [(dependency.row_id, task.row_id) for dependency in after]
-        self._db.write_many("INSERT OR IGNORE INTO task_after VALUES (?, ?)", rows)
-        self._db.write(f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE n = ?", task.row_id)
+        self._db.write_many("INSERT OR IGNORE INTO task_dependency VALUES (?, ?)", rows)
+        self._db.write(f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE row_id = ?", task.row_id)
 
     def get(self, prefix: str) -> Task:
         """Return the task whose id starts with a prefix.
@@ -162,7 +169,7 @@ class TaskStore(TaskHistory):
 
     def get_by_row_id(self, row_id: int) -> Task:
         """Return the current state of the task with this row id, which must exist."""
-        return load_task(self._db.read(f"{_SELECT_TASKS} WHERE n = ?", row_id)[0])
+        return load_task(self._db.read(f"{_SELECT_TASKS} WHERE row_id = ?", row_id)[0])
 
     def list_by_state(
         self, states: Iterable[State], label: str = "", limit: int = -1
@@ -176,7 +183,7 @@ class TaskStore(TaskHistory):
         """
         state_list = ", ".join(f"'{state}'" for state in states)
         rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE state IN ({state_list}) AND {_HAS_LABEL} ORDER BY n DESC "
+            f"{_SELECT_TASKS} WHERE state IN ({state_list}) AND {_HAS_LABEL} ORDER BY row_id DESC "
             "LIMIT ?",
             label,
             label,
@@ -186,9 +193,9 @@ class TaskStore(TaskHistory):
 
     def list_recent(self, since_ms: int) -> list[Task]:
         """Return the tasks completed since a time and all queued or running ones, newest first."""
-        where = "(state = 'done' AND since >= ?) OR state IN"
+        where = "(state = 'done' AND since_ms >= ?) OR state IN"
         where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
-        rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY n DESC", since_ms)
+        rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY row_id DESC", since_ms)
         return [load_task(row) for row in rows]
 
     def list_announceable(self, since_ms: int) -> list[Task]:
@@ -200,20 +207,22 @@ class TaskStore(TaskHistory):
             since_ms: The earliest completion time of a completed task.
         """
         conditions = (
-            "state = 'running' AND (submitter = '' OR worker IS NULL)",
+            "state = 'running' AND (submitter = '' OR assignee IS NULL)",
             "state IN ('needs_input', 'merging', 'reviewing', 'review') AND submitter = ''",
             "state IN ('submitted', 'waiting', 'open') AND submitter = ''",
-            f"{_FINISHED} AND since >= {since_ms:d} AND state = 'done' AND submitter = ''",
+            f"{_FINISHED} AND since_ms >= {since_ms:d} AND state = 'done' AND submitter = ''",
         )
         return [
             load_task(row)
             for condition in conditions
-            for row in self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY n DESC LIMIT 100")
+            for row in self._db.read(
+                f"{_SELECT_TASKS} WHERE {condition} ORDER BY row_id DESC LIMIT 100"
+            )
         ]
 
     def has_delegated(self) -> bool:
         """Return whether another peer coordinates or runs a task that this peer has submitted."""
-        where = "submitter = '' AND (coordinator != '' OR worker != '')"
+        where = "submitter = '' AND (coordinator != '' OR assignee != '')"
         return bool(self._db.read(f"SELECT 1 FROM task WHERE {where} LIMIT 1"))
 
     def count_by_state(self, label: str = "") -> dict[str, int]:
@@ -231,13 +240,13 @@ class TaskStore(TaskHistory):
 
     def is_held_by_assignee(self, task: Task) -> bool:
         """Return whether the peer that was assigned a task holds it for a steward's approval."""
-        sql = f"SELECT 1 FROM task WHERE n = ? AND {_HELD_BY_ASSIGNEE}"
+        sql = f"SELECT 1 FROM task WHERE row_id = ? AND {_HELD_BY_ASSIGNEE}"
         return bool(task.assignee) and self._db.read_one(sql, task.row_id) is not None
 
     def count_finished_since(self, since_ms: int) -> dict[str, int]:
         """Count the tasks that became `done` or `failed` since a time, by state."""
         rows = self._db.read_cached(
-            f"SELECT state, count(*) FROM task WHERE {_FINISHED} AND since >= ?"
+            f"SELECT state, count(*) FROM task WHERE {_FINISHED} AND since_ms >= ?"
             " AND state <> 'cancelled' GROUP BY state",
             since_ms,
         )
@@ -249,9 +258,10 @@ class TaskStore(TaskHistory):
         If the clock was set back since a task began to wait, it is due at `now_ms`.
         """
         rows = self._db.read_cached(
-            "SELECT min(not_before), max(since) FROM task WHERE state = 'waiting'"
-            f" AND waits + held = 0 AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY} UNION ALL"
-            " SELECT min(not_before), max(since) FROM task WHERE state = 'scheduled'"
+            "SELECT min(not_before_ms), max(since_ms) FROM task WHERE state = 'waiting'"
+            f" AND open_dependencies + awaiting_approval = 0 AND NOT {_NEEDS_BASELINE}"
+            f" AND {_CHANGES_LOCALLY} UNION ALL"
+            " SELECT min(not_before_ms), max(since_ms) FROM task WHERE state = 'scheduled'"
         )
         return min(
             (
@@ -268,8 +278,10 @@ class TaskStore(TaskHistory):
         If the clock was set back since a task began to wait, it counts as due.
         """
         return self._db.write(
-            "UPDATE task SET state = 'open', since = ? WHERE state = 'waiting' AND waits + held = 0"
-            f" AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY} AND (not_before <= ? OR since > ?)",
+            "UPDATE task SET state = 'open', since_ms = ? WHERE state = 'waiting'"
+            " AND open_dependencies + awaiting_approval = 0"
+            f" AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY}"
+            " AND (not_before_ms <= ? OR since_ms > ?)",
             now_ms,
             now_ms,
             now_ms + _CLOCK_SKEW_MS,
@@ -277,7 +289,10 @@ class TaskStore(TaskHistory):
 
     def list_postponed(self, reason: str) -> list[int]:
         """Return the row ids of the waiting local tasks whose reason contains a text."""
-        sql = "SELECT n FROM task WHERE state = 'waiting' AND coordinator = '' AND instr(why, ?)"
+        sql = (
+            "SELECT row_id FROM task WHERE state = 'waiting' AND coordinator = ''"
+            " AND instr(reason, ?)"
+        )
         return [row[0] for row in self._db.read_cached(sql, reason)]
 
     def list_recurring(self) -> list[Task]:
@@ -288,7 +303,10 @@ class TaskStore(TaskHistory):
 
     def has_queued_occurrence(self, recurring: Task) -> bool:
         """Return whether a recurring task has a queued occurrence that needs no approval."""
-        sql = "SELECT 1 FROM task WHERE cause = ? AND state IN ('waiting', 'open') AND held = 0"
+        sql = (
+            "SELECT 1 FROM task WHERE cause = ? AND state IN ('waiting', 'open')"
+            " AND awaiting_approval = 0"
+        )
         return self._db.read_one(sql, recurring.id) is not None
 
     def reschedule(self, row_id: int, next_run_ms: int, now_ms: int) -> None:
@@ -300,7 +318,10 @@ class TaskStore(TaskHistory):
             now_ms: The current time.
         """
         self._db.write(
-            "UPDATE task SET not_before = ?, since = ? WHERE n = ?", next_run_ms, now_ms, row_id
+            "UPDATE task SET not_before_ms = ?, since_ms = ? WHERE row_id = ?",
+            next_run_ms,
+            now_ms,
+            row_id,
         )
 
     def has_open_task(self) -> bool:
@@ -315,7 +336,10 @@ class TaskStore(TaskHistory):
         conditions = ("state = 'running'", "state = 'open'", "state = 'merging'")
         queries = [
             f"SELECT 1 FROM task WHERE {condition} AND {_CHANGES_LOCALLY}"
-            for condition in (*conditions, "state = 'waiting' AND waits + held = 0")
+            for condition in (
+                *conditions,
+                "state = 'waiting' AND open_dependencies + awaiting_approval = 0",
+            )
         ]
         return self._db.read_one(f"{' UNION ALL '.join(queries)} LIMIT 1") is not None
 
@@ -325,17 +349,17 @@ class TaskStore(TaskHistory):
         The task is recorded under `slot`, the number of the local worker that runs it. With
         `task_id`, no other task is started.
         """
-        sql = f"SELECT n FROM task WHERE {_OPEN_LOCALLY}"
+        sql = f"SELECT row_id FROM task WHERE {_OPEN_LOCALLY}"
         if task_id:
             row = self._db.read_one(f"{sql} AND id = ?", task_id)
         else:
-            row = self._db.read_one(f"{sql} ORDER BY priority, n LIMIT 1")
+            row = self._db.read_one(f"{sql} ORDER BY priority, row_id LIMIT 1")
         if row is None:
             return None
         # The trigger `task_claimed_by_old_worker` requires two statements.
-        sql = "UPDATE task SET attempt = attempt + 1 WHERE n = ? AND coordinator = ''"
+        sql = "UPDATE task SET attempt = attempt + 1 WHERE row_id = ? AND coordinator = ''"
         self._db.write(sql, *row)
-        sql = "UPDATE task SET state = 'running', slot = ?, since = ? WHERE n = ?"
+        sql = "UPDATE task SET state = 'running', slot = ?, since_ms = ? WHERE row_id = ?"
         self._db.write(sql, slot, now_ms, *row)
         task = self.get_by_row_id(*row)
         self.record_attempt(task, TaskAttempt(task.attempt, "", None))
@@ -345,8 +369,8 @@ class TaskStore(TaskHistory):
         """Count the running tasks that have unfinished subtasks."""
         rows = self._db.read_cached(
             "SELECT count(*) FROM task WHERE state = 'running' AND EXISTS"
-            " (SELECT 1 FROM task AS own WHERE own.cause = task.id"
-            " AND own.state IN ('waiting', 'open', 'running'))"
+            " (SELECT 1 FROM task AS subtask WHERE subtask.cause = task.id"
+            " AND subtask.state IN ('waiting', 'open', 'running'))"
         )
         return int(rows[0][0])
 
@@ -356,9 +380,9 @@ class TaskStore(TaskHistory):
         This includes tasks whose worker has died.
         """
         rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE state = 'running' AND worker IS NULL"
+            f"{_SELECT_TASKS} WHERE state = 'running' AND assignee IS NULL"
             " AND (? IS NULL OR slot = ?)"
-            " ORDER BY slot, n",
+            " ORDER BY slot, row_id",
             slot,
             slot,
         )
@@ -366,27 +390,27 @@ class TaskStore(TaskHistory):
 
     def list_awaiting_dispatch(self) -> list[Task]:
         """Return the remote tasks that are ready but have no worker, most urgent first."""
-        condition = "state = 'open' AND worker = '' AND coordinator = ''"
-        rows = self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY priority, n")
+        condition = "state = 'open' AND assignee = '' AND coordinator = ''"
+        rows = self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY priority, row_id")
         return [load_task(row) for row in rows]
 
     def list_dispatched(self) -> list[Task]:
         """Return the tasks that are running on another peer rather than on this one."""
-        sql = f"{_SELECT_TASKS} WHERE state = 'running' AND worker IS NOT NULL ORDER BY n"
+        sql = f"{_SELECT_TASKS} WHERE state = 'running' AND assignee IS NOT NULL ORDER BY row_id"
         return [load_task(row) for row in self._db.read(sql)]
 
     def list_foreign(self, local_address: str) -> list[Task]:
         """Return the unfinished tasks that this peer coordinates or runs for another peer."""
         rows = self._db.read_cached(
             f"{_SELECT_TASKS} WHERE {_FOREIGN} AND NOT {_FINISHED}"
-            f" AND ({_CHANGES_LOCALLY} OR (state = 'running' AND worker = ?)) ORDER BY n",
+            f" AND ({_CHANGES_LOCALLY} OR (state = 'running' AND assignee = ?)) ORDER BY row_id",
             local_address,
         )
         return [load_task(row) for row in rows]
 
     def list_coordinated_for_others(self) -> list[Task]:
         """Return all tasks of other peers that this peer coordinates."""
-        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND coordinator = '' ORDER BY n"
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND coordinator = '' ORDER BY row_id"
         return [load_task(row) for row in self._db.read(sql)]
 
     def list_own_remote(self) -> list[Task]:
@@ -394,13 +418,13 @@ class TaskStore(TaskHistory):
         rows = self._db.read_cached(
             f"{_SELECT_TASKS} WHERE submitter = '' AND json_extract(options, '$.every') IS NULL AND"
             " coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS NOT NULL"
-            " ORDER BY n"
+            " ORDER BY row_id"
         )
         return [load_task(row) for row in rows]
 
     def list_own_replicas(self) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
-        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND submitter = '' ORDER BY n"
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND submitter = '' ORDER BY row_id"
         return [load_task(row) for row in self._db.read_cached(sql)]
 
     def count_local_active(self) -> int:
@@ -410,7 +434,8 @@ class TaskStore(TaskHistory):
         reports this number is replaced.
         """
         sql = (
-            f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running' AND worker "
+            f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running'"
+            " AND assignee "
             "IS NULL)) AND method <> 'think' AND json_extract(origin, '$.question_id') IS NULL"
             " AND json_extract(origin, '$.proposal_id') IS NULL"
         )
@@ -419,7 +444,9 @@ class TaskStore(TaskHistory):
     def set_assignee(self, task: Task, assignee: str | None = None) -> None:
         """Reserve an open task for a peer, or release it to local workers if `assignee` is None."""
         self._db.write(
-            "UPDATE task SET worker = ? WHERE n = ? AND state = 'open'", assignee, task.row_id
+            "UPDATE task SET assignee = ? WHERE row_id = ? AND state = 'open'",
+            assignee,
+            task.row_id,
         )
 
     def assign(self, task: Task, assignee: str, now_ms: int) -> bool:
@@ -434,8 +461,8 @@ class TaskStore(TaskHistory):
             False if another process changed the task first.
         """
         changed = self._db.write(
-            "UPDATE task SET state = 'running', attempt = attempt + 1, worker = ?, since = ?"
-            " WHERE n = ? AND state = 'open' AND attempt = ? AND coordinator = ''",
+            "UPDATE task SET state = 'running', attempt = attempt + 1, assignee = ?, since_ms = ?"
+            " WHERE row_id = ? AND state = 'open' AND attempt = ? AND coordinator = ''",
             assignee,
             now_ms,
             task.row_id,
@@ -448,25 +475,27 @@ class TaskStore(TaskHistory):
     def set_code(self, task: Task, code: TaskCode) -> None:
         """Replace a task's merge queue and commits."""
         encoded = encode_column(code)
-        self._db.write("UPDATE task SET code = ? WHERE n = ?", encoded, task.row_id)
+        self._db.write("UPDATE task SET code = ? WHERE row_id = ?", encoded, task.row_id)
 
     def list_by_queue(self, queue_id: str) -> list[Task]:
         """Return the tasks of a merge queue, each after its dependencies."""
-        sql = f"{_SELECT_TASKS} WHERE json_extract(code, '$.queue') = ? ORDER BY n"
+        sql = f"{_SELECT_TASKS} WHERE json_extract(code, '$.queue') = ? ORDER BY row_id"
         return [load_task(row) for row in self._db.read(sql, queue_id)]
 
     def list_awaiting_merge_queue(self) -> list[Task]:
         """Return the coordinated tasks that are `merging` or ready for a baseline, oldest first."""
         rows = self._db.read_cached(
-            f"{_SELECT_TASKS} WHERE state = 'merging' AND held = 0 AND coordinator = '' UNION ALL"
-            f" {_SELECT_TASKS} WHERE state = 'waiting' AND waits + held = 0 AND coordinator = ''"
-            f" AND {_NEEDS_BASELINE} ORDER BY since, n"
+            f"{_SELECT_TASKS} WHERE state = 'merging' AND awaiting_approval = 0"
+            " AND coordinator = '' UNION ALL"
+            f" {_SELECT_TASKS} WHERE state = 'waiting'"
+            " AND open_dependencies + awaiting_approval = 0 AND coordinator = ''"
+            f" AND {_NEEDS_BASELINE} ORDER BY since_ms, row_id"
         )
         return [load_task(row) for row in rows]
 
     def postpone(self, task: Task, reason: str, until_ms: int, interruptions: int) -> None:
         """Set the reason and the end of a task's delay, and its number of interruptions."""
-        sql = "UPDATE task SET why = ?, not_before = ?, cuts = ? WHERE n = ?"
+        sql = "UPDATE task SET reason = ?, not_before_ms = ?, interruptions = ? WHERE row_id = ?"
         self._db.write(sql, reason, until_ms, interruptions, task.row_id)
 
     def apply_event(self, task: Task, event: Event, now_ms: int, **columns: object) -> bool:
@@ -501,13 +530,13 @@ class TaskStore(TaskHistory):
         defaults = {
             "slot": None,
             "question": None,
-            "worker": "" if task.options.is_remote else None,
+            "assignee": "" if task.options.is_remote else None,
         }
         columns = defaults | columns
         assignments = "".join(f", {name} = ?" for name in columns)
         changed = self._db.write(
-            f"UPDATE task SET state = ?, since = ?{assignments}"
-            " WHERE n = ? AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
+            f"UPDATE task SET state = ?, since_ms = ?{assignments}"
+            " WHERE row_id = ? AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
             state,
             now_ms,
             *columns.values(),
@@ -521,18 +550,18 @@ class TaskStore(TaskHistory):
         if changed:
             self._update_private_records(task, now_ms)
         if changed and task.state == "done":
-            self._db.write("UPDATE task SET day = NULL WHERE n = ?", task.row_id)
+            self._db.write("UPDATE task SET finished_day = NULL WHERE row_id = ?", task.row_id)
             self._recount_dependents(task)
         if changed and (task.state == "done" or state == "open"):
             self._db.write(
                 "UPDATE task SET state = 'waiting' WHERE state = 'open' AND coordinator = ''"
-                f" AND (waits + held > 0 OR {_NEEDS_BASELINE})"
+                f" AND (open_dependencies + awaiting_approval > 0 OR {_NEEDS_BASELINE})"
             )
         return bool(changed)
 
     def set_replica_state(self, task: Task, state: State, now_ms: int) -> None:
         """Give a replica a state, and update the local tasks that depend on it."""
-        sql = "UPDATE task SET state = ?, since = ? WHERE n = ? AND state <> ?"
+        sql = "UPDATE task SET state = ?, since_ms = ? WHERE row_id = ? AND state <> ?"
         if self._db.write(sql, state, now_ms, task.row_id, state):
             self._update_private_records(task, now_ms)
             if state in tasks.FINISHED_STATES:
@@ -554,7 +583,7 @@ class TaskStore(TaskHistory):
         while ended:
             cause, outcome = ended.pop()
             columns: dict[str, object] = {
-                "why": f"its dependency {cause.id[:8]} {_OUTCOME_TEXT[outcome]}"
+                "reason": f"its dependency {cause.id[:8]} {_OUTCOME_TEXT[outcome]}"
             }
             for dependent in self._list_dependents(cause, "waiting"):
                 # An aggregate task reports the missing parts itself.
@@ -567,15 +596,17 @@ class TaskStore(TaskHistory):
     def _recount_dependents(self, task: Task) -> int:
         """Recount the open dependencies of a task's dependents, and return how many there are."""
         return self._db.write(
-            f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE n IN (SELECT task FROM task_after "
+            f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE row_id IN (SELECT task_row_id"
+            " FROM task_dependency "
             # An aggregate that is done never runs again.
-            "WHERE before = ?) AND NOT (method = 'aggregate' AND state = 'done')",
+            "WHERE dependency_row_id = ?) AND NOT (method = 'aggregate' AND state = 'done')",
             task.row_id,
         )
 
     def _list_dependents(self, task: Task, state: State) -> list[Task]:
         rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE n IN (SELECT task FROM task_after WHERE before = ?) AND state "
+            f"{_SELECT_TASKS} WHERE row_id IN (SELECT task_row_id FROM task_dependency"
+            " WHERE dependency_row_id = ?) AND state "
             "= ? AND coordinator = ''",
             task.row_id,
             state,
@@ -592,7 +623,7 @@ class TaskStore(TaskHistory):
         pending = [task]
         while pending:
             current = pending.pop()
-            if self.apply_event(current, "retried", now_ms, **_RESET_COLUMNS, day=None):
+            if self.apply_event(current, "retried", now_ms, **_RESET_COLUMNS, finished_day=None):
                 row_ids.append(current.row_id)
                 pending += reversed(self._prepare_dependents_for_retry(current))
         return [self.get_by_row_id(row_id) for row_id in row_ids]
@@ -600,11 +631,12 @@ class TaskStore(TaskHistory):
     def _prepare_dependents_for_retry(self, task: Task) -> list[Task]:
         """Block the dependents of a retried task again, and return those that failed with it."""
         if task.options.every:
-            self._db.write("UPDATE task SET state = 'scheduled' WHERE n = ?", task.row_id)
+            self._db.write("UPDATE task SET state = 'scheduled' WHERE row_id = ?", task.row_id)
         self._recount_dependents(task)
         # The task may have unmet dependencies, and an aggregate that was ready has one again.
         self._db.write(
-            "UPDATE task SET state = 'waiting' WHERE state = 'open' AND waits + held > 0"
+            "UPDATE task SET state = 'waiting' WHERE state = 'open'"
+            " AND open_dependencies + awaiting_approval > 0"
             " AND coordinator = ''"
         )
         return [
@@ -619,18 +651,23 @@ class TaskStore(TaskHistory):
 
     def hold(self, task: Task) -> None:
         """Keep a task that is `waiting` or `merging` where it is until a steward approves it."""
-        self._db.write("UPDATE task SET held = 1 WHERE n = ?", task.row_id)
+        self._db.write("UPDATE task SET awaiting_approval = 1 WHERE row_id = ?", task.row_id)
 
     def approve(self, task_id: str, now_ms: int) -> None:
         """Release a task that was waiting for a steward's approval."""
         self._db.write(
-            "UPDATE task SET held = 0, why = iif(submitter = '', why, '') WHERE id = ?", task_id
+            "UPDATE task SET awaiting_approval = 0, reason = iif(submitter = '', reason, '')"
+            " WHERE id = ?",
+            task_id,
         )
         self.promote_due(now_ms)
 
     def is_awaiting_approval(self, task_id: str) -> bool:
         """Return whether a task is waiting for a steward's approval."""
-        sql = "SELECT 1 FROM task WHERE id = ? AND state IN ('waiting', 'merging') AND held = 1"
+        sql = (
+            "SELECT 1 FROM task WHERE id = ? AND state IN ('waiting', 'merging')"
+            " AND awaiting_approval = 1"
+        )
         return self._db.read_one(sql, task_id) is not None
 
     def deny(self, task_id: str, reason: str, now_ms: int) -> None:
@@ -644,15 +681,20 @@ class TaskStore(TaskHistory):
         if self.is_awaiting_approval(task_id):
             task = self.get(task_id)
             if task.coordinator:  # The next tick reports this to the coordinator.
-                sql = "UPDATE task SET state = 'failed', held = 0, why = ? WHERE n = ?"
+                sql = (
+                    "UPDATE task SET state = 'failed', awaiting_approval = 0, reason = ?"
+                    " WHERE row_id = ?"
+                )
                 self._db.write(sql, reason, task.row_id)
             else:
-                self.apply_event(task, "failed permanently", now_ms, held=0, why=reason)
+                self.apply_event(
+                    task, "failed permanently", now_ms, awaiting_approval=0, reason=reason
+                )
 
     def list_unreported_denials(self) -> list[Task]:
         """Return the assigned attempts whose denial was not yet reported to their coordinator."""
         sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND state = 'failed' AND coordinator <> ''"
-        sql += " AND worker IS NULL"
+        sql += " AND assignee IS NULL"
         return [load_task(row) for row in self._db.read_cached(sql)]
 
     def submit_result(
@@ -671,7 +713,7 @@ class TaskStore(TaskHistory):
         """
         return bool(
             self._db.write(
-                "UPDATE task SET result = ?1, made = ?2,"
+                "UPDATE task SET result = ?1, result_metadata = ?2,"
                 " question = CASE WHEN ?1 IS NULL THEN question END"
                 " WHERE id = ?3 AND attempt = ?4 AND state = 'running'",
                 result,
@@ -689,7 +731,8 @@ class TaskStore(TaskHistory):
         """
         return bool(
             self._db.write(
-                "UPDATE task SET question = ?, result = NULL, made = '{}' WHERE n = ?"
+                "UPDATE task SET question = ?, result = NULL, result_metadata = '{}'"
+                " WHERE row_id = ?"
                 " AND attempt = ? AND state = 'running'",
                 question,
                 task.row_id,
@@ -699,12 +742,16 @@ class TaskStore(TaskHistory):
 
     def withdraw_question(self, task: Task, question: str) -> None:
         """Delete the question of a running attempt, which the user has answered in a terminal."""
-        sql = "UPDATE task SET question = NULL WHERE n = ? AND attempt = ? AND state = 'running'"
+        sql = (
+            "UPDATE task SET question = NULL WHERE row_id = ? AND attempt = ? AND state = 'running'"
+        )
         self._db.write(f"{sql} AND question = ?", task.row_id, task.attempt, question)
 
     def reopen_result(self, task: Task, metadata_json: str, now_ms: int) -> None:
         """Requeue a task that awaits review. Unlike a return, this keeps and does not judge it."""
-        self._change_state(task, "ready", "open", now_ms, {"made": metadata_json, "why": ""})
+        self._change_state(
+            task, "ready", "open", now_ms, {"result_metadata": metadata_json, "reason": ""}
+        )
 
     def count_by_key_prefix(self, prefix: str, since_ms: int) -> int:
         """Count the tasks added since a time whose key has a prefix, excluding cancelled ones."""
@@ -727,16 +774,16 @@ class TaskStore(TaskHistory):
             ancestry.append(load_task(rows[0]))
         return ancestry
 
-    def start_session(
-        self, task: Task, engine: str, model: str, handle: str | None, now_ms: int
+    def start_run(
+        self, task: Task, engine: str, model: str, session_id: str | None, now_ms: int
     ) -> int:
-        """Record the start of an agent session, and return its row id.
+        """Record the start of an agent run, and return its row id.
 
         Args:
             task: The running task.
             engine: The engine's name, or the address of a remote worker.
             model: The model's name, or "".
-            handle: The engine's id of an earlier session that is being resumed, or None.
+            session_id: The engine's id of an earlier run that is being resumed, or None.
             now_ms: The current time.
         """
         # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
@@ -747,14 +794,16 @@ class TaskStore(TaskHistory):
         named = public or ancestry
         origins = (MergeQueueStore(self._db).find_origin(each.code.queue) for each in named)
         return self._db.insert(
-            "INSERT INTO session (task, attempt, engine, model, handle, began, own, project,"
-            " labels, private, submitted_by, allowance) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?,"
-            " (SELECT n FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
+            "INSERT INTO agent_run (task_row_id, attempt, engine, model, session_id, started_at,"
+            " is_own, project,"
+            " labels, is_private, submitter, allowance_row_id)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?,"
+            " (SELECT row_id FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
             task.row_id,
             task.attempt,
             engine,
             model,
-            handle,
+            session_id,
             now_ms,
             not (task.submitter and "@" in engine),
             next((origin.project or "" for origin in origins if origin), ""),
@@ -767,7 +816,7 @@ class TaskStore(TaskHistory):
 
     def list_by_plan(self, plan: str) -> list[Task]:
         """Return the tasks of a plan, each after its dependencies."""
-        rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY n", plan)
+        rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY row_id", plan)
         return [load_task(row) for row in rows]
 
     def set_plan_budget(self, plan: str, micro_usd: int) -> None:
@@ -777,26 +826,27 @@ class TaskStore(TaskHistory):
 
     def list_reviewing(self) -> list[Task]:
         """Return the tasks coordinated here whose results wait for another agent's verdict."""
-        sql = f"{_SELECT_TASKS} WHERE state = 'reviewing' AND coordinator = '' ORDER BY n"
+        sql = f"{_SELECT_TASKS} WHERE state = 'reviewing' AND coordinator = '' ORDER BY row_id"
         return [load_task(row) for row in self._db.read_cached(sql)]
 
     def list_open_reviews(self) -> list[Task]:
         """Return the unfinished or failed reviews that this peer coordinates or has asked for."""
         rows = self._db.read_cached(
             f"{_SELECT_TASKS} WHERE cause IS NOT NULL AND state NOT IN ('done', 'cancelled')"
-            " AND json_extract(origin, '$.review_of') IS NOT NULL ORDER BY n"
+            " AND json_extract(origin, '$.review_of') IS NOT NULL ORDER BY row_id"
         )
         return [load_task(row) for row in rows]
 
     def list_subtasks(self, task: Task) -> list[Task]:
         """Return the tasks that a task created, oldest first."""
-        rows = self._db.read(f"{_SELECT_TASKS} WHERE cause = ? ORDER BY n", task.id)
+        rows = self._db.read(f"{_SELECT_TASKS} WHERE cause = ? ORDER BY row_id", task.id)
         return [load_task(row) for row in rows]
 
     def list_dependencies(self, task: Task) -> list[Task]:
         """Return the tasks that a task depends on, finished or not, oldest first."""
         rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE n IN (SELECT before FROM task_after WHERE task = ?) ORDER BY n",
+            f"{_SELECT_TASKS} WHERE row_id IN (SELECT dependency_row_id FROM task_dependency"
+            " WHERE task_row_id = ?) ORDER BY row_id",
             task.row_id,
         )
         return [load_task(row) for row in rows]
@@ -806,36 +856,41 @@ class TaskStore(TaskHistory):
 
         Tasks that also need an approval or another task keep waiting.
         """
-        self._db.write("UPDATE task SET not_before = 0 WHERE state = 'waiting'")
+        self._db.write("UPDATE task SET not_before_ms = 0 WHERE state = 'waiting'")
         self.promote_due(now_ms)
 
     def record_finish_day(self, day: int) -> None:
         """Stamp newly finished tasks with the home's age in days, for retention."""
-        self._db.write(f"UPDATE task SET day = ? WHERE {_FINISHED} AND day IS NULL", day)
+        self._db.write(
+            f"UPDATE task SET finished_day = ? WHERE {_FINISHED} AND finished_day IS NULL", day
+        )
 
     def list_prunable(self, day: int) -> list[Task]:
         """Return the tasks finished by a home age in days that no unfinished task depends on."""
         rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE {_FINISHED} AND day <= ? AND NOT EXISTS"
-            " (SELECT 1 FROM task_after JOIN task AS later ON later.n = task_after.task WHERE"
-            " before = task.n AND later.state NOT IN ('done', 'failed', 'cancelled'))",
+            f"{_SELECT_TASKS} WHERE {_FINISHED} AND finished_day <= ? AND NOT EXISTS"
+            " (SELECT 1 FROM task_dependency"
+            " JOIN task AS later ON later.row_id = task_dependency.task_row_id WHERE"
+            " dependency_row_id = task.row_id"
+            " AND later.state NOT IN ('done', 'failed', 'cancelled'))",
             day,
         )
         return [load_task(row) for row in rows]
 
     def delete(self, finished: Iterable[Task]) -> None:
-        """Delete tasks and their notes. Their sessions are kept for usage accounting."""
+        """Delete tasks and their notes. Their runs are kept for usage accounting."""
         row_ids = [(task.row_id,) for task in finished]
         for sql in (
-            "DELETE FROM task_after WHERE before = ?1 OR task = ?1",
-            "DELETE FROM task_note WHERE task = ?",
+            "DELETE FROM task_dependency WHERE dependency_row_id = ?1 OR task_row_id = ?1",
+            "DELETE FROM task_note WHERE task_row_id = ?",
             "DELETE FROM task_attempt WHERE task = ?",
             "DELETE FROM task_choice WHERE task = ?",
             "DELETE FROM task_insight WHERE task = ?",
             "DELETE FROM lesson WHERE task = ?",
-            "DELETE FROM task_reservation WHERE task = ?",
+            "DELETE FROM task_reservation WHERE task_row_id = ?",
             "DELETE FROM task_subscriber WHERE task = ?",
-            "UPDATE session SET task = 0 WHERE task = ?",  # A new task may get the same row id.
-            "DELETE FROM task WHERE n = ?",
+            # A new task may get the same row id.
+            "UPDATE agent_run SET task_row_id = 0 WHERE task_row_id = ?",
+            "DELETE FROM task WHERE row_id = ?",
         ):
             self._db.write_many(sql, row_ids)

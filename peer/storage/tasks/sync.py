@@ -30,10 +30,10 @@ class TaskSyncStore:
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def subscribe(self, row_id: int, address: str, sent_rev: int = NEVER_SENT) -> None:
-        """Add a subscriber or record the `rev` that it was sent; by default, it is sent again."""
+    def subscribe(self, row_id: int, address: str, sent_revision: int = NEVER_SENT) -> None:
+        """Add a subscriber or record the revision that it was sent; by default, send it again."""
         sql = "INSERT OR REPLACE INTO task_subscriber VALUES (?, ?, ?)"
-        self._db.write(sql, row_id, address, sent_rev)
+        self._db.write(sql, row_id, address, sent_revision)
 
     def list_subscribers(self, row_id: int) -> list[str]:
         """Return the addresses of a task's subscribers."""
@@ -42,19 +42,20 @@ class TaskSyncStore:
 
     def list_unsent_records(self) -> list[Unsent]:
         """Return the subscribers that lack the record of a task that this peer coordinates."""
-        return self._list_unsent("coordinator = '' AND sent_rev < rev")
+        return self._list_unsent("coordinator = '' AND sent_revision < revision")
 
     def list_unsent_submissions(self) -> list[Unsent]:
         """Return the tasks that have not been sent to their coordinator."""
         return self._list_unsent(
             f"submitter = '' AND state = 'submitted' AND address = coordinator"
-            f" AND sent_rev = {NEVER_SENT}"
+            f" AND sent_revision = {NEVER_SENT}"
         )
 
     def _list_unsent(self, condition: str) -> list[Unsent]:
         rows = self._db.read_cached(
-            "SELECT n, address FROM task_subscriber CROSS JOIN task ON n = task_subscriber.task"
-            f" WHERE {condition} ORDER BY n, address"
+            "SELECT row_id, address FROM task_subscriber CROSS"
+            " JOIN task ON row_id = task_subscriber.task"
+            f" WHERE {condition} ORDER BY row_id, address"
         )
         return [Unsent(*row) for row in rows]
 
@@ -62,24 +63,28 @@ class TaskSyncStore:
         """Set columns of the table `task`, bypassing the state machine."""
         assignments = ", ".join(f"{name} = ?" for name in columns)
         self._db.write(
-            f"UPDATE task SET {assignments} WHERE n = ?",
+            f"UPDATE task SET {assignments} WHERE row_id = ?",
             *map(encode_column, columns.values()),
             row_id,
         )
 
-    def raise_rev(self, row_id: int) -> None:
+    def raise_revision(self, row_id: int) -> None:
         """Have a task's record sent again after a change that no trigger sees, such as its cost."""
-        self._db.write("UPDATE task SET rev = rev + 1 WHERE n = ?", row_id)
+        self._db.write("UPDATE task SET revision = revision + 1 WHERE row_id = ?", row_id)
 
     def get_resume_state(self, row_id: int) -> State:
         """Return the state in which the coordinator of a `submitted` task should continue."""
-        state: State = self._db.read("SELECT resume_state FROM task WHERE n = ?", row_id)[0][0]
+        state: State = self._db.read("SELECT resume_state FROM task WHERE row_id = ?", row_id)[0][0]
         return state
 
     def set_context(self, row_id: int, files: Mapping[str, str]) -> None:
         """Store the texts that a coordinator sent for the agent of an attempt, by file name."""
-        self.update(row_id, context=json.dumps(files))
+        self.update(row_id, context_files=json.dumps(files))
 
     def get_context(self, row_id: int) -> dict[str, str]:
         """Return the texts that `set_context` stored."""
-        return dict(json.loads(self._db.read("SELECT context FROM task WHERE n = ?", row_id)[0][0]))
+        return dict(
+            json.loads(
+                self._db.read("SELECT context_files FROM task WHERE row_id = ?", row_id)[0][0]
+            )
+        )

@@ -124,5 +124,5 @@ def review_cluster_budgets(peer: LocalPeer) -> None:
                 "cluster_budget", "critical" if is_steward else "warn", text, remedy, now_ms, key
             )
         for row_id in postponed:
-            peer.home.task_sync.update(row_id, not_before=0, why="")
+            peer.home.task_sync.update(row_id, not_before_ms=0, reason="")
         peer.home.tasks.promote_due(now_ms)

@@ -3,7 +3,7 @@
 The budget covers every task that autonomy starts, with its subtasks, on whichever peer it runs. The
 local peer coordinates all of them, so it sees every attempt before that starts. Each attempt gets a
 *portion*, which is reserved until its cost is known; parallel attempts therefore cannot spend the
-same money. A cost counts for 24 hours after its session has ended.
+same money. A cost counts for 24 hours after its run has ended.
 
 `budgets` combines this budget with the others. All amounts are in millionths of a dollar.
 """
@@ -50,11 +50,11 @@ def compute_spending(peer: LocalPeer, *, excluded: Task | None = None) -> Spendi
     reserved = 0
     for task in store.list_running():
         if task.is_autonomous and (excluded is None or task.id != excluded.id):
-            reserved += max(task.options.portion - sum_session_cost(peer, task), 0)
+            reserved += max(task.options.portion - sum_run_cost(peer, task), 0)
     for reservation in peer.home.allowances.list_reservations():
-        task = store.get_by_row_id(reservation.task)
+        task = store.get_by_row_id(reservation.task_row_id)
         is_running = (task.state, task.attempt) == ("running", reservation.attempt)
-        if task.is_autonomous and (is_running or reservation.reserved_at_ms >= since_ms):
+        if task.is_autonomous and (is_running or reservation.reserved_at >= since_ms):
             reserved += reservation.micro_usd
     return Spending(sum(sum_costs(peer, since_ms).values()), reserved)
 
@@ -62,7 +62,7 @@ def compute_spending(peer: LocalPeer, *, excluded: Task | None = None) -> Spendi
 def sum_costs(peer: LocalPeer, since_ms: int) -> dict[int, int]:
     """Return the cost of each autonomous task since a time, by row id.
 
-    A session more than a day in the future ran under a wrong clock, and would count for years.
+    A run more than a day in the future ran under a wrong clock, and would count for years.
     """
     return peer.home.tasks.sum_autonomous_cost(since_ms, peer.clock.wall_ms() + DAY_MS)
 
@@ -122,11 +122,11 @@ def get_usual_portion(peer: LocalPeer) -> int:
     return max(get_daily_budget(peer) // _PORTIONS_PER_DAY, _MIN_PORTION)
 
 
-def sum_session_cost(peer: LocalPeer, task: Task) -> int:
-    """Return the cost of a task's own sessions. Its subtasks get separate portions."""
-    return sum(session.micro_usd for session in peer.home.tasks.list_sessions(task))
+def sum_run_cost(peer: LocalPeer, task: Task) -> int:
+    """Return the cost of a task's own runs. Its subtasks get separate portions."""
+    return sum(run.micro_usd for run in peer.home.tasks.list_runs(task))
 
 
 def estimate_cost(tokens: int, elapsed_ms: int) -> int:
-    """Estimate the cost of a session whose engine has reported none, from its tokens and time."""
+    """Estimate the cost of a run whose engine has reported none, from its tokens and time."""
     return max(tokens * _COST_PER_TOKEN, elapsed_ms // _MS_PER_CENT * _CENT)

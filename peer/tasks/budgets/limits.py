@@ -163,7 +163,7 @@ def reserve_portion(
 def list_reservations(peer: LocalPeer, task: Task) -> list[Reservation]:
     """Return the portions of a task's attempts whose usage has not been reported."""
     reservations = peer.home.allowances.list_reservations()
-    return [reservation for reservation in reservations if reservation.task == task.row_id]
+    return [reservation for reservation in reservations if reservation.task_row_id == task.row_id]
 
 
 def get_reserved_portion(peer: LocalPeer, task: Task) -> Amounts:
@@ -214,7 +214,7 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
             confirmation, if the allowance was last granted before this time.
     """
     allowance = peer.home.allowances.find("", coordinator)
-    is_recent = allowance is None or allowance.terms.rev >= since_ms
+    is_recent = allowance is None or allowance.terms.revision >= since_ms
     return [
         task
         for task in peer.home.tasks.list_own_replicas()
@@ -223,7 +223,7 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
         and (is_recent or task.pending_action != "cancel")
         and (
             task.state not in SETTLED_STATES
-            or any(can_restart(task, command["action"]) for command in task.pending_commands)
+            or any(can_restart(task, command.action) for command in task.pending_commands)
         )
     ]
 
@@ -262,10 +262,10 @@ def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator
             if allowance.coordinator != exempt_coordinator:
                 total += max(limit - store.sum_spent(allowance)[index], 0)
     for reservation in store.list_reservations():
-        task = peer.home.tasks.get_by_row_id(reservation.task)
+        task = peer.home.tasks.get_by_row_id(reservation.task_row_id)
         is_running = not task.coordinator and _is_running(task, reservation)
-        is_counted = is_running or reservation.reserved_at_ms >= since_ms
-        if is_counted and not task.submitter and reservation.allowance not in open_ids:
+        is_counted = is_running or reservation.reserved_at >= since_ms
+        if is_counted and not task.submitter and reservation.allowance_row_id not in open_ids:
             total += reservation.amounts[index]
     return total
 
@@ -304,7 +304,7 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
 
 def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield the portion of an autonomous task's local attempt, or the limits for a new attempt."""
-    cost = autonomy_budget.sum_session_cost(peer, task)
+    cost = autonomy_budget.sum_run_cost(peer, task)
     if task.state == "running" and task.assignee is None and task.options.portion:
         reason = "the attempt used up its portion of the daily budget"
         yield Budget("money", task.options.portion - cost, reason, refills=True, retry_ms=0)
@@ -359,9 +359,9 @@ def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
 def _list_portions(peer: LocalPeer) -> Iterator[_Portion]:
     """Yield the reserved portions, and the rest of those that local attempts were given."""
     for reservation in peer.home.allowances.list_reservations():
-        task = peer.home.tasks.get_by_row_id(reservation.task)
+        task = peer.home.tasks.get_by_row_id(reservation.task_row_id)
         is_running = _is_running(task, reservation)
-        yield _Portion(task, reservation.amounts, is_running, reservation.allowance)
+        yield _Portion(task, reservation.amounts, is_running, reservation.allowance_row_id)
     for task in peer.home.tasks.list_foreign(peer.address):
         if not task.coordinator and (local_limits := _list_local_limits(peer, task)):
             remaining = {budget.resource: max(budget.remaining, 0) for budget in local_limits}

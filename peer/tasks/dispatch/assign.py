@@ -202,8 +202,8 @@ def _explain_missing_workers(peer: LocalPeer) -> None:
         if reason != task.reason and (reason or was_missing):
             with peer.home.transaction():
                 if peer.home.tasks.get_by_row_id(task.row_id) == task:
-                    peer.home.task_sync.update(task.row_id, why=reason)
-                    peer.home.task_sync.raise_rev(task.row_id)
+                    peer.home.task_sync.update(task.row_id, reason=reason)
+                    peer.home.task_sync.raise_revision(task.row_id)
 
 
 def sync_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> None:
@@ -427,6 +427,6 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     if uses_agent(peer, task.method):
         portion = budgets.compute_portion(peer, task)
         budgets.reserve_portion(peer, task, worker, task.attempt, portion)
-    store.start_session(task, worker, "", leases.find_epoch(peer, worker), now_ms)
+    store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
     peer.home.task_sync.subscribe(task.row_id, worker)
     return True

@@ -51,7 +51,7 @@ def start_assignment(
     home = peer.home
     now_ms = peer.clock.wall_ms()
     _apply_terms(peer, task, assignment)
-    home.task_sync.update(task.row_id, worker=peer.address if was_claimed else None)
+    home.task_sync.update(task.row_id, assignee=peer.address if was_claimed else None)
     home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
     task = home.tasks.get_by_row_id(task.row_id)
     if is_lost_epoch(peer, assignment.epoch):
@@ -59,13 +59,13 @@ def start_assignment(
         transitions.end_assignment(peer, task, "decline", reason)
         return None
     if was_claimed:
-        home.tasks.start_session(task, peer.address, "", None, now_ms)
-        for text in assignment.context.values():  # A person reads these among the notes.
+        home.tasks.start_run(task, peer.address, "", None, now_ms)
+        for text in assignment.context_files.values():  # A person reads these among the notes.
             home.tasks.add_note(task, task.coordinator, text, now_ms)
         return None
     try:
         if rule := permissions.admit_foreign_task(peer, task):
-            home.task_sync.update(task.row_id, state="waiting", held=1)
+            home.task_sync.update(task.row_id, state="waiting", awaiting_approval=1)
             report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
         elif reason := network_access.find_attempt_blocker(peer, task):
             _wait_for_access(peer, task, reason)
@@ -78,7 +78,7 @@ def start_assignment(
 def _wait_for_access(peer: LocalPeer, task: Task, reason: str) -> None:
     """Hold an attempt until its hosts and ports are approved, or decline it if they cannot be."""
     if network_access.is_awaiting_access(task._replace(reason=reason)):
-        peer.home.task_sync.update(task.row_id, state="waiting", held=1, why=reason)
+        peer.home.task_sync.update(task.row_id, state="waiting", awaiting_approval=1, reason=reason)
         report_to_coordinator(peer, task, "hold", reason)
     else:
         transitions.end_assignment(peer, task, "decline", reason)
@@ -87,16 +87,16 @@ def _wait_for_access(peer: LocalPeer, task: Task, reason: str) -> None:
 def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
     home = peer.home
-    options = replace(task.options, lease=assignment.lease)
-    check = canonical.decode(task.metadata_json.encode()).get("check")
+    options = replace(task.options, lease=assignment.lease_ms)
+    check = canonical.decode(task.result_metadata.encode()).get("check")
     home.task_sync.update(
         task.row_id,
         options=options,
         result=None,
-        made=merge_state.encode_metadata({"check": check} if check else {}),
+        result_metadata=merge_state.encode_metadata({"check": check} if check else {}),
     )
-    budgets.set_local_portion(peer, task, (assignment.tokens, assignment.budget))
-    home.task_sync.set_context(task.row_id, assignment.context)
+    budgets.set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))
+    home.task_sync.set_context(task.row_id, assignment.context_files)
 
 
 def reply_to_assignment(
@@ -162,7 +162,7 @@ def cancel_unauthorized_tasks(peer: LocalPeer) -> None:
                 transitions.end_assignment(peer, current, "decline", reason)
                 if current.submitter:
                     store.set_replica_state(current, "cancelled", now_ms)
-                    peer.home.task_sync.update(current.row_id, why=reason)
+                    peer.home.task_sync.update(current.row_id, reason=reason)
             elif not current.is_finished:
                 transitions.apply_cancellation(peer, current, reason)
             pending = store.list_subtasks(task)

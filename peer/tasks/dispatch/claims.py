@@ -84,7 +84,7 @@ def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
     if task.coordinator:  # The attempt must have been assigned to this peer, and not have started.
         if task.state != "open" or task.assignee is not None:
             return False
-        peer.home.task_sync.update(task.row_id, worker=peer.address)
+        peer.home.task_sync.update(task.row_id, assignee=peer.address)
         tasks.set_replica_state(task, "running", now_ms)
     else:
         # Retrying a task also requeues the tasks that failed because of it.
@@ -99,7 +99,7 @@ def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
             return False
     task = tasks.get_by_row_id(task.row_id)
     tasks.record_attempt(task, TaskAttempt(task.attempt, "", None))
-    tasks.start_session(task, peer.address, "", None, now_ms)
+    tasks.start_run(task, peer.address, "", None, now_ms)
     return True
 
 
@@ -149,7 +149,7 @@ def _end_claimed_task(
         )
     if end(task):
         with peer.home.transaction():
-            tasks.end_session(tasks.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms())
+            tasks.end_run(tasks.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
             peer.home.agent_sessions.delete_claim(task.id)
     assign.sync_tasks(peer, [task])
     return tasks.get_by_row_id(task.row_id)
@@ -172,7 +172,7 @@ def release_orphaned_tasks(peer: LocalPeer) -> list[Task]:
     with peer.home.transaction():
         for task in list_orphaned_tasks(peer):
             transitions.release_task(peer, task, _SESSION_ENDED)
-            tasks.end_session(tasks.list_sessions(task)[-1].row_id, _SESSION_ENDED, now_ms)
+            tasks.end_run(tasks.list_runs(task)[-1].row_id, _SESSION_ENDED, now_ms)
             record_release(peer, task)
             released.append(task)
         tasks.promote_due(now_ms)

@@ -50,13 +50,13 @@ class EngineChoice:
         name: The engine's name in the settings.
         engine: The engine.
         model: The model, or empty for the engine's default.
-        previous_session: The session to resume, if any.
+        previous_run: The session to resume, if any.
     """
 
     name: str
     engine: Engine
     model: str
-    previous_session: AgentRun | None = None
+    previous_run: AgentRun | None = None
 
 
 def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
@@ -87,7 +87,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
             peer, name, model, is_own_task=is_own or name in own_engines, is_confined=mode != "off"
         )
 
-    previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
+    previous = next(reversed(peer.home.tasks.list_runs(task)), None)
     is_resumable = previous is not None and _is_resumable(previous)
     if (
         previous is not None
@@ -144,9 +144,9 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
     )
 
 
-def _is_resumable(session: AgentRun) -> bool:
+def _is_resumable(run: AgentRun) -> bool:
     """Return whether an agent's session has an id and has not ended with an error."""
-    return bool(session.handle) and (session.ended_ms is None or not session.reason)
+    return bool(run.session_id) and (run.ended_at is None or not run.reason)
 
 
 def _find_refusal(

@@ -44,7 +44,7 @@ def wait_with_login(peer: LocalPeer) -> bool:
         with peer.home.transaction():
             for task in _list_dependent_tasks(peer):
                 if task.state == "waiting":
-                    peer.home.task_sync.update(task.row_id, not_before=0, why="")
+                    peer.home.task_sync.update(task.row_id, not_before_ms=0, reason="")
             peer.home.tasks.promote_due(peer.clock.wall_ms())
     return True
 
@@ -68,8 +68,8 @@ def _is_about_to_start(peer: LocalPeer, task: Task) -> bool:
         return False
     if task.state != "running":
         return True
-    sessions = peer.home.tasks.list_sessions(task)
-    has_started = any(session.attempt == task.attempt for session in sessions)
+    runs = peer.home.tasks.list_runs(task)
+    has_started = any(run.attempt == task.attempt for run in runs)
     return not has_started and peer.clock.wall_ms() - task.since_ms < _START_MS
 
 

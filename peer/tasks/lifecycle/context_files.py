@@ -34,7 +34,7 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
         f"result-{predecessor.id[:8]}": f"Task: {predecessor.text}\n\n{predecessor.result or ''}"
         for predecessor in peer.home.tasks.list_dependencies(task)
     }
-    check = canonical.decode(task.metadata_json.encode()).get("check", {})
+    check = canonical.decode(task.result_metadata.encode()).get("check", {})
     if check.get("status"):
-        files[CHECK_OUTPUT] = check["said"]
+        files[CHECK_OUTPUT] = check["output"]
     return files

@@ -73,8 +73,8 @@ def is_stale_coordinator(peer: LocalPeer) -> bool:
 
 def get_assigned_epoch(peer: LocalPeer, task: Task) -> str | None:
     """Return the epoch that a running task's worker had when it was assigned the attempt."""
-    sessions = peer.home.tasks.list_sessions(task)
-    return sessions[-1].handle if sessions else None
+    runs = peer.home.tasks.list_runs(task)
+    return runs[-1].session_id if runs else None
 
 
 def list_assigned_tasks(peer: LocalPeer) -> list[Task]:
@@ -109,9 +109,7 @@ def expire_leases(peer: LocalPeer) -> list[str]:
                 continue
             store.set_outcome(task, "lease_expired")
             if transitions.interrupt_attempt(peer, task, reason):
-                store.end_session(
-                    store.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms()
-                )
+                store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
                 store.mark_lease_expired(task)
                 reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
     return reports

@@ -52,7 +52,7 @@ def accept_submission(peer: LocalPeer, submitter: str, state: MergeQueueState, p
     """
     queue = peer.home.merge_queues.find(state.id)
     if queue is None:
-        initial = replace(state, tip=state.root, rev=0, baseline="pending")
+        initial = replace(state, tip=state.root, revision=0, baseline="pending")
         peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
     else:
         current = replace(queue.state, scope=state.scope, project=state.project)
@@ -171,15 +171,15 @@ def withdraw_commits(peer: LocalPeer, task: Task) -> None:
     on_branch = [
         other
         for other in peer.home.tasks.list_by_queue(queue.id)
-        if other.code.landed and other.code.first_rev
+        if other.code.landed and other.code.first_revision
     ]
     # A task is withdrawn whole, so a later follow-up takes the task's first commit with it.
     first = task
     withdrawn = []
-    for other in sorted(on_branch, key=lambda other: -other.code.last_rev):
-        if other.code.last_rev >= first.code.first_rev:
+    for other in sorted(on_branch, key=lambda other: -other.code.last_revision):
+        if other.code.last_revision >= first.code.first_revision:
             withdrawn.append(other)
-            first = min(first, other, key=lambda other: other.code.first_rev)
+            first = min(first, other, key=lambda other: other.code.first_revision)
     _update_queue(peer, queue, tip=first.code.parent)
     for other in withdrawn:
         _withdraw_task(peer, other)
@@ -201,7 +201,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
     )
     for task in members:
         if task.code.merged:
-            _update_code(peer, task, first_rev=0, last_rev=0)
+            _update_code(peer, task, first_revision=0, last_revision=0)
         elif task.code.landed:
             _withdraw_task(peer, task)
     _resume_paused_tasks(peer, queue)
@@ -228,7 +228,7 @@ def mark_merged(peer: LocalPeer, task: Task) -> None:
 def detach_from_queue(code: TaskCode, queue_id: str) -> TaskCode:
     """Return a task's commits for a new coordinator's queue, where they have to land again."""
     if code.merged:
-        return replace(code, queue=queue_id, first_rev=0, last_rev=0)
+        return replace(code, queue=queue_id, first_revision=0, last_revision=0)
     return replace(_withdraw_code(code) if code.landed else code, queue=queue_id, base=None)
 
 
@@ -248,7 +248,7 @@ def list_ready_tasks(peer: LocalPeer) -> list[Task]:
 
     def rank_task(task: Task) -> tuple[int, int]:
         if task.code.is_withdrawn and task.state == "merging":
-            return 0, task.code.first_rev
+            return 0, task.code.first_revision
         return 1 if task.state == "waiting" else 2, task.priority
 
     return sorted(ready, key=rank_task)
@@ -260,7 +260,7 @@ def fail_without_predecessor(peer: LocalPeer, task: Task) -> bool:
         if other.is_finished:
             outcome = "failed" if other.state == "failed" else "was cancelled"
             reason = f"its dependency {other.id[:8]} {outcome}"
-            return _apply_event(peer, task, "failed permanently", why=reason)
+            return _apply_event(peer, task, "failed permanently", reason=reason)
     return False
 
 
@@ -332,22 +332,29 @@ def record_landing(
     if current is None:
         return False
     code = current.code
-    columns = {"made": encode_metadata(metadata), "why": "", "not_before": 0, "cuts": 0}
+    columns = {
+        "result_metadata": encode_metadata(metadata),
+        "reason": "",
+        "not_before_ms": 0,
+        "interruptions": 0,
+    }
     changes: dict[str, Any] = {"conflicts": 0, "failed_checks": 0, "needs_baseline": False}
     review_event = task.options.review_event
     if review_event and not metadata.get("accepted") and not code.is_withdrawn:
         return _apply_event(peer, _update_code(peer, current, **changes), review_event, **columns)
     if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
         reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
-        return _apply_event(peer, current, "failed permanently", why=reason)
+        return _apply_event(peer, current, "failed permanently", reason=reason)
     changes |= {"saved": None, "is_withdrawn": False}
     if commit is not None:
         assert queue is not None
-        rev = _update_queue(peer, peer.home.merge_queues.get(queue.id), tip=commit).state.rev
-        columns["made"] = encode_metadata({**metadata, "commit": commit})
-        changes |= {"landed": (*code.landed, commit), "last_rev": rev}
+        revision = _update_queue(
+            peer, peer.home.merge_queues.get(queue.id), tip=commit
+        ).state.revision
+        columns["result_metadata"] = encode_metadata({**metadata, "commit": commit})
+        changes |= {"landed": (*code.landed, commit), "last_revision": revision}
         if not code.landed:
-            changes |= {"first_rev": rev, "parent": queue.state.tip}
+            changes |= {"first_revision": revision, "parent": queue.state.tip}
     current = _update_code(peer, current, **changes)
     return _apply_event(peer, current, "done" if commit is None else "landed", **columns)
 
@@ -434,14 +441,19 @@ def record_invalid_result(peer: LocalPeer, task: Task, reason: str) -> bool:
     event: Event = "failed permanently" if failures >= tasks.MAX_ATTEMPTS else "failed"
     retry_at_ms = peer.clock.wall_ms() + tasks.retry_backoff_ms(failures)
     reason = one_line(reason, _MAX_REASON_CHARS)
-    columns = {"tries": failures, "not_before": retry_at_ms, "result": None, "made": "{}"}
-    return _apply_event(peer, current, event, why=reason, **columns)
+    columns = {
+        "failed_attempts": failures,
+        "not_before_ms": retry_at_ms,
+        "result": None,
+        "result_metadata": "{}",
+    }
+    return _apply_event(peer, current, event, reason=reason, **columns)
 
 
 def fail_task(peer: LocalPeer, task: Task, reason: str) -> bool:
     """Fail a task that cannot go through the merge queue until the user has done something."""
     current = _reload_unchanged(peer, None, task)
-    return current is not None and _apply_event(peer, current, "failed permanently", why=reason)
+    return current is not None and _apply_event(peer, current, "failed permanently", reason=reason)
 
 
 def postpone_task(peer: LocalPeer, task: Task, reason: str, *, is_error: bool) -> None:
@@ -460,7 +472,7 @@ def postpone_task(peer: LocalPeer, task: Task, reason: str, *, is_error: bool) -
     errors = current.interruptions + is_error
     reason = one_line(reason, _MAX_REASON_CHARS)
     if is_error and errors >= MAX_ERRORS:
-        _apply_event(peer, current, "failed permanently", why=reason)
+        _apply_event(peer, current, "failed permanently", reason=reason)
     else:
         peer.home.tasks.postpone(current, reason, peer.clock.wall_ms() + RETRY_DELAY_MS, errors)
 
@@ -526,25 +538,28 @@ def _return_to_agent(
 ) -> bool:
     if task.code.merged:  # The user has the work, so the rebuilt branch can do without it.
         return _finish_merged_task(peer, task)
-    columns = {"made": encode_metadata(metadata), "why": one_line(reason, _MAX_REASON_CHARS)}
+    columns = {
+        "result_metadata": encode_metadata(metadata),
+        "reason": one_line(reason, _MAX_REASON_CHARS),
+    }
     peer.home.tasks.set_outcome(task, tasks.EVENT_OUTCOMES[event])
     peer.home.tasks.add_note(task, "", note, peer.clock.wall_ms())
     if is_final:
         return _apply_event(peer, task, "failed permanently", **columns)
     task = _update_code(peer, task, needs_baseline=False)
-    return _apply_event(peer, task, event, result=None, not_before=0, **columns)
+    return _apply_event(peer, task, event, result=None, not_before_ms=0, **columns)
 
 
 def _finish_merged_task(peer: LocalPeer, task: Task) -> bool:
     landed = (task.code.saved,) if task.code.saved else ()
-    changes = {"saved": None, "is_withdrawn": False, "first_rev": 0, "last_rev": 0}
+    changes = {"saved": None, "is_withdrawn": False, "first_revision": 0, "last_revision": 0}
     task = _update_code(peer, task, merged=True, landed=landed, needs_baseline=False, **changes)
-    return _apply_event(peer, task, "done", why="")
+    return _apply_event(peer, task, "done", reason="")
 
 
 def _drop_verdicts(task: Task) -> dict[str, Any]:
     """Return a task's result metadata without the check's and the reviewer's verdict."""
-    metadata = canonical.decode(task.metadata_json.encode())
+    metadata = canonical.decode(task.result_metadata.encode())
     verdicts = ("check", "review", "accepted")
     return {name: value for name, value in metadata.items() if name not in verdicts}
 
@@ -555,10 +570,10 @@ def _pause_task(peer: LocalPeer, task: Task, failure: str, check: Metadata | Non
         f"The baseline failed: {reason}. Commit a fix and run `peer task rebase`, or continue"
         f" anyway with `peer task retry {task.id[:8]} --no-baseline`."
     )
-    metadata = canonical.decode(task.metadata_json.encode()) | {"check": dict(check or {})}
+    metadata = canonical.decode(task.result_metadata.encode()) | {"check": dict(check or {})}
     task = _update_code(peer, task, needs_baseline=True)
-    columns = {"why": reason, "question": question, "made": encode_metadata(metadata)}
-    _apply_event(peer, task, "baseline failed", not_before=0, **columns)
+    columns = {"reason": reason, "question": question, "result_metadata": encode_metadata(metadata)}
+    _apply_event(peer, task, "baseline failed", not_before_ms=0, **columns)
 
 
 def _resume_paused_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
@@ -569,10 +584,10 @@ def _resume_paused_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
 
 def _resume_task(peer: LocalPeer, task: Task) -> None:
     """Put a paused task back where it was: in the merge queue if it has a result."""
-    metadata = canonical.decode(task.metadata_json.encode())
+    metadata = canonical.decode(task.result_metadata.encode())
     metadata.pop("check", None)
     event: Event = "answered" if task.result is None else "enqueued"
-    _apply_event(peer, task, event, why="", made=encode_metadata(metadata))
+    _apply_event(peer, task, event, reason="", result_metadata=encode_metadata(metadata))
 
 
 def _withdraw_task(peer: LocalPeer, task: Task) -> None:
@@ -580,7 +595,7 @@ def _withdraw_task(peer: LocalPeer, task: Task) -> None:
     code = replace(_withdraw_code(task.code), is_withdrawn=task.state == "done")
     peer.home.tasks.set_code(task, code)
     if task.state == "done":
-        _apply_event(peer, task, "enqueued", why="the integration branch is being rebuilt")
+        _apply_event(peer, task, "enqueued", reason="the integration branch is being rebuilt")
 
 
 def _withdraw_code(code: TaskCode) -> TaskCode:
@@ -602,6 +617,6 @@ def _update_code(peer: LocalPeer, task: Task, **changes: Any) -> Task:
 
 
 def _update_queue(peer: LocalPeer, queue: MergeQueue, **changes: Any) -> MergeQueue:
-    queue = queue._replace(state=replace(queue.state, rev=queue.state.rev + 1, **changes))
+    queue = queue._replace(state=replace(queue.state, revision=queue.state.revision + 1, **changes))
     peer.home.merge_queues.put(queue)
     return queue

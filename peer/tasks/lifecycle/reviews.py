@@ -44,7 +44,7 @@ def advance_reviews(peer: LocalPeer) -> None:
             elif review.is_finished:
                 _apply_verdict(peer, task, review)
             elif (progress := _describe_progress(peer, task, review)) != task.reason:
-                peer.home.task_sync.update(task.row_id, why=progress)
+                peer.home.task_sync.update(task.row_id, reason=progress)
         for review in store.list_open_reviews():
             _end_if_obsolete(peer, review)
 
@@ -112,7 +112,7 @@ def _build_text(task: Task) -> str:
 
 
 def _load_metadata(task: Task) -> dict[str, Any]:
-    metadata: dict[str, Any] = canonical.decode(task.metadata_json.encode())
+    metadata: dict[str, Any] = canonical.decode(task.result_metadata.encode())
     return metadata
 
 
@@ -143,7 +143,7 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
     if len(files) > _MAX_FILES or len(set(files)) < len(files):
         reason = "it has too many files for a review, or two of the same name"
         made = merge_state.encode_metadata(metadata)
-        store.apply_event(task, "needs review", now_ms, why=reason, made=made)
+        store.apply_event(task, "needs review", now_ms, reason=reason, result_metadata=made)
         return
     options = TaskOptions(
         on=peer.short_name(task.options.reviewer),
@@ -180,8 +180,8 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
     }
     peer.home.task_sync.update(
         task.row_id,
-        made=merge_state.encode_metadata(metadata),
-        why=_describe_progress(peer, task, review),
+        result_metadata=merge_state.encode_metadata(metadata),
+        reason=_describe_progress(peer, task, review),
     )
 
 
@@ -206,7 +206,7 @@ def _apply_verdict(peer: LocalPeer, task: Task, review: Task) -> None:
         comments = f"another peer than {name} did the review"
     metadata = _load_metadata(task)
     metadata["review"] |= {"verdict": verdict, "comments": comments[:_MAX_COMMENT_CHARS]}
-    peer.home.task_sync.update(task.row_id, made=merge_state.encode_metadata(metadata))
+    peer.home.task_sync.update(task.row_id, result_metadata=merge_state.encode_metadata(metadata))
     task = store.get_by_row_id(task.row_id)
     returns = sum(attempt.outcome == "returned" for attempt in store.list_attempts(task))
     if verdict == "accept" and not task.options.review:
@@ -221,7 +221,7 @@ def _apply_verdict(peer: LocalPeer, task: Task, review: Task) -> None:
             "unclear": f"{name} gave no clear verdict",
             "failed": f"the review by {name} did not finish: {one_line(comments, 200)}",
         }
-        store.apply_event(task, "needs review", peer.clock.wall_ms(), why=reasons[verdict])
+        store.apply_event(task, "needs review", peer.clock.wall_ms(), reason=reasons[verdict])
 
 
 def _build_return_note(comments: str) -> str:
@@ -240,7 +240,9 @@ def _end_if_obsolete(peer: LocalPeer, review: Task) -> None:
     if review.coordinator:
         # A former coordinator may be dead, and would then never report the end of its review.
         if task is not None and task.term != review.term:
-            peer.home.task_sync.update(review.row_id, worker="", why="the reviewed task was moved")
+            peer.home.task_sync.update(
+                review.row_id, assignee="", reason="the reviewed task was moved"
+            )
             peer.home.tasks.set_replica_state(review, "cancelled", peer.clock.wall_ms())
     elif review.state == "failed":
         transitions.apply_cancellation(peer, review, review.reason)

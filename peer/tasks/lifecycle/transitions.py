@@ -142,7 +142,7 @@ def finish_attempt(peer: LocalPeer, task: Task, result: str, metadata: str = "{}
     with peer.home.db.atomic(durable=True):
         now_ms = peer.clock.wall_ms()
         return peer.home.tasks.apply_event(
-            task, event, now_ms, result=result, made=metadata, why=""
+            task, event, now_ms, result=result, result_metadata=metadata, reason=""
         )
 
 
@@ -171,7 +171,7 @@ def give_up_attempt(peer: LocalPeer, task: Task, explanation: str, metadata: str
         current = peer.home.tasks.get_by_row_id(task.row_id)
         if (current.state, current.lease_id) != ("running", task.lease_id):
             return False
-        peer.home.task_sync.update(task.row_id, result=None, made=metadata)
+        peer.home.task_sync.update(task.row_id, result=None, result_metadata=metadata)
         peer.home.tasks.set_outcome(task, "gave_up")
         has_other_workers = task.options.squad and not task.options.on
         return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
@@ -213,11 +213,17 @@ def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool
     with peer.home.db.atomic(durable=True):
         if is_final:
             return peer.home.tasks.apply_event(
-                task, "failed permanently", now_ms, tries=failures, why=reason
+                task, "failed permanently", now_ms, failed_attempts=failures, reason=reason
             )
         retry_at_ms = now_ms + tasks.retry_backoff_ms(failures)
         return peer.home.tasks.apply_event(
-            task, "failed", now_ms, tries=failures, why=reason, not_before=retry_at_ms, result=None
+            task,
+            "failed",
+            now_ms,
+            failed_attempts=failures,
+            reason=reason,
+            not_before_ms=retry_at_ms,
+            result=None,
         )
 
 
@@ -261,7 +267,13 @@ def pause_for_answer(peer: LocalPeer, task: Task, question: str, metadata: str =
     now_ms = peer.clock.wall_ms()
     with peer.home.db.atomic(durable=True):
         return peer.home.tasks.apply_event(
-            task, "asked", now_ms, question=question, result=None, made=metadata, why=""
+            task,
+            "asked",
+            now_ms,
+            question=question,
+            result=None,
+            result_metadata=metadata,
+            reason="",
         )
 
 
@@ -291,14 +303,16 @@ def release_task(
         until_ms = now_ms + tasks.retry_backoff_ms(task.interruptions)
     until_ms = min(until_ms, now_ms + _MAX_COOLDOWN_MS)
     changes: dict[str, object] = {
-        "why": reason,
-        "not_before": until_ms,
-        "cuts": task.interruptions + interruptions,
+        "reason": reason,
+        "not_before_ms": until_ms,
+        "interruptions": task.interruptions + interruptions,
     }
     if not task.options.needs_postprocessing:
         changes["result"] = None
     elif task.result is not None:
-        changes["worker"] = None  # The result is checked locally, even if another peer produced it.
+        changes["assignee"] = (
+            None  # The result is checked locally, even if another peer produced it.
+        )
     with peer.home.db.atomic(durable=True):
         return peer.home.tasks.apply_event(task, "released", now_ms, **changes)
 
@@ -366,11 +380,13 @@ def end_assignment(
         is_assigned = current.assignee in (None, peer.address)
         if not is_assigned or current.lease_id != task.lease_id:
             return False
-        home.task_sync.update(task.row_id, made=metadata or current.metadata_json)
+        home.task_sync.update(task.row_id, result_metadata=metadata or current.result_metadata)
         report_to_coordinator(peer, task, action, text)
         detail = "" if action in ("result", "question") else f" ({one_line(text, 200)})"
         reason = f"the attempt has ended{detail}; waiting for {peer.short_name(task.coordinator)}"
-        home.task_sync.update(task.row_id, worker="", slot=None, held=0, result=None, why=reason)
+        home.task_sync.update(
+            task.row_id, assignee="", slot=None, awaiting_approval=0, result=None, reason=reason
+        )
         options = task.options
         is_examined = options.repo or options.check or options.review or options.reviewer
         # Another peer's plain task needs nothing more from here, even if its coordinator sleeps.
@@ -378,7 +394,7 @@ def end_assignment(
         home.tasks.set_replica_state(task, "done" if is_done else "waiting", peer.clock.wall_ms())
         # The coordinator's later records omit the outcome, unless this peer is the submitter.
         if action == "result":
-            made = metadata or current.metadata_json
+            made = metadata or current.result_metadata
             home.private_records.add_result(task, text, made, peer.clock.wall_ms())
         elif action in ("error", "give-up"):
             home.private_records.add_failure(task, text, "", peer.clock.wall_ms())
@@ -389,23 +405,25 @@ def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
     now_ms = peer.clock.wall_ms()
     if not task.options.repo:
-        peer.home.tasks.apply_event(task, "accepted", now_ms, why="")
+        peer.home.tasks.apply_event(task, "accepted", now_ms, reason="")
         return
-    metadata = canonical.decode(task.metadata_json.encode()) | {"accepted": True}
+    metadata = canonical.decode(task.result_metadata.encode()) | {"accepted": True}
     made = merge_state.encode_metadata(metadata)
-    peer.home.tasks.apply_event(task, "enqueued", now_ms, made=made, why="")
+    peer.home.tasks.apply_event(task, "enqueued", now_ms, result_metadata=made, reason="")
 
 
 def apply_return(peer: LocalPeer, task: Task, reason: str) -> None:
     """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
     now_ms = peer.clock.wall_ms()
     made = drop_verdicts(task) if task.code.queue else "{}"
-    peer.home.tasks.apply_event(task, "returned", now_ms, result=None, made=made, why=reason)
+    peer.home.tasks.apply_event(
+        task, "returned", now_ms, result=None, result_metadata=made, reason=reason
+    )
 
 
 def drop_verdicts(task: Task) -> str:
     """Return a task's result metadata as JSON, without its check and its acceptance."""
-    metadata = canonical.decode(task.metadata_json.encode())
+    metadata = canonical.decode(task.result_metadata.encode())
     kept = {name: value for name, value in metadata.items() if name not in ("accepted", "check")}
     return merge_state.encode_metadata(kept)
 
@@ -418,7 +436,7 @@ def apply_cancellation(peer: LocalPeer, task: Task, reason: str) -> bool:
     """
     if not is_allowed(task, "cancelled"):
         return False
-    if not peer.home.tasks.apply_event(task, "cancelled", peer.clock.wall_ms(), why=reason):
+    if not peer.home.tasks.apply_event(task, "cancelled", peer.clock.wall_ms(), reason=reason):
         return False
     merge_state.withdraw_commits(peer, task)
     return True
@@ -478,13 +496,13 @@ def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: str) -> b
     if is_unknown_result(text):
         with peer.home.transaction():
             return peer.home.tasks.apply_event(
-                task, "done", now_ms, result=text, made=metadata, why=""
+                task, "done", now_ms, result=text, result_metadata=metadata, reason=""
             )
 
     def finish_task() -> None:
         apply_event = peer.home.tasks.apply_event
         if is_question_handled(peer, task) or not apply_event(
-            task, "done", now_ms, result=text, made=metadata, why=""
+            task, "done", now_ms, result=text, result_metadata=metadata, reason=""
         ):
             raise _AnswerObsoleteError
 
@@ -493,7 +511,12 @@ def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: str) -> b
     except _AnswerObsoleteError:
         with peer.home.transaction():
             peer.home.tasks.apply_event(
-                task, "cancelled", now_ms, result=text, made=metadata, why=ALREADY_READ
+                task,
+                "cancelled",
+                now_ms,
+                result=text,
+                result_metadata=metadata,
+                reason=ALREADY_READ,
             )
         return False
     except SomaError as error:

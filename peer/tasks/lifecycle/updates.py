@@ -49,7 +49,7 @@ def report_to_coordinator(peer: LocalPeer, task: Task, action: str, text: str = 
         text: The result, question, reason or note. It is truncated to fit into a message.
     """
     current = peer.home.tasks.get_by_row_id(task.row_id)
-    metadata = canonical.decode(current.metadata_json.encode())
+    metadata = canonical.decode(current.result_metadata.encode())
     files = tuple(Attachment(**fields) for fields in metadata.get(PACKED, ()))
     made: dict[str, Any] = {
         name: one_line(str(metadata[name]), 300)
@@ -57,21 +57,21 @@ def report_to_coordinator(peer: LocalPeer, task: Task, action: str, text: str = 
         if name in metadata
     }
     tokens, micro_usd = peer.home.tasks.sum_local_usage(task)
-    sessions = [
-        session
-        for session in peer.home.tasks.list_sessions(task)
-        if session.attempt == task.attempt and "@" not in session.engine
+    runs = [
+        run
+        for run in peer.home.tasks.list_runs(task)
+        if run.attempt == task.attempt and "@" not in run.engine
     ]
-    engine, model = format_shared_engine(sessions[-1]) if sessions else (None, None)
+    engine, model = format_shared_engine(runs[-1]) if runs else (None, None)
     event = TaskEvent(
         task=task.id,
         term=task.term,
         attempt=task.attempt,
         action=action,
         text=truncate_for_message(text),
-        made=wire.trusted(ResultMetadata, made | select_path_lists(metadata)),
+        result_metadata=wire.trusted(ResultMetadata, made | select_path_lists(metadata)),
         tokens=tokens,
-        micros=micro_usd,
+        micro_usd=micro_usd,
         engine=engine,
         model=model,
     )

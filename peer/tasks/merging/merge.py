@@ -229,7 +229,7 @@ def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[
 
 def is_ready(task: Task) -> bool:
     """Return whether a task is done, and the user has neither returned nor cancelled it since."""
-    actions = {command["action"] for command in task.pending_commands}
+    actions = {command.action for command in task.pending_commands}
     return task.state == "done" and actions.isdisjoint(("return", "cancel"))
 
 
@@ -533,7 +533,12 @@ def _describe_head(peer: LocalPeer, queue: MergeQueue) -> MergeQueueState:
     with suppress(UsageError):  # The next submission reports a mistake in `.peer.toml`.
         config = read_repository_config(branch.repository.git, branch.head)
     return replace(
-        queue.state, root=branch.head, tip=branch.head, rev=0, baseline="pending", config=config
+        queue.state,
+        root=branch.head,
+        tip=branch.head,
+        revision=0,
+        baseline="pending",
+        config=config,
     )
 
 

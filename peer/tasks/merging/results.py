@@ -53,7 +53,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         UsageError: A target file or branch already exists.
     """
     task = unpack_received(peer, peer.home.tasks.get(prefix))
-    metadata = canonical.decode(task.metadata_json.encode())
+    metadata = canonical.decode(task.result_metadata.encode())
     names = metadata.get("files", [])
     repo = task.options.repo
     folder = os.path.abspath(expand_user_path(into or "."))

@@ -70,7 +70,7 @@ def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
     if code.queue is None or (task.submitter and task.coordinator):
         return False
     if code.merged:
-        others = peer.home.tasks.list_by_queue(code.queue) if code.first_rev else ()
+        others = peer.home.tasks.list_by_queue(code.queue) if code.first_revision else ()
         return any(map(has_unmerged_commits, others))
     return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
 

@@ -75,7 +75,7 @@ def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
 
 
 def _has_remote_result(task: Task) -> bool:
-    return "by" in canonical.decode(task.metadata_json.encode())
+    return "by" in canonical.decode(task.result_metadata.encode())
 
 
 def select_sandbox_mode(

@@ -401,7 +401,7 @@ def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:
         task.submitter,
         task.coordinator,
         *task.code.authors,
-        *(session.engine for session in peer.home.tasks.list_sessions(task)),
+        *(run.engine for run in peer.home.tasks.list_runs(task)),
     }
     if task.options.is_remote:
         names.update(attempt.worker for attempt in peer.home.tasks.list_attempts(task))
@@ -465,7 +465,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
         with home.transaction():
             if task.coordinator:  # The next assignment requests the approval.
                 queue.end_assignment(peer, task, "decline", decision.rule)
-            elif home.tasks.apply_event(task, "released", now_ms, held=1, why=""):
+            elif home.tasks.apply_event(task, "released", now_ms, awaiting_approval=1, reason=""):
                 request_run_approval(peer, task, decision)
     except SomaError as error:
         reason = one_line(str(error), 300)
@@ -473,7 +473,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
             if task.coordinator:
                 queue.end_assignment(peer, task, "refuse", reason)
             else:
-                home.tasks.apply_event(task, "failed permanently", now_ms, why=reason)
+                home.tasks.apply_event(task, "failed permanently", now_ms, reason=reason)
     return False
 
 

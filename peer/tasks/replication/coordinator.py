@@ -104,7 +104,9 @@ def _accept_task(peer: LocalPeer, item: Item) -> None:
         records.adopt_definition(peer, task, record, record.submitter)
     else:
         task = records.add_foreign_task(peer, record, "")
-    home.task_sync.update(task.row_id, coordinator="", rev=0, **records.get_state_columns(record))
+    home.task_sync.update(
+        task.row_id, coordinator="", revision=0, **records.get_state_columns(record)
+    )
     code = record.code
     # Only the commits that land here are on this peer's integration branch.
     home.tasks.set_code(
@@ -121,7 +123,7 @@ def _accept_task(peer: LocalPeer, item: Item) -> None:
     resume_task(peer, task, record.state)
     if rule and record.state not in ("done", "failed", "cancelled"):
         reason = f"{peer.name} is waiting for a steward's approval: {rule}"
-        home.task_sync.update(task.row_id, state="waiting", held=1, why=reason)
+        home.task_sync.update(task.row_id, state="waiting", awaiting_approval=1, reason=reason)
 
 
 def _answer_repeated_submission(peer: LocalPeer, task: Task, item: Item) -> None:
@@ -177,7 +179,9 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
         state = "review"
     if state == "waiting":
         store.set_outcome(task, "cancelled")
-    peer.home.task_sync.update(task.row_id, state=state, since=now_ms, worker="", held=0)
+    peer.home.task_sync.update(
+        task.row_id, state=state, since_ms=now_ms, assignee="", awaiting_approval=0
+    )
     store.add_dependencies(task, ())
     merge_state.admit_task(peer, store.get_by_row_id(task.row_id))
     if state == "waiting":
@@ -185,7 +189,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
             transitions.check_dependencies(task.method, store.list_dependencies(task))
         except UsageError as error:
             current = store.get_by_row_id(task.row_id)
-            store.apply_event(current, "failed permanently", now_ms, why=str(error))
+            store.apply_event(current, "failed permanently", now_ms, reason=str(error))
 
 
 def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: str) -> None:
@@ -197,9 +201,9 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
         event: The command.
         sender: The author of any note that the command adds.
     """
-    if event.seq <= task.commands:
+    if event.seq <= task.processed_commands:
         return
-    peer.home.task_sync.update(task.row_id, commands=event.seq)
+    peer.home.task_sync.update(task.row_id, processed_commands=event.seq)
     try:
         if event.action in commands.ATTEMPT_ACTIONS and event.attempt != task.attempt:
             raise UsageError(f"`{event.action}` was meant for an earlier attempt")
@@ -221,21 +225,21 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     """
     worker = item.head.author
     store = peer.home.tasks
-    sessions = [session for session in store.list_sessions(task) if session.engine == worker]
+    runs = [run for run in store.list_runs(task) if run.engine == worker]
     is_current = (task.state, task.assignee) == ("running", worker) and (
         (task.term, task.attempt) == (event.term, event.attempt)
     )
     is_current = is_current and not task.coordinator  # A replica follows only records.
     if not is_current or event.action in _PROGRESS_ACTIONS:
         peer.home.attachments.release([item.id])
-    if not sessions:
+    if not runs:
         return f"task {task.id[:8]} was never assigned to {worker}"
-    used = usage.charge_worker(peer, task, worker, event.attempt, (event.tokens, event.micros))
+    used = usage.charge_worker(peer, task, worker, event.attempt, (event.tokens, event.micro_usd))
     if event.term == task.term:
         usage.record_engine(peer, task, worker, event)
     if event.action in _PROGRESS_ACTIONS:
         if is_current:
-            _record_progress(peer, task, sessions[-1], event)
+            _record_progress(peer, task, runs[-1], event)
         return None
     portion = usage.release_portions(peer, task, worker, event.term, event.attempt)
     if task.coordinator and task.submitter and any(used):
@@ -246,15 +250,15 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     return None
 
 
-def _record_progress(peer: LocalPeer, task: Task, session: AgentRun, event: TaskEvent) -> None:
+def _record_progress(peer: LocalPeer, task: Task, run: AgentRun, event: TaskEvent) -> None:
     """Store a worker's note, or whether it holds the attempt for a steward's approval."""
     if event.action == "note":
-        peer.home.tasks.add_note(task, session.engine, event.text, peer.clock.wall_ms())
+        peer.home.tasks.add_note(task, run.engine, event.text, peer.clock.wall_ms())
         return
     is_held = event.action == "hold"
-    reason = f"{peer.short_name(session.engine)} is {one_line(event.text, 300)}" if is_held else ""
-    peer.home.tasks.set_session_state(session.row_id, HELD if is_held else "busy")
-    peer.home.task_sync.update(task.row_id, why=reason)
+    reason = f"{peer.short_name(run.engine)} is {one_line(event.text, 300)}" if is_held else ""
+    peer.home.tasks.set_run_state(run.row_id, HELD if is_held else "busy")
+    peer.home.task_sync.update(task.row_id, reason=reason)
 
 
 def _end_attempt(
@@ -266,7 +270,7 @@ def _end_attempt(
     is_result = event.action == "result"
     is_question = event.action == "question" and bool(event.text.strip())
     reason = "" if is_result or is_question else one_line(event.text, 300) or event.action
-    store.end_session(store.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms())
+    store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
     metadata = _extract_metadata(peer, task, item, event)
     store.submit_result(task.id, task.attempt, None, metadata)
     artifacts.record_received(peer, store.get_by_row_id(task.row_id), item, "result")
@@ -289,7 +293,7 @@ def _end_attempt(
 
 def _extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) -> str:
     """Return a result's metadata as JSON, with the author and ID of its signed message."""
-    made = wire.dump(event.made)
+    made = wire.dump(event.result_metadata)
     metadata: dict[str, object] = {
         name: one_line(str(made[name]), 300)
         for name in updates.WORKER_METADATA_FIELDS

@@ -111,7 +111,7 @@ def _receive_command(
     if task is not None and _is_commanded(task, author, event):
         allowances.receive_allowance(peer, author, event.allowance)
         if event.action == "sync":
-            peer.home.task_sync.raise_rev(task.row_id)
+            peer.home.task_sync.raise_revision(task.row_id)
         else:
             coordinator.apply_command_event(peer, task, event, author)
     else:

@@ -53,18 +53,18 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         return f"task {record.id[:8]}: {problem}"
     if task is None:
         task = _add_replica(peer, record, author)
-    elif task.submitter and task.rev < 0:
+    elif task.submitter and task.revision < 0:
         records.adopt_definition(peer, task, record, author)
-    if record.rev <= task.rev:
+    if record.revision <= task.revision:
         peer.home.attachments.release([item.id])
         return None
     is_assigned = message.assignment is not None
-    is_new_attempt = is_assigned and (task.rev < 0 or record.attempt > task.attempt)
+    is_new_attempt = is_assigned and (task.revision < 0 or record.attempt > task.attempt)
     if not task.submitter:
         _confirm_commands(peer, task, message)
     _store_queue(peer, task, record)
     records.import_history(peer, task, record)
-    peer.home.task_sync.update(task.row_id, rev=record.rev)
+    peer.home.task_sync.update(task.row_id, revision=record.revision)
     keeps_state = is_assigned and not is_new_attempt
     if not keeps_state:
         assignee.report_stopped_attempt(peer, task)
@@ -103,7 +103,7 @@ def _find_record_problem(
     peer: LocalPeer, task: Task | None, message: TaskState, author: str
 ) -> str | None:
     record = message.task
-    is_assigned = (record.state, record.worker) == ("running", peer.address)
+    is_assigned = (record.state, record.assignee) == ("running", peer.address)
     if is_assigned != (message.assignment is not None) or record.state in (
         "submitted",
         "scheduled",
@@ -133,20 +133,20 @@ def _find_update_problem(
     """Return the reason why a record must not replace the stored state of its task, or None."""
     if (task.coordinator, task.term) != (author, record.term):
         return f"{author} is not its coordinator in term {record.term}"
-    is_newer = record.rev > task.rev
+    is_newer = record.revision > task.revision
     # An approval of one attempt would otherwise cover its repetition.
-    if is_newer and task.rev >= 0 and record.attempt < task.attempt:
+    if is_newer and task.revision >= 0 and record.attempt < task.attempt:
         return "its record goes back to an earlier attempt"
     is_same = record.submitter == (task.submitter or peer.address)
     if not task.submitter:
         is_requested = peer.address in (peer.full_address(task.options.on), task.assignee)
         is_requested = is_requested or task.options.on_submitter
-        if is_newer and record.worker == peer.address and not is_requested:
+        if is_newer and record.assignee == peer.address and not is_requested:
             return f"it was not submitted to run on {peer.name}"
         steps = (
             record.attempt - task.attempt,
-            record.commands - task.commands,
-            record.failures - task.failed_attempts,
+            record.processed_commands - task.processed_commands,
+            record.failed_attempts - task.failed_attempts,
             record.interruptions - task.interruptions,
         )
         if max(steps) > _MAX_COUNTER_STEP:
@@ -158,9 +158,9 @@ def _find_update_problem(
 
 def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
     """Drop the commands that a record confirms, and note the epoch of the task's coordinator."""
-    pending = [item for item in task.pending_commands if item["seq"] > message.task.commands]
-    peer.home.task_sync.update(task.row_id, pending=json.dumps(pending))
-    if task.rev < 0:  # The commands may have overtaken the submission.
+    pending = [item for item in task.pending_commands if item.seq > message.task.processed_commands]
+    peer.home.task_sync.update(task.row_id, pending_commands=tuple(pending))
+    if task.revision < 0:  # The commands may have overtaken the submission.
         submissions.send_pending_commands(peer, peer.home.tasks.get_by_row_id(task.row_id))
     key = submissions.EPOCH_KEY_PREFIX + task.coordinator
     if peer.home.state.get_text(key) is None:
@@ -174,7 +174,7 @@ def _store_queue(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     known = peer.home.merge_queues.find(state.id)
     if known is None:
         peer.home.merge_queues.put(MergeQueue(task.submitter, task.coordinator, "", state))
-    elif state.rev >= known.state.rev or task.rev < 0:
+    elif state.revision >= known.state.revision or task.revision < 0:
         if not task.submitter:  # Only the user's own commit says which commands run here.
             state = replace(state, config=known.state.config)
         peer.home.merge_queues.put(known._replace(state=state))
@@ -184,19 +184,19 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     """Overwrite a replica's state, which ends any local attempt."""
     is_running = record.state == "running"
     is_still_claimed = record.state == task.state == "open" and task.assignee == peer.address
-    worker = record.worker if is_running and not record.held else None
+    worker = record.assignee if is_running and not record.awaiting_approval else None
     columns = records.get_state_columns(record) | {
-        "worker": peer.address if is_still_claimed else worker or "",
-        "held": record.held and not task.submitter,
+        "assignee": peer.address if is_still_claimed else worker or "",
+        "awaiting_approval": record.awaiting_approval and not task.submitter,
     }
     peer.home.task_sync.update(task.row_id, **columns)
     code = record.code
     if not task.submitter:  # Only the submitter can know what the user's branch has.
-        actions = {command["action"] for command in task.pending_commands}
+        actions = {command.action for command in task.pending_commands}
         is_merged = task.code.merged and (code.merged or "merged" in actions)
         code = replace(code, merged=is_merged)
     peer.home.tasks.set_code(task, code)
-    state = "waiting" if is_running and record.held else record.state
+    state = "waiting" if is_running and record.awaiting_approval else record.state
     peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
 
 
@@ -247,12 +247,12 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
         task.row_id,
         coordinator=coordinator,
         term=term,
-        rev=-1,
-        worker="",
+        revision=-1,
+        assignee="",
         slot=None,
-        held=0,
+        awaiting_approval=0,
         question=None,
-        why=reason,
+        reason=reason,
     )
     peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
 
@@ -269,7 +269,7 @@ def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
     elif (task.state, task.assignee) == ("open", peer.address):
-        peer.home.task_sync.update(task.row_id, worker="", why=one_line(event.text, 300))
+        peer.home.task_sync.update(task.row_id, assignee="", reason=one_line(event.text, 300))
 
 
 def request_records(peer: LocalPeer, tasks: list[Task]) -> None:

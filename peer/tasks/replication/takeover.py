@@ -7,7 +7,6 @@ of earlier terms no longer count. The replica is the checkpoint; running attempt
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Sequence
 
 from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
@@ -123,7 +122,7 @@ def _select_movable(peer: LocalPeer, candidates: Sequence[Task]) -> list[Task]:
 
 def _has_remaining_work(task: Task) -> bool:
     is_unmerged = task.state == "done" and merge_state.has_unmerged_commits(task)
-    has_command = any(command["action"] != "merged" for command in task.pending_commands)
+    has_command = any(command.action != "merged" for command in task.pending_commands)
     return task.state not in ("done", "cancelled") or is_unmerged or has_command
 
 
@@ -153,22 +152,24 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         if not task.coordinator:
             merge_state.withdraw_commits(peer, task)
         # The new term starts from the user's latest commit, which a rebase would set back.
-        pending = [command for command in task.pending_commands if command["action"] != "rebase"]
-        peer.home.task_sync.update(task.row_id, pending=json.dumps(pending))
+        pending = [command for command in task.pending_commands if command.action != "rebase"]
+        peer.home.task_sync.update(task.row_id, pending_commands=tuple(pending))
     tasks = [store.get_by_row_id(task.row_id) for task in tasks]
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
         state = _get_checkpoint_state(peer, task)
         term = _choose_term(peer, max(task.term, min_term))
         recipients += _announce_term(peer, task, new, term)
-        peer.home.task_sync.update(row_id, term=term, slot=None, held=0, rev=0)
+        peer.home.task_sync.update(row_id, term=term, slot=None, awaiting_approval=0, revision=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
         options = replace(task.options, lease=0, tokens=0, allowance=0)
         peer.home.task_sync.update(
             row_id, options=options, origin=replace(task.origin, review_cost=review_cost)
         )
         if state == "waiting":
-            peer.home.task_sync.update(row_id, result=None, question=None, not_before=0, why="")
+            peer.home.task_sync.update(
+                row_id, result=None, question=None, not_before_ms=0, reason=""
+            )
         if task.code.queue is not None:
             queue_id = _open_queue(peer, task, new, opened_queues)
             store.set_code(task, merge_state.detach_from_queue(task.code, queue_id))
@@ -176,7 +177,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             submissions.mark_submitted(peer, task, new, state)
             artifacts.forget_sent_commits(peer, store.get_by_row_id(row_id))
             continue
-        peer.home.task_sync.update(row_id, coordinator="", pending="[]")
+        peer.home.task_sync.update(row_id, coordinator="", pending_commands=())
         for address in peer.home.task_sync.list_subscribers(row_id):
             peer.home.task_sync.subscribe(row_id, address)
         coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
@@ -260,7 +261,7 @@ def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
         if old_queue.coordinator:  # This removes its branch from the user's repository.
             emptied = replace(old_queue.state, root=state.root, tip=state.root)
             peer.home.merge_queues.put(old_queue._replace(state=emptied))
-        state = replace(state, id=queue_id, tip=state.root, rev=0, baseline="pending")
+        state = replace(state, id=queue_id, tip=state.root, revision=0, baseline="pending")
         if new == peer.address:
             merge_state.accept_submission(peer, "", state, old_queue.path)
         else:
@@ -271,7 +272,7 @@ def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
 def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     """Note that a task's coordinator does not have it, so that the tick submits it again."""
     if not _select_movable(peer, [task]):
-        peer.home.task_sync.update(task.row_id, pending="[]")
+        peer.home.task_sync.update(task.row_id, pending_commands=())
         return
     key = _RESIGNED_KEY_PREFIX + task.coordinator
     peer.home.state.put(
@@ -314,7 +315,7 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
     store = peer.home.tasks
     if task.state == "running" and task.assignee not in (None, peer.address):
         reason = f"{peer.name} was restored or reset"
-        store.apply_event(task, "released", peer.clock.wall_ms(), why=reason, not_before=0)
+        store.apply_event(task, "released", peer.clock.wall_ms(), reason=reason, not_before_ms=0)
     elif task.state == "running":
         return  # No other peer has an attempt, and a new term would discard the local one.
     _announce_term(peer, task, peer.address, term)
@@ -370,7 +371,7 @@ def _take_over_from_outdated(peer: LocalPeer, address: str, tasks: Sequence[Task
 
 
 def _needs_coordinator(task: Task) -> bool:
-    actions = {command["action"] for command in task.pending_commands}
+    actions = {command.action for command in task.pending_commands}
     return task.state in _ACTIVE_STATES or bool(actions - {"merged"})
 
 

@@ -127,9 +127,9 @@ def _check_task(peer: LocalPeer, task: Task) -> None:
         # The worker would fail the task, and with it a result that awaits review.
         if budget := limits.find_exhausted_budget(peer, task):
             raise UsageError(f"the agent of task {short_id} cannot run: {budget.exhausted_reason}")
-    sessions = peer.home.tasks.list_sessions(task)
-    is_current = sessions and (task.state != "running" or sessions[-1].attempt == task.attempt)
-    engine = sessions[-1].engine if is_current else task.options.engine.partition(":")[0]
+    runs = peer.home.tasks.list_runs(task)
+    is_current = runs and (task.state != "running" or runs[-1].attempt == task.attempt)
+    engine = runs[-1].engine if is_current else task.options.engine.partition(":")[0]
     if engine and not terminal_state.has_interface(peer, engine):
         raise UsageError(
             f"the engine {engine[:40]} has no interactive interface; see the task with "

@@ -48,9 +48,9 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
     """
     store = peer.home.allowances
     stored = store.find("", coordinator)
-    rev = max(peer.clock.wall_ms(), stored.terms.rev + 1 if stored else 0)
+    revision = max(peer.clock.wall_ms(), stored.terms.revision + 1 if stored else 0)
     if stored is None or not was_open:
-        store.put("", coordinator, Allowance(opened=rev, rev=rev))
+        store.put("", coordinator, Allowance(opened_at=revision, revision=revision))
         stored = store.find("", coordinator)
         assert stored is not None
     charter = list(budgets.list_charter_budgets(peer, coordinator))
@@ -67,12 +67,12 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
         limit = max(store.sum_spent(stored)[index] + amount, stored.terms.limits[index] or 0)
         new_limits.append(min(limit, limits.int_abs_max))
     terms = Allowance(
-        opened=stored.terms.opened,
-        rev=rev,
+        opened_at=stored.terms.opened_at,
+        revision=revision,
         tokens=new_limits[0],
-        micros=new_limits[1],
+        micro_usd=new_limits[1],
         share_tokens=shares[0],
-        share_micros=shares[1],
+        share_micro_usd=shares[1],
     )
     store.put("", coordinator, terms)
     return terms
@@ -149,5 +149,5 @@ def receive_allowance(peer: LocalPeer, submitter: str, terms: Allowance | None) 
     Must be called inside a transaction.
     """
     stored = peer.home.allowances.find(submitter, "")
-    if terms is not None and (stored is None or terms.rev > stored.terms.rev):
+    if terms is not None and (stored is None or terms.revision > stored.terms.revision):
         peer.home.allowances.put(submitter, "", terms)

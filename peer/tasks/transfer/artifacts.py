@@ -207,7 +207,7 @@ def _list_file_sources(peer: LocalPeer, task: Task, *, is_input: bool) -> list[A
     if is_input:
         names = sorted(os.listdir(folder)) if task.options.files else []
     else:
-        names = canonical.decode(task.metadata_json.encode()).get("files", [])
+        names = canonical.decode(task.result_metadata.encode()).get("files", [])
     paths = [os.path.join(folder, os.path.basename(name)) for name in names]
     paths = list(filter(os.path.isfile, paths))  # A refused result has none.
     prefix = _FILE_PREFIX.format(task.id)

@@ -1,7 +1,7 @@
 """Send the records of the tasks that this peer coordinates to their subscribers.
 
-Every change raises a task's `rev`, and each subscriber is sent only the latest. A record that names
-its recipient as the worker assigns the attempt; a later one that does not cancels it.
+Every change raises a task's `revision`, and each subscriber is sent only the latest. A record that
+names its recipient as the worker assigns the attempt; a later one that does not cancels it.
 
 Only 100 pages to one peer may lack a receipt, and a sleeping submitter sends none. After 50 such
 pages, records therefore go out every half hour, and when the last active task has stopped.
@@ -77,7 +77,7 @@ def _revise_incomplete_records(peer: LocalPeer) -> None:
             continue
         with peer.home.db.atomic(durable=True):
             if store.exists(task_id) and not (task := store.get(task_id)).coordinator:
-                peer.home.task_sync.raise_rev(task.row_id)
+                peer.home.task_sync.raise_revision(task.row_id)
             _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) - {task_id})
 
 
@@ -124,7 +124,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
     with peer.home.db.atomic(durable=True):
         current = peer.home.tasks.get_by_row_id(task.row_id)
         is_unsent = (task.row_id, address) in peer.home.task_sync.list_unsent_records()
-        if not is_unsent or (current.term, current.rev) != (task.term, task.rev):
+        if not is_unsent or (current.term, current.revision) != (task.term, task.revision):
             return False
         # A submitter is told only of a tip that the attachments contain.
         if (
@@ -133,7 +133,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
         ):
             return False
         updates.send_update(peer, address, message, files=files)
-        peer.home.task_sync.subscribe(task.row_id, address, task.rev)
+        peer.home.task_sync.subscribe(task.row_id, address, task.revision)
         peer.home.state.put(_LAST_SENT_KEY_PREFIX + address, peer.clock.wall_ms())
         if message.assignment is not None:
             peer.home.tasks.mark_notes_delivered(peer.home.tasks.list_notes(task, undelivered=True))
@@ -165,7 +165,7 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
     record = records.build_record(peer, task)
     assignment = _build_assignment(peer, task, address) if _is_assigned(task, address) else None
     if assignment is None and address != task.submitter:
-        record = replace(record, result=None, made=ResultMetadata(), notes=())
+        record = replace(record, result=None, result_metadata=ResultMetadata(), notes=())
     if address != task.submitter:
         record = replace(record, usage=())
     return TaskState(task=record, epoch=peer.home.state.task_epoch, assignment=assignment)
@@ -175,9 +175,9 @@ def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
     name = peer.short_name(worker)
     tokens, micro_usd = budgets.get_reserved_portion(peer, task)
     return Assignment(
-        lease=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
-        budget=micro_usd,
+        lease_ms=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
+        micro_usd=micro_usd,
         tokens=tokens,
         epoch=leases.get_assigned_epoch(peer, task),
-        context=dict(list(collect_context_files(peer, task).items())[-_MAX_CONTEXT_FILES:]),
+        context_files=dict(list(collect_context_files(peer, task).items())[-_MAX_CONTEXT_FILES:]),
     )

@@ -47,14 +47,14 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
     """Return a task's whole record. Pass the message that carries it to `fit_message`."""
     store = peer.home.tasks
     queue = peer.home.merge_queues.find(task.code.queue)
-    metadata = canonical.decode(task.metadata_json.encode())
+    metadata = canonical.decode(task.result_metadata.encode())
     if task.result is not None:
         metadata.setdefault("by", peer.address)
     return TaskRecord(
         id=task.id,
         submitter=task.submitter or peer.address,
         term=task.term,
-        rev=task.rev,
+        revision=task.revision,
         text=task.text,
         method=task.method,
         priority=task.priority,
@@ -67,19 +67,19 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         origin=project(SharedOrigin, task.origin),
         state=task.state,
         reason=one_line(task.reason, 1_000),
-        worker=(task.assignee or peer.address) if task.state == "running" else None,
-        held=bool(task.awaiting_approval) or store.is_held_by_assignee(task),
+        assignee=(task.assignee or peer.address) if task.state == "running" else None,
+        awaiting_approval=bool(task.awaiting_approval) or store.is_held_by_assignee(task),
         attempt=task.attempt,
-        failures=task.failed_attempts,
+        failed_attempts=task.failed_attempts,
         interruptions=task.interruptions,
-        commands=task.commands,
+        processed_commands=task.processed_commands,
         question=task.question,
         result=task.result if task.state != "running" else None,
-        made=wire.trusted(ResultMetadata, metadata),
+        result_metadata=wire.trusted(ResultMetadata, metadata),
         attempts=_list_attempt_records(peer, task),
         usage=usage.list_usage_records(peer, task),
         notes=tuple(
-            NoteRecord(sender=note.sender or peer.address, text=note.text, at=note.timestamp_ms)
+            NoteRecord(sender=note.sender or peer.address, text=note.text, at=note.at)
             for note in store.list_notes(task)[-MAX_RECORD_NOTES:]
         ),
         code=task.code,
@@ -135,22 +135,25 @@ def _shorten_message(message: RecordMessage, detail_bytes: int) -> RecordMessage
 
 def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
     """Limit the notes, the check's output and each list of paths to about `detail_bytes` each."""
-    made = record.made
+    metadata = record.result_metadata
     max_paths = detail_bytes // 256
     note_bytes = max(detail_bytes // max(len(record.notes), 1), 2 * _MIN_DETAIL_BYTES)
-    if made.check is not None:
-        output = made.check.said[-detail_bytes:]
-        made = replace(
-            made, check=replace(made.check, said=output, judges=made.check.judges[:max_paths])
+    if metadata.check is not None:
+        output = metadata.check.output[-detail_bytes:]
+        metadata = replace(
+            metadata,
+            check=replace(
+                metadata.check, output=output, check_inputs=metadata.check.check_inputs[:max_paths]
+            ),
         )
-    if made.review is not None:
-        comments = truncate_for_message(made.review.comments, detail_bytes)
-        made = replace(made, review=replace(made.review, comments=comments))
-    if made.changed is not None and len(made.changed) > max_paths:
-        made = replace(made, changed=(*made.changed[:max_paths], "… and more"))
+    if metadata.review is not None:
+        comments = truncate_for_message(metadata.review.comments, detail_bytes)
+        metadata = replace(metadata, review=replace(metadata.review, comments=comments))
+    if metadata.changed is not None and len(metadata.changed) > max_paths:
+        metadata = replace(metadata, changed=(*metadata.changed[:max_paths], "… and more"))
     return replace(
         record,
-        made=made,
+        result_metadata=metadata,
         result=record.result and truncate_for_message(record.result, 8 * detail_bytes),
         question=record.question and truncate_for_message(record.question, 8 * detail_bytes),
         notes=tuple(
@@ -160,12 +163,12 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
 
 
 def _shorten_assignment(assignment: Assignment, detail_bytes: int) -> Assignment:
-    file_bytes = detail_bytes // max(len(assignment.context), 1)
+    file_bytes = detail_bytes // max(len(assignment.context_files), 1)
     return replace(
         assignment,
-        context={
+        context_files={
             name: truncate_for_message(text, file_bytes)
-            for name, text in assignment.context.items()
+            for name, text in assignment.context_files.items()
         },
     )
 
@@ -207,9 +210,9 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         submitter=record.submitter,
         coordinator=coordinator,
         state="submitted",
-        worker="",
+        assignee="",
         term=record.term,
-        rev=-1,
+        revision=-1,
     )
     return peer.home.tasks.get_by_row_id(task.row_id)
 
@@ -271,17 +274,17 @@ def get_state_columns(record: TaskRecord) -> dict[str, object]:
     """Return the columns of the table `task` that hold a record's results and counters."""
     return {
         "term": record.term,
-        "why": record.reason,
+        "reason": record.reason,
         "attempt": record.attempt,
-        "tries": record.failures,
-        "cuts": record.interruptions,
-        "commands": record.commands,
+        "failed_attempts": record.failed_attempts,
+        "interruptions": record.interruptions,
+        "processed_commands": record.processed_commands,
         "question": record.question and record.question[:MAX_QUESTION_CHARS],
         "result": record.result,
-        "made": encode_metadata(wire.dump(record.made)),
+        "result_metadata": encode_metadata(wire.dump(record.result_metadata)),
         "slot": None,
-        "not_before": 0,
-        "day": None,
+        "not_before_ms": 0,
+        "finished_day": None,
     }
 
 
@@ -298,9 +301,7 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
             store.set_choice(task, attempt.attempt, attempt.choice)
     if not (task.submitter and task.coordinator):
         usage.import_usage(peer, task, record.usage)
-    known = {
-        (note.timestamp_ms, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)
-    }
+    known = {(note.at, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)}
     for note in record.notes:
         if (note.at, note.text[:_NOTE_IDENTITY_CHARS]) not in known:
             store.add_note(task, note.sender, note.text, note.at)

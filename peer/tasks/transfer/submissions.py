@@ -7,7 +7,6 @@ until a record confirms it, and is sent again to the next coordinator if the tas
 
 from __future__ import annotations
 
-import json
 from collections.abc import Container, Sequence
 from typing import Any
 
@@ -15,14 +14,14 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import PendingCommand, Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import leases, updates
 from peer.tasks.transfer import allowances, artifacts, records
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment
-from soma_protocol.records import replace
+from soma_protocol.records import project, replace
 from soma_protocol.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
 from soma_protocol.task_records import MergeQueueState
 from soma_protocol.tasks import State
@@ -46,11 +45,11 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
         coordinator=coordinator,
         state="submitted",
         resume_state=state,
-        since=peer.clock.wall_ms(),
-        worker="",
+        since_ms=peer.clock.wall_ms(),
+        assignee="",
         slot=None,
-        rev=-1,
-        day=None,
+        revision=-1,
+        finished_day=None,
     )
     peer.home.task_sync.subscribe(task.row_id, coordinator)
 
@@ -119,7 +118,7 @@ def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> boo
         origin = peer.home.merge_queues.find_origin(task.code.queue)
         predecessors = peer.home.tasks.list_dependencies(task)
         submission = TaskSubmission(
-            task=replace(records.build_record(peer, task), state=state, rev=0, queue=origin),
+            task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
             batch=batch_id,
             size=len(tasks),
             epoch=epoch,
@@ -164,14 +163,14 @@ def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
     if (current.state, current.term) == ("submitted", task.term):
         artifacts.forget_sent_commits(peer, current)
         was_done = peer.home.task_sync.get_resume_state(task.row_id) == "done"
-        peer.home.task_sync.update(task.row_id, why=one_line(reason, 300), pending="[]")
+        peer.home.task_sync.update(task.row_id, reason=one_line(reason, 300), pending_commands=())
         state: State = "done" if was_done and not current.code.queue else "failed"
         peer.home.tasks.set_replica_state(current, state, peer.clock.wall_ms())
 
 
 def is_unaccepted(task: Task) -> bool:
     """Return whether a task of the local peer has ended without its coordinator accepting it."""
-    return bool(task.coordinator) and not task.submitter and task.rev < 0 and task.is_finished
+    return bool(task.coordinator) and not task.submitter and task.revision < 0 and task.is_finished
 
 
 def resubmit_task(peer: LocalPeer, task: Task) -> None:
@@ -187,7 +186,7 @@ def resubmit_task(peer: LocalPeer, task: Task) -> None:
             retried_ids.add(other.id)
             state = peer.home.task_sync.get_resume_state(other.row_id)
             mark_submitted(peer, other, other.coordinator, state)
-            peer.home.task_sync.update(other.row_id, why="")
+            peer.home.task_sync.update(other.row_id, reason="")
 
 
 def queue_command(
@@ -200,15 +199,15 @@ def queue_command(
 ) -> None:
     """Store a user's command on a replica and queue it for the coordinator, in a transaction."""
     pending = task.pending_commands
-    command = {
-        "seq": max([task.commands, *(earlier["seq"] for earlier in pending)]) + 1,
-        "attempt": task.attempt,
-        "action": action,
-        "text": updates.truncate_for_message(text),
-        "data": data,
-    }
+    command = PendingCommand(
+        seq=max([task.processed_commands, *(earlier.seq for earlier in pending)]) + 1,
+        attempt=task.attempt,
+        action=action,
+        text=updates.truncate_for_message(text),
+        data=data,
+    )
     was_open = allowances.is_open(peer, task.coordinator)
-    peer.home.task_sync.update(task.row_id, pending=json.dumps([*pending, command]))
+    peer.home.task_sync.update(task.row_id, pending_commands=(*pending, command))
     if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
         if limits.can_restart(task, action):
             allowances.grant_allowance(peer, task.coordinator, was_open=was_open)
@@ -222,13 +221,13 @@ def send_pending_commands(peer: LocalPeer, task: Task) -> None:
 
 
 def _send_command(
-    peer: LocalPeer, task: Task, command: dict[str, Any], files: tuple[Attachment, ...]
+    peer: LocalPeer, task: Task, command: PendingCommand, files: tuple[Attachment, ...]
 ) -> None:
     terms = allowances.get_terms(peer, task.coordinator)
     event = replace(build_command_event(task, command), allowance=terms)
     updates.send_update(peer, task.coordinator, event, files=files)
 
 
-def build_command_event(task: Task, command: dict[str, Any]) -> TaskEvent:
+def build_command_event(task: Task, command: PendingCommand) -> TaskEvent:
     """Return the message for one of a task's pending commands."""
-    return TaskEvent(task=task.id, term=task.term, **command)
+    return project(TaskEvent, command, task=task.id, term=task.term)

@@ -24,12 +24,12 @@ def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:
     totals: dict[str, Amounts] = {}
     by_attempt: dict[tuple[str, int], Amounts] = {}
     engines: dict[tuple[str, int], tuple[str | None, str | None]] = {}
-    for session in store.list_sessions(task):
-        worker = session.engine if "@" in session.engine else peer.address
+    for run in store.list_runs(task):
+        worker = run.engine if "@" in run.engine else peer.address
         tokens, micro_usd = totals.get(worker, (0, 0))
-        totals[worker] = (tokens + session.tokens, micro_usd + session.micro_usd)
-        by_attempt[worker, session.attempt] = totals[worker]
-        engines[worker, session.attempt] = format_shared_engine(session)
+        totals[worker] = (tokens + run.tokens, micro_usd + run.micro_usd)
+        by_attempt[worker, run.attempt] = totals[worker]
+        engines[worker, run.attempt] = format_shared_engine(run)
     if any(local_usage := store.sum_local_usage(task)):
         attempts = (attempt for worker, attempt in by_attempt if worker == peer.address)
         by_attempt[peer.address, max(attempts, default=0)] = local_usage
@@ -43,9 +43,9 @@ def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:
             worker=worker,
             attempt=attempt,
             tokens=tokens,
-            micros=micro_usd,
+            micro_usd=micro_usd,
             reserved_tokens=portions.get((worker, attempt), (0, 0))[0],
-            reserved_micros=portions.get((worker, attempt), (0, 0))[1],
+            reserved_micro_usd=portions.get((worker, attempt), (0, 0))[1],
             engine=engines.get((worker, attempt), (None, None))[0],
             model=engines.get((worker, attempt), (None, None))[1],
         )
@@ -61,23 +61,23 @@ def charge_worker(
     Args:
         peer: The local peer.
         task: The task.
-        worker: The full address of another peer, which has a session at the task.
-        attempt: The attempt to charge. If that peer has no session in it, its latest is charged.
+        worker: The full address of another peer, which has a run at the task.
+        attempt: The attempt to charge. If that peer has no run in it, its latest is charged.
         total: That peer's reported total.
     """
     store = peer.home.tasks
-    all_sessions = store.list_sessions(task)
-    sessions = [session for session in all_sessions if session.engine == worker]
+    all_runs = store.list_runs(task)
+    runs = [run for run in all_runs if run.engine == worker]
     # The cap on the whole task keeps every sum encodable, however many workers are claimed.
     tokens, micro_usd = (
         max(min(reported - known, MAX_USAGE - task_total), 0)
         for reported, known, task_total in zip(
-            total, _sum_sessions(sessions), _sum_sessions(all_sessions), strict=True
+            total, _sum_runs(runs), _sum_runs(all_runs), strict=True
         )
     )
-    charged = next((each for each in reversed(sessions) if each.attempt == attempt), sessions[-1])
+    charged = next((each for each in reversed(runs) if each.attempt == attempt), runs[-1])
     if tokens or micro_usd:
-        store.update_session(
+        store.update_run(
             charged.row_id, None, charged.tokens + tokens, charged.micro_usd + micro_usd
         )
         store.republish_usage(task.row_id)
@@ -98,15 +98,15 @@ def record_engine(
     if report.engine is None:
         return
     reported = str(Candidate(report.engine, report.model or ""))
-    for session in reversed(peer.home.tasks.list_sessions(task)):
-        if (session.engine, session.attempt) == (worker, report.attempt):
-            if session.model != reported:
-                peer.home.tasks.set_session_model(session.row_id, reported)
+    for run in reversed(peer.home.tasks.list_runs(task)):
+        if (run.engine, run.attempt) == (worker, report.attempt):
+            if run.model != reported:
+                peer.home.tasks.set_run_model(run.row_id, reported)
             return
 
 
-def _sum_sessions(sessions: Sequence[AgentRun]) -> Amounts:
-    return sum(each.tokens for each in sessions), sum(each.micro_usd for each in sessions)
+def _sum_runs(runs: Sequence[AgentRun]) -> Amounts:
+    return sum(each.tokens for each in runs), sum(each.micro_usd for each in runs)
 
 
 def release_portions(peer: LocalPeer, task: Task, worker: str, term: int, attempt: int) -> Amounts:
@@ -140,21 +140,21 @@ def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) ->
     """
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
-    known = {(session.engine, session.attempt) for session in store.list_sessions(task)}
+    known = {(run.engine, run.attempt) for run in store.list_runs(task)}
     others = [entry for entry in entries if entry.worker != peer.address]
     for entry in others:
         if (entry.worker, entry.attempt) not in known:
             known.add((entry.worker, entry.attempt))
             numbered = task._replace(attempt=entry.attempt)
-            session_id = store.start_session(numbered, entry.worker, "", None, now_ms)
+            run_id = store.start_run(numbered, entry.worker, "", None, now_ms)
             if not task.coordinator:  # An earlier allowance has paid for it.
-                peer.home.allowances.exclude_session(session_id)
-        charge_worker(peer, task, entry.worker, entry.attempt, (entry.tokens, entry.micros))
+                peer.home.allowances.exclude_run(run_id)
+        charge_worker(peer, task, entry.worker, entry.attempt, (entry.tokens, entry.micro_usd))
         record_engine(peer, task, entry.worker, entry)
     decided = {attempt.attempt for attempt in store.list_attempts(task) if attempt.outcome}
-    for session in store.list_sessions(task):
-        if "@" in session.engine and session.ended_ms is None and session.attempt in decided:
-            store.end_session(session.row_id, "", now_ms)
+    for run in store.list_runs(task):
+        if "@" in run.engine and run.ended_at is None and run.attempt in decided:
+            store.end_run(run.row_id, "", now_ms)
     if not task.coordinator:
         return
     reserved = {entry.attempt for entry in others if any(entry.reserved)}
@@ -169,7 +169,7 @@ def send_late_usage(peer: LocalPeer, task: Task, term: int) -> None:
     """Tell a task's submitter about usage in an ended term, which no record will carry."""
     entries = list_usage_records(peer, task)
     has_portion = task.options.tokens or task.options.allowance
-    if has_portion or any(entry.tokens or entry.micros for entry in entries):
+    if has_portion or any(entry.tokens or entry.micro_usd for entry in entries):
         event = TaskEvent(
             task=task.id, term=term, attempt=task.attempt, action="usage", usage=entries
         )
@@ -192,15 +192,15 @@ def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEven
     for entry in event.usage:
         if entry.worker == peer.address or not (is_subscriber or entry.worker == author):
             continue
-        total = (entry.tokens, entry.micros)
-        if all(session.engine != entry.worker for session in store.list_sessions(task)):
+        total = (entry.tokens, entry.micro_usd)
+        if all(run.engine != entry.worker for run in store.list_runs(task)):
             if not any(total):
                 continue
             # The checkpoint lacks this attempt, and its number may have been used again.
             numbered = task._replace(attempt=0)
-            session_id = store.start_session(numbered, entry.worker, "", None, now_ms)
-            store.end_session(session_id, "", now_ms)
-            peer.home.allowances.exclude_session(session_id)
+            run_id = store.start_run(numbered, entry.worker, "", None, now_ms)
+            store.end_run(run_id, "", now_ms)
+            peer.home.allowances.exclude_run(run_id)
         charge_worker(peer, task, entry.worker, entry.attempt, total)
         if not any(entry.reserved):
             release_portions(peer, task, entry.worker, event.term, entry.attempt)

@@ -136,7 +136,7 @@ def test_task_of_killed_worker_is_resumed_and_finishes_once(peer: PeerCli) -> No
     peer("tick")
     wait_for_condition(lambda: get_state(peer, last) == "done")
     task = show_task(peer, first)
-    assert (task["result"], len(task["attempts"]), task["tries"]) == ("one", 2, 0)
+    assert (task["result"], len(task["attempts"]), task["failed_attempts"]) == ("one", 2, 0)
     assert peer("tasks", "--count", "--json").json == {"done": 2}
 
 

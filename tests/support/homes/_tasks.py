@@ -1,4 +1,4 @@
-"""Read and modify a home's tasks and agent sessions."""
+"""Read and modify a home's tasks and agent runs."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def list_task_notes(owner: HomeOwner, task: Task, *, undelivered: bool = False) 
 
 
 def sum_usage(owner: HomeOwner, task: Task | None = None) -> tuple[int, int]:
-    """Return the tokens and micro-USD used by all sessions, or by a task and its subtasks."""
+    """Return the tokens and micro-USD used by all runs, or by a task and its subtasks."""
     store = _get_home(owner).tasks
     return store.sum_usage(0) if task is None else store.sum_task_usage(task)
 
@@ -136,27 +136,27 @@ def mark_notes_delivered(owner: HomeOwner, notes: Iterable[TaskNote]) -> None:
         _get_home(owner).tasks.mark_notes_delivered(notes)
 
 
-def start_session(owner: HomeOwner, task: Task, engine: str, now_ms: int, model: str = "") -> int:
-    """Start an agent session for a task, and return its row id."""
+def start_run(owner: HomeOwner, task: Task, engine: str, now_ms: int, model: str = "") -> int:
+    """Start an agent run for a task, and return its row id."""
     with _get_home(owner).db.atomic():
-        return _get_home(owner).tasks.start_session(task, engine, model, None, now_ms)
+        return _get_home(owner).tasks.start_run(task, engine, model, None, now_ms)
 
 
-def list_task_sessions(owner: HomeOwner, task: Task) -> list[AgentRun]:
-    """Return a task's agent sessions, oldest first."""
-    return _get_home(owner).tasks.list_sessions(task)
+def list_task_runs(owner: HomeOwner, task: Task) -> list[AgentRun]:
+    """Return a task's agent runs, oldest first."""
+    return _get_home(owner).tasks.list_runs(task)
 
 
-def set_session_usage(owner: HomeOwner, session_id: int, tokens: int, micro_usd: int) -> None:
-    """Set a session's total usage."""
+def set_run_usage(owner: HomeOwner, run_id: int, tokens: int, micro_usd: int) -> None:
+    """Set a run's total usage."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.update_session(session_id, None, tokens, micro_usd)
+        _get_home(owner).tasks.update_run(run_id, None, tokens, micro_usd)
 
 
-def mark_session_free(owner: HomeOwner, session_id: int) -> None:
-    """Record that a session's engine has reported a cost of zero."""
+def mark_run_free(owner: HomeOwner, run_id: int) -> None:
+    """Record that a run's engine has reported a cost of zero."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.mark_session_free(session_id)
+        _get_home(owner).tasks.mark_run_free(run_id)
 
 
 def submit_result(owner: HomeOwner, task: Task, result: str, metadata_json: str) -> None:
@@ -174,7 +174,7 @@ def submit_question(owner: HomeOwner, task: Task, question: str) -> None:
 def set_result_metadata(owner: HomeOwner, metadata_json: str) -> None:
     """Set the result metadata of every task, in any state."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).db.write("UPDATE task SET made = ?", metadata_json)
+        _get_home(owner).db.write("UPDATE task SET result_metadata = ?", metadata_json)
 
 
 def list_dependencies(owner: HomeOwner, task: Task) -> list[Task]:

@@ -123,7 +123,7 @@ class AutonomousTeam:
         cost = min(self.price[kind], limits.remaining_micro_usd(peer, task) or self.price[kind])
         now_ms = peer.clock.wall_ms()
         with peer.home.transaction():
-            homes.set_session_usage(peer, homes.start_session(peer, task, "mine", now_ms), 0, cost)
+            homes.set_run_usage(peer, homes.start_run(peer, task, "mine", now_ms), 0, cost)
         self.runs.append(AgentRun(peer.name, kind, prompt, now_ms, cost))
         if cost < self.price[kind]:
             budget = limits.find_exhausted_budget(peer, task)

@@ -103,7 +103,7 @@ class RepositoryPeer:
         return homes.get_task(self.peer, task.id)
 
     def get_metadata(self, task: Task) -> Any:
-        return json.loads(self.reload(task).metadata_json)
+        return json.loads(self.reload(task).result_metadata)
 
     def get_task_dir(self, task: Task) -> Path:
         return Path(get_task_dir(self.peer, task.id))

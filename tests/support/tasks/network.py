@@ -126,7 +126,7 @@ def forge_record(
     submitter: str, method: str = "agent", text: str = "make", **fields: Any
 ) -> TaskRecord:
     """Return the record of a task that its submitter has never validated."""
-    defaults: dict[str, Any] = {"id": "a" * 26, "term": 1, "rev": 1, "state": "waiting"}
+    defaults: dict[str, Any] = {"id": "a" * 26, "term": 1, "revision": 1, "state": "waiting"}
     return TaskRecord(submitter=submitter, method=method, text=text, **defaults | fields)
 
 
@@ -140,12 +140,12 @@ def forge_assignment(
     coordinator: LocalPeer, worker: LocalPeer, attempt: int = 1, submitter: str = "", **fields: Any
 ) -> TaskState:
     """Return a message that assigns an attempt. By default, the coordinator is the submitter."""
-    fields = {"options": SharedOptions(squad="dev"), "rev": attempt, **fields}
+    fields = {"options": SharedOptions(squad="dev"), "revision": attempt, **fields}
     record = forge_record(
         submitter or coordinator.address,
         state="running",
-        worker=worker.address,
+        assignee=worker.address,
         attempt=attempt,
         **fields,
     )
-    return TaskState(task=record, epoch="e" * 26, assignment=Assignment(lease=DAY_MS))
+    return TaskState(task=record, epoch="e" * 26, assignment=Assignment(lease_ms=DAY_MS))
