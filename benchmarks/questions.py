@@ -25,7 +25,7 @@ class Pair(NamedTuple):
     """A question and the text that answers it."""
 
     question: str
-    text: str
+    insight: str
 
 
 class TeamInsight(NamedTuple):

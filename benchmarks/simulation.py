@@ -103,7 +103,9 @@ def _simulate(
     Raises:
         RuntimeError: A violation ended the run early.
     """
-    scenario = f'about = "A benchmark."\npeers = {peers}\nticks = {rounds}\nquiet = 0\n{traffic}'
+    scenario = (
+        f'description = "A benchmark."\npeers = {peers}\nticks = {rounds}\nquiet = 0\n{traffic}'
+    )
     process = subprocess.run(
         [sys.executable, "-c", _PROGRAM.format_map(version._asdict()), scenario],
         cwd=version.folder,

@@ -227,8 +227,8 @@ class InboxApi(PeerBase):
     def conversations(self, *, limit: int = 40, before: str | None = None) -> list[Message]:
         """Return the last message of each conversation, newest first.
 
-        Each result has the keys `unread` and `people` in its `more` field, computed from the last
-        200 messages.
+        Each result has the keys `unread` and `participants` in its `details` field, computed from
+        the last 200 messages.
 
         Args:
             limit: The maximum number of conversations.

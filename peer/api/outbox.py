@@ -252,8 +252,9 @@ class OutboxApi(PeerBase):
             goals: The ids of the stewards' goals that the work serves.
 
         Returns:
-            The sent item. Its `flag` is "no-goal" if goals exist and the work serves none of them,
-            or "unknown-goal" if a given goal is not in effect. The item is published in both cases.
+            The sent item. Its `goal_warning` is "no-goal" if goals exist and the work serves none
+            of them, or "unknown-goal" if a given goal is not in effect. The item is published in
+            both cases.
         """
         from dataclasses import replace
 
@@ -262,7 +263,9 @@ class OutboxApi(PeerBase):
 
         body = build_announcement(text, topics, goals)
         sent = self._publish(body)
-        return replace(sent, flag=get_authorization(self.context).policy.check_goals(body.goals))
+        return replace(
+            sent, goal_warning=get_authorization(self.context).policy.check_goals(body.goals)
+        )
 
     def alert(self, text: str, *, severity: Severity = "warn") -> Sent:
         """Publish an alert about this peer's health, with severity "info", "warn" or "critical"."""

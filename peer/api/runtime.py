@@ -39,10 +39,9 @@ class RuntimeApi(PeerBase):
 
         Returns:
             The tick's report. Its `state` is "busy" if another tick of this peer is running, and
-            "paused" if the peer may not act; `human` then describes the required action. A peer
-            that only links two clusters reports "away" instead of raising if its shared folder is
-            unavailable,
-            because that may be a removable drive.
+            "paused" if the peer may not act; `required_action` then describes the required action.
+            A peer that only links two clusters reports "outage" instead of raising if its shared
+            folder is unavailable, because that may be a removable drive.
 
         Raises:
             ShareError: The shared folder cannot be used.
@@ -63,7 +62,7 @@ class RuntimeApi(PeerBase):
         except ShareUnavailableError:
             if not peer.identity.is_removable:
                 raise
-            return TickReport(self.name, state="away")
+            return TickReport(self.name, state="outage")
 
     def run(
         self,

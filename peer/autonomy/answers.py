@@ -8,7 +8,7 @@ No question is researched twice. The agent does not start if it has already work
 question, or while another peer's agent is doing so. `peer.tick.questions` repeats its earlier
 answer instead.
 
-The rate limits and policy for automatic replies apply. In addition, `answer.daily` limits the
+The rate limits and policy for automatic replies apply. In addition, `answer.max_per_day` limits the
 number of questions per day. Untrusted peers together get half of them, and muted peers none.
 """
 
@@ -63,9 +63,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
     settings = peer.settings.answer
     text = item.body.text
     if reason := _find_reached_limit(peer, item.head.author):
-        remedy = (
-            "answer the remaining questions from `peer inbox`, or raise the setting answer.daily"
-        )
+        remedy = "answer the remaining questions from `peer inbox`, or raise answer.max_per_day"
         peer.home.problems.open("auto_send_limit", "warn", reason, remedy, now_ms)
         return reason
     reply_decision = policy.evaluate_policy(peer, (Answer.kind,), item.head.author)
@@ -81,7 +79,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
     if _find_task(peer, item.id) is None:
         task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
         needs_approval = run_decision.verdict == "approve"
-        options = TaskOptions(engine=settings.with_, labels=(_LABEL,))
+        options = TaskOptions(engine=settings.engine, labels=(_LABEL,))
         peer.home.tasks.add(
             task_id,
             text,
@@ -91,7 +89,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
             origin=TaskOrigin(question_id=item.id, autonomous=is_autonomous(peer)),
             key=QUESTION_KEY_PREFIX + item.id,
             cause=item.id,
-            not_before_ms=now_ms + settings.after * 60_000,
+            not_before_ms=now_ms + settings.delay_minutes * 60_000,
             awaiting_approval=needs_approval,
         )
         if needs_approval:
@@ -102,7 +100,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
 def _find_reached_limit(peer: LocalPeer, asker: str) -> str | None:
     """Describe the daily limit that keeps the agent from answering a peer, or return None."""
     store = peer.home.tasks
-    limit = peer.settings.answer.daily
+    limit = peer.settings.answer.max_per_day
     since_ms = peer.clock.wall_ms() - DAY_MS
     if store.count_by_key_prefix(QUESTION_KEY_PREFIX, since_ms) >= limit:
         return f"the limit of {limit} automatically answered questions per day was reached"

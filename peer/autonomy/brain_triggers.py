@@ -158,7 +158,7 @@ def _is_trigger(peer: LocalPeer, message: Message) -> bool:
     A reply may answer a message that one of the brain's tasks sent, so without autonomy only a
     steward's counts. A broadcast from another cluster never does.
     """
-    if message.to == ALL and message.more.get("via"):
+    if message.to == ALL and message.details.get("via"):
         return False
     if message.kind == "answer" and is_autonomous(peer) and is_trusted_name(peer, message.sender):
         return True

@@ -85,7 +85,7 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
             record_user_environment(
                 peer.context
             )  # Scheduled ticks need it to find the installed agents.
-            warning = peer.tick().human
+            warning = peer.tick().required_action
     except SomaError as error:
         warning = str(error)
     output.print_warning(warning)

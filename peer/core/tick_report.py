@@ -24,11 +24,11 @@ class TickReport:
         quarantined: The number of invalid inputs that were quarantined.
         delivered: The number of outgoing messages delivered.
         published: The number of items published to the feed.
-        fetched: The bytes of attachments downloaded.
+        fetched_bytes: The bytes of attachments downloaded.
         fetching: The number of messages that still wait for attachments.
         state: The peer's state after the tick.
         problems: Problem descriptions for the user, one line each.
-        human: A problem that only a person can resolve, if there is one.
+        required_action: A problem that only a person can resolve, if there is one.
         health: Builds the table of other members' health on demand, since most ticks do not need
             it.
         linked: The reports of a bridge's other identities that need no further tick, by directory.
@@ -42,11 +42,11 @@ class TickReport:
     quarantined: int = 0
     delivered: int = 0
     published: int = 0
-    fetched: int = 0
+    fetched_bytes: int = 0
     fetching: int = 0
     state: str = "idle"
     problems: list[str] = field(default_factory=list)
-    human: str | None = None
+    required_action: str | None = None
     health: Callable[[], list[dict[str, Any]]] = list
     linked: dict[str, TickReport] = field(default_factory=dict)
 

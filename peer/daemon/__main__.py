@@ -1,8 +1,8 @@
 """Entry point of a daemon process, started by the supervisor.
 
-    python -m peer.daemon '{"folder": ..., "share": ..., "died": ...}'
+    python -m peer.daemon '{"folder": ..., "share": ..., "kill_reason": ...}'
 
-`died` is the reason why the previous daemon was killed. This process records it, because the
+`kill_reason` is the reason why the previous daemon was killed. This process records it, because the
 supervisor never opens a home. `peer.daemon.ipc` describes the pipes.
 
 The exit code is 0 after a stop request, `EXIT_RESTART` to be restarted immediately, 5 if the shared
@@ -53,8 +53,8 @@ def main(spec_json: str) -> int:
             peer.settings.schedule.build_timetable(peer.address)
         peer.share = share = WatchdogShare(peer.share, clock)
         peer.should_continue = lambda: not pipe.should_stop()
-        if spec.get("died"):
-            record_killed_daemon(peer, spec["died"])
+        if spec.get("kill_reason"):
+            record_killed_daemon(peer, spec["kill_reason"])
         pipe.start_watchdog(share)
         files_changed = run_daemon(
             peer,

@@ -86,7 +86,12 @@ def _run_loop(
         emit=emit,
     )
     watch_mode = loop.update_watches() or watch_mode
-    emit("ready", watch=watch_mode, look_ms=loop.refresh_interval_ms, next_ms=schedule.next_due_ms)
+    emit(
+        "ready",
+        watch=watch_mode,
+        poll_interval_ms=loop.refresh_interval_ms,
+        next_ms=schedule.next_due_ms,
+    )
     try:
         return loop.run()
     finally:

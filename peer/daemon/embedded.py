@@ -58,7 +58,7 @@ def make_event_handler(
 
     def handle_event(event: str, **fields: object) -> None:
         nonlocal in_outage
-        if event == "away" and not in_outage:
+        if event == "outage" and not in_outage:
             in_outage = True
             on_outage(str(fields["error"]))
         report = fields.get("report")

@@ -1,8 +1,8 @@
 """The daemon's end of the pipes to its supervisor.
 
-The daemon writes one JSON object per line to stdout: its events, and the keepalive `{"what":
-"sign"}` every few seconds while it makes progress. Any line on stdin, or the end of stdin, is a
-stop request.
+The daemon writes one JSON object per line to stdout: its events, and the keepalive `{"event":
+"keepalive"}` every few seconds while it makes progress. Any line on stdin, or the end of stdin, is
+a stop request.
 
 A daemon that hangs on the shared folder stops sending keepalives. It exits if it still can;
 otherwise the supervisor kills it.
@@ -43,7 +43,7 @@ class SupervisorPipe:
 
     def emit(self, event: str, **fields: object) -> None:
         """Send an event to the supervisor, or stop the daemon if the supervisor is gone."""
-        line = orjson.dumps({"what": event, **fields}) + b"\n"
+        line = orjson.dumps({"event": event, **fields}) + b"\n"
         try:
             with self._lock:
                 self._out.write(line)
@@ -99,7 +99,7 @@ class SupervisorPipe:
         """
         if share.stalled_ms() >= shared_folder.MAX_STALL_MS:
             seconds = shared_folder.MAX_STALL_MS // 1000
-            self.emit("frozen", doing=share.current_operation, seconds=seconds)
+            self.emit("frozen", operation=share.current_operation, seconds=seconds)
             share.on_fatal_stall(
                 f"the shared folder has not responded for {seconds} s ({share.current_operation})"
             )
@@ -109,7 +109,7 @@ class SupervisorPipe:
             self._completed_calls = share.completed_operations
             self._last_progress_ms = self._clock.monotonic_ms()
         if self._clock.monotonic_ms() - self._last_progress_ms < MAX_NO_PROGRESS_MS:
-            self.emit("sign")
+            self.emit("keepalive")
         return True
 
 

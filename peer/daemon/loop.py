@@ -172,7 +172,7 @@ class DaemonLoop:
                 return "schedule"
             scan_at_ms = self._earliest_scan_ms if self.change_notified else self._next_scan_ms
             if self._now_ms() >= scan_at_ms and self._scan():
-                return "news"
+                return "change"
         except ShareError as error:
             self._handle_outage(error)
             return None
@@ -213,7 +213,9 @@ class DaemonLoop:
         previous_reason = self._polling_reason
         if self.update_watches() != previous_reason:
             self._emit(
-                "watch", watch=self._polling_reason or "native", look_ms=self.refresh_interval_ms
+                "watch",
+                watch=self._polling_reason or "native",
+                poll_interval_ms=self.refresh_interval_ms,
             )
 
     def _tick(self, reason: str) -> None:
@@ -225,7 +227,7 @@ class DaemonLoop:
         is_retry = bool(self._outage_backoff_ms)
         has_started = False
         try:
-            if reason != "news":
+            if reason != "change":
                 # Take a baseline, so that files arriving during the tick count as new.
                 self._scanner.has_new_files()
             has_started = True
@@ -254,7 +256,7 @@ class DaemonLoop:
         previous_count = self._document_count
         self._document_count = len(self._peer.home.documents.get_digests())
         did_work = report.received or report.processed or report.delivered or report.published
-        if did_work or reason != "news" or self._document_count != previous_count:
+        if did_work or reason != "change" or self._document_count != previous_count:
             self._idle_backoff_ms = 0
         else:
             self._idle_backoff_ms = min(
@@ -263,7 +265,7 @@ class DaemonLoop:
         self._cooldown_until_ms = self._now_ms() + max(
             MIN_COOLDOWN_MS, duration_ms, self._idle_backoff_ms
         )
-        if report.delivered or report.published or report.fetched:
+        if report.delivered or report.published or report.fetched_bytes:
             self._send_backoff_ms = 0
         self._send_retry_at_ms = 0
         # Retry if a message awaits a receipt, could not be written, or is missing its attachments.
@@ -276,12 +278,12 @@ class DaemonLoop:
     def _emit_tick(
         self, report: TickReport, reason: str, started_ms: int, duration_ms: int
     ) -> None:
-        self._required_action = report.human
+        self._required_action = report.required_action
         self._emit(
             "tick",
             at=started_ms,
-            why=reason,
-            took_ms=duration_ms,
+            trigger=reason,
+            duration_ms=duration_ms,
             next_ms=self._schedule.next_due_ms,
             report=report.to_json(),
         )
@@ -294,7 +296,7 @@ class DaemonLoop:
             is_reported: The outage was already recorded as a failed tick, which also covers the due
                 slot.
         """
-        self._emit("away", error=str(error))
+        self._emit("outage", error=str(error))
         slot = None
         if self._schedule.wait_ms() == 0:
             slot = self._schedule.skip_slot(self._peer.next_tick_ms)

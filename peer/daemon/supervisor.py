@@ -236,7 +236,11 @@ class Supervisor:
 
     def _start(self, daemon: _DaemonState) -> None:
         spec_json = json.dumps(
-            {"folder": daemon.spec.folder, "share": daemon.spec.share, "died": daemon.kill_reason}
+            {
+                "folder": daemon.spec.folder,
+                "share": daemon.spec.share,
+                "kill_reason": daemon.kill_reason,
+            }
         )
         daemon.kill_reason = None
         process = subprocess.Popen(
@@ -273,8 +277,8 @@ class Supervisor:
             fields: EventFields = json.loads(line)
         except ValueError:  # The daemon was killed in the middle of the line.
             return
-        match fields.pop("what"):
-            case "sign":
+        match fields.pop("event"):
+            case "keepalive":
                 return
             case "ready":
                 daemon.was_ready = True
@@ -282,24 +286,27 @@ class Supervisor:
             case "tick":
                 self._handle_tick(daemon, fields)
             case "watch":
-                self._on_event(daemon.spec, {"what": "watch", **fields})
+                self._on_event(daemon.spec, {"event": "watch", **fields})
             case event:
                 self._report_once(daemon, str(event), **fields)
 
     def _handle_tick(self, daemon: _DaemonState, fields: EventFields) -> None:
-        if daemon.reported.keys() - {"ready", "human"}:
-            self._on_event(daemon.spec, {"what": "back"})
-        required_action = {"text": fields["report"]["human"]}
-        if required_action["text"] is not None and daemon.reported.get("human") != required_action:
-            self._on_event(daemon.spec, {"what": "human", **required_action})
-        daemon.reported = {"ready": {}, "human": required_action}
-        self._on_event(daemon.spec, {"what": "tick", **fields})
+        if daemon.reported.keys() - {"ready", "action-required"}:
+            self._on_event(daemon.spec, {"event": "recovered"})
+        required_action = {"text": fields["report"]["required_action"]}
+        if (
+            required_action["text"] is not None
+            and daemon.reported.get("action-required") != required_action
+        ):
+            self._on_event(daemon.spec, {"event": "action-required", **required_action})
+        daemon.reported = {"ready": {}, "action-required": required_action}
+        self._on_event(daemon.spec, {"event": "tick", **fields})
 
     def _report_once(self, daemon: _DaemonState, event: str, **fields: object) -> None:
         """Report an event unless it has already been reported since the last tick."""
         if event not in daemon.reported:
             daemon.reported[event] = fields
-            self._on_event(daemon.spec, {"what": event, **fields})
+            self._on_event(daemon.spec, {"event": event, **fields})
 
     def _handle_exit(self, daemon: _DaemonState, process: subprocess.Popen[bytes]) -> None:
         """Reap an exited daemon, and schedule a restart with backoff if appropriate."""

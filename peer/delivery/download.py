@@ -150,7 +150,7 @@ def _download_by_author(
             bytes_before = budget.remaining_bytes
             reason = _download_message_files(peer, message, budget)
             if budget.blocked_reason is None:
-                report.fetched += bytes_before - budget.remaining_bytes
+                report.fetched_bytes += bytes_before - budget.remaining_bytes
             if reason is None:
                 result.complete.append(message)
             else:

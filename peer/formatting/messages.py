@@ -48,7 +48,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     """
     short_id = message.id[:ID_CHARS]
     tags = "".join(f", {tag}" for tag in _list_message_tags(message))
-    via = message.more.get("via", ())
+    via = message.details.get("via", ())
     author = _format_sender(message.sender_address, via)
     author += " (steward)" if message.steward else ""
     kind = "needs you" if message.kind == "escalation" else message.kind
@@ -59,14 +59,14 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
         text = "(erased by its author)"
     elif not message.understood:
         text = "(encrypted for another peer)" if message.encrypted else "(needs a newer version)"
-    elif "erases" in message.more:
-        text = "erased " + " ".join(item_id[:ID_CHARS] for item_id in message.more["erases"])
+    elif "erases" in message.details:
+        text = "erased " + " ".join(item_id[:ID_CHARS] for item_id in message.details["erases"])
     lines = [header, *format_quoted_text(text, max_lines, f"peer read {short_id}", len(indent))]
-    if "remedy" in message.more:
+    if "remedy" in message.details:
         lines.append(
             dim(
                 f"    {sanitize_line(message.sender)} suggests: "
-                f"{sanitize_line(message.more['mend'])}"
+                f"{sanitize_line(message.details['mend'])}"
             )
         )
     lines += [
@@ -85,15 +85,15 @@ def _format_sender(author: str, via: Sequence[str]) -> str:
 
 def _format_recipient(message: Message) -> str:
     """Format the recipient with the session that has the message, or else the one that it names."""
-    session = message.more.get("session") or message.more.get("to_session")
+    session = message.details.get("session") or message.details.get("to_session")
     recipient = f"{message.to}/{session}" if session else message.to
-    squad = message.more.get("to_squad")
+    squad = message.details.get("to_squad")
     return sanitize_line(f"{recipient} in squad:{squad}" if squad else recipient)
 
 
 def _format_trust(message: Message) -> str:
     """Return the trust level of the author's key; the local roster covers only this cluster."""
-    return "from another cluster" if "via" in message.more else message.trust
+    return "from another cluster" if "via" in message.details else message.trust
 
 
 def format_quoted_text(
@@ -135,7 +135,7 @@ def is_urgent(message: Message) -> bool:
 
 def _list_message_tags(message: Message) -> list[str]:
     """Return the short labels that follow the trust level in a message's header."""
-    details = message.more
+    details = message.details
     tags = ["urgent"] if is_urgent(message) else []
     if message.auto:
         tags.append("automatic")
@@ -153,8 +153,10 @@ def _list_message_tags(message: Message) -> list[str]:
         tags.append(f"confidence {details['confidence']:g}")
     if details.get("goals"):
         tags.append("for goal " + " ".join(details["goals"]))
-    if details.get("flag"):
-        tags.append("serves no goal" if details["flag"] == "no-goal" else "names an unknown goal")
+    if details.get("goal_warning"):
+        tags.append(
+            "serves no goal" if details["goal_warning"] == "no-goal" else "names an unknown goal"
+        )
     if details.get("resolved") is not None:
         count = details["report_count"]
         state = f"reported {count} times" if count > 1 else "open"
@@ -206,7 +208,7 @@ def format_search_hit(hit: RecallHit) -> list[str]:
         tags.append(f"{hit.support} for, {hit.disputes} against")
     tags += [*_list_insight_warnings(hit), *(["private"] if hit.private else []), *hit.topics]
     matches = [", ".join(hit.words)] if hit.words else []
-    matches += [f"similarity {hit.meaning:g}"] if hit.meaning is not None else []
+    matches += [f"similarity {hit.similarity:g}"] if hit.similarity is not None else []
     match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
     author = _format_sender(hit.sender, hit.via)
     header = f"{bold(hit.id[:ID_CHARS])}  {author}  {hit.kind}  "

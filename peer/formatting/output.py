@@ -214,7 +214,7 @@ def print_cancelled(options: OutputOptions, cancelled: Cancelled) -> None:
     expired = f"{cancelled.id} had expired and was removed from the outbox"
     summary = (
         expired
-        if cancelled.was == "expired"
+        if cancelled.previous_state == "expired"
         else f"{cancelled.id} is cancelled and will not be sent"
     )
     print_committed(options, cancelled, lambda: [summary])

@@ -46,7 +46,7 @@ def describe_budget(budget: Row) -> str:
 def format_spending(summary: Row, by: str, since: str) -> Iterator[str]:
     """Yield the table of groups, the cluster's budgets, and the gaps in the figures."""
     members = summary["members"]
-    if summary["by"]:
+    if summary["groups"]:
         yield from _format_groups(summary, by)
     else:
         yield f"no agent work was reported in the last {since}"
@@ -69,7 +69,7 @@ def format_spending(summary: Row, by: str, since: str) -> Iterator[str]:
 
 
 def _format_groups(summary: Row, by: str) -> list[str]:
-    rows = list(summary["by"])
+    rows = list(summary["groups"])
     if len(rows) > 1:
         rows.append(summary | {by: "total"})
     header = [by.upper(), "TOKENS", "COST"]

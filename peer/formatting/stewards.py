@@ -11,7 +11,7 @@ def format_stewards(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  root     {summary['root']}"
     for steward in summary["stewards"]:
         yield f"  steward  {steward['name']}  {steward['fingerprint']}"
-    yield from _format_signing_rules(summary["rights"])
+    yield from _format_signing_rules(summary["grants"])
 
 
 def _format_signing_rules(rows: list[dict[str, Any]]) -> Iterator[str]:

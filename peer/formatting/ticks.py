@@ -37,10 +37,10 @@ def format_tick_report(report: TickReport, label: str | None = None) -> Iterator
     name = output.bold(label or report.peer)
     if report.state == "busy":
         yield f"{name}  busy: another tick of this peer is running"
-    elif report.state == "away":
+    elif report.state == "outage":
         yield f"{name}  unavailable: this link's shared folder is missing; see `peer link`"
     elif not report.seq:
-        yield f"{name}  paused" + ("" if report.human else "; see `peer attention`")
+        yield f"{name}  paused" + ("" if report.required_action else "; see `peer attention`")
     else:
         yield (
             f"{name}  tick {report.tick}: {_format_counters(report)}; "

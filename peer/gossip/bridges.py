@@ -45,7 +45,7 @@ def admit_bridges(
     """
     by_cluster = {side.cluster: side for side in sides}
     for end in list_link_ends(home, sides):
-        if end.admit is None and end.pin_command is None:
+        if end.admit_command is None and end.pin_command is None:
             continue
         root = read_root_fingerprint(home, by_cluster[end.source])
         try:

@@ -40,12 +40,13 @@ class LinkStatus(JsonModel):
         source: The cluster that items are forwarded from.
         cluster: The cluster that items are forwarded to.
         bridge: The bridge's name in `cluster`.
-        admit: The command that a steward of `cluster` must run first, or None if it is authorized.
-        last: When the bridge last forwarded an item.
-        left: How many more items this week's budget allows.
+        admit_command: The command that a steward of `cluster` must run first, or None if it is
+            authorized.
+        last_forwarded_at: When the bridge last forwarded an item.
+        remaining_allowance: How many more items this week's budget allows.
         waiting: Queued items, each with `id`, `kind`, `text`, `until` and `reason`.
-        more: The number of queued items omitted from `waiting`.
-        others: Other bridges from the same source.
+        omitted: The number of queued items omitted from `waiting`.
+        other_bridges: Other bridges from the same source.
         error: The error that makes the shared folder unavailable, if any.
         active: Whether both directions are authorized, so that items are forwarded (LINK-8).
         endorse_command: A command that endorses the queued insight most worth reviewing, which
@@ -59,12 +60,12 @@ class LinkStatus(JsonModel):
     source: str
     cluster: str
     bridge: str
-    admit: str | None
-    last: str | None
-    left: int
+    admit_command: str | None
+    last_forwarded_at: str | None
+    remaining_allowance: int
     waiting: tuple[Row, ...]
-    more: int
-    others: tuple[str, ...]
+    omitted: int
+    other_bridges: tuple[str, ...]
     error: str | None
     active: bool = False
     endorse_command: str | None = None
@@ -180,7 +181,9 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
             for source in _list_source_clusters(peer):
                 remote_identities = [other for other in peers if other.identity.cluster == source]
                 statuses.append(_build_status(peer, source, remote_identities, folder_error))
-    authorized = {(status.source, status.cluster) for status in statuses if status.admit is None}
+    authorized = {
+        (status.source, status.cluster) for status in statuses if status.admit_command is None
+    }
     for status in statuses:
         external_bridges.pop((status.source, status.cluster), None)
     return [
@@ -194,12 +197,12 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
             source=source,
             cluster=cluster,
             bridge=names[0],
-            admit=None,
-            last=None,
-            left=0,
+            admit_command=None,
+            last_forwarded_at=None,
+            remaining_allowance=0,
             waiting=(),
-            more=0,
-            others=tuple(names[1:]),
+            omitted=0,
+            other_bridges=tuple(names[1:]),
             error=None,
             local=False,
         )
@@ -315,17 +318,19 @@ def _build_status(
         source=source,
         cluster=peer.identity.cluster,
         bridge=peer.name,
-        admit=None if is_authorized else command + fingerprint_option,
+        admit_command=None if is_authorized else command + fingerprint_option,
         pin_command=pin_command,
-        last=None if last_forward_ms is None else format_timestamp(last_forward_ms),
-        left=max(get_forwarding_budget(authorization, source) - used, 0) if is_authorized else 0,
+        last_forwarded_at=None if last_forward_ms is None else format_timestamp(last_forward_ms),
+        remaining_allowance=max(get_forwarding_budget(authorization, source) - used, 0)
+        if is_authorized
+        else 0,
         waiting=tuple(
             {"id": pending.id, "kind": kinds.get(pending.id), "text": texts.get(pending.id, "")}
             | _describe_delay(peer, pending)
             for pending in queued[:MAX_LISTED_PENDING]
         ),
-        more=max(len(queued) - MAX_LISTED_PENDING, 0),
-        others=tuple(name for name in bridges if name != peer.name),
+        omitted=max(len(queued) - MAX_LISTED_PENDING, 0),
+        other_bridges=tuple(name for name in bridges if name != peer.name),
         error=folder_error,
         outage_since=format_timestamp(outage.since_ms) if folder_error and outage else None,
         endorse_command=next(

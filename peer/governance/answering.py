@@ -8,6 +8,6 @@ from peer.governance.authorization import get_authorization
 
 
 def has_answering_agent(peer: LocalPeer) -> bool:
-    """Return whether `answer.with` is set or autonomy is on, unless the peer is a mailbox."""
-    is_enabled = bool(peer.settings.answer.with_) or is_autonomous(peer)
+    """Return whether `answer.engine` is set or autonomy is on, unless the peer is a mailbox."""
+    is_enabled = bool(peer.settings.answer.engine) or is_autonomous(peer)
     return is_enabled and not get_authorization(peer).is_mailbox

@@ -155,7 +155,7 @@ def _collect_tick_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
         ],
     )
     yield MetricFamily(
-        "share_away",
+        "share_unavailable",
         "gauge",
         "1 if the shared folder was unavailable at the last attempt.",
         _single_sample(peer.home.problems.get_outage() is not None),
@@ -189,7 +189,7 @@ def _collect_throughput_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
         )
     page_counts = statistics.count_built_pages(peer.home.db)
     yield MetricFamily(
-        "pages_formed_total",
+        "pages_built_total",
         "counter",
         "Pages built and signed by sends and ticks over this peer's lifetime (all epochs).",
         [({"stream": stream}, count) for stream, count in page_counts.items()],

@@ -36,20 +36,20 @@ class DigestEntry(JsonModel):
 
     Attributes:
         certainty: From 0 to 1, or None for a question.
-        why: `contested`, `superseded`, `retracted`, `expired`, or empty.
+        caveat: `contested`, `superseded`, `retracted`, `expired`, or empty.
     """
 
     id: str
     sender: str
     text: str
     certainty: float | None = None
-    why: str = ""
+    caveat: str = ""
 
     @property
     def line(self) -> str:
         """The entry as one line of text."""
         certainty = "" if self.certainty is None else f", certainty {self.certainty:.2f}"
-        caveat = f", {self.why}" if self.why else ""
+        caveat = f", {self.caveat}" if self.caveat else ""
         return f"{self.text} ({self.sender}{certainty}{caveat}; {self.id[:ID_CHARS]})"
 
 
@@ -63,10 +63,10 @@ class Contributor(JsonModel):
 
 @record
 class DigestSection(JsonModel):
-    """The first entries of one list in a knowledge summary, and how many are omitted (`more`)."""
+    """The first entries of one list in a knowledge summary, and how many are omitted."""
 
     entries: tuple[DigestEntry, ...] = ()
-    more: int = 0
+    omitted: int = 0
 
 
 @record
@@ -77,7 +77,7 @@ class TopicDigest(JsonModel):
         topic: The topic, or an empty string for items without one.
         new: New insights that are still valid, the best supported first.
         contested: Older insights that were disputed in the period.
-        gone: Insights that were superseded, were retracted or expired.
+        withdrawn: Insights that were superseded, were retracted or expired.
         open: Unanswered questions.
         answered: Answered questions.
         contributors: The authors of new insights and answers, the most active first.
@@ -86,7 +86,7 @@ class TopicDigest(JsonModel):
     topic: str
     new: DigestSection
     contested: DigestSection
-    gone: DigestSection
+    withdrawn: DigestSection
     open: DigestSection
     answered: DigestSection
     contributors: tuple[Contributor, ...]
@@ -97,7 +97,7 @@ class TopicDigest(JsonModel):
         sections = (
             ("new", self.new),
             ("now contested", self.contested),
-            ("no longer true", self.gone),
+            ("no longer true", self.withdrawn),
             ("open questions", self.open),
             ("answered questions", self.answered),
         )
@@ -111,13 +111,13 @@ class Digest(JsonModel):
     Attributes:
         days: The length of the period.
         topics: The changes to each topic.
-        more_topics: The number of omitted topics.
+        omitted_topics: The number of omitted topics.
         unscanned: The number of items beyond the scan limit.
     """
 
     days: int
     topics: tuple[TopicDigest, ...]
-    more_topics: int = 0
+    omitted_topics: int = 0
     unscanned: int = 0
 
     def lines(self) -> Iterator[str]:
@@ -132,14 +132,14 @@ class Digest(JsonModel):
             yield topic_digest.topic or "(no topic)"
             for title, section in topic_digest.parts:
                 entries = [Entry(entry.line, bullet="") for entry in section.entries]
-                yield from Section(f"  {title}", entries, section.more).format_lines("    ")
+                yield from Section(f"  {title}", entries, section.omitted).format_lines("    ")
             if topic_digest.contributors:
                 yield "  by " + ", ".join(
                     f"{author.name} ({author.items})" for author in topic_digest.contributors
                 )
-        if self.more_topics:
+        if self.omitted_topics:
             yield ""
-            yield f"and {self.more_topics} more topics; choose with --topic"
+            yield f"and {self.omitted_topics} more topics; choose with --topic"
         if self.unscanned:
             yield ""
             yield f"{self.unscanned} more items are not shown; search them with `peer recall`"
@@ -306,7 +306,9 @@ def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> To
     nodes = activity.list_topic_items(topic)
     insights = [node for node in nodes if node.kind == Insight.kind]
     insights.sort(key=lambda node: (*activity.beliefs[node.id].rank, -node.row_id))
-    valid = [node for node in insights if activity.beliefs[node.id].state in ("current", "early")]
+    valid = [
+        node for node in insights if activity.beliefs[node.id].state in ("current", "not-yet-valid")
+    ]
     outdated = [
         node
         for node in insights
@@ -332,7 +334,7 @@ def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> To
         topic,
         new=_build_section(beliefs, activity, new),
         contested=_build_section(beliefs, activity, contested),
-        gone=_build_section(beliefs, activity, outdated),
+        withdrawn=_build_section(beliefs, activity, outdated),
         open=_build_section(
             beliefs, activity, [node for node in questions if node.id not in activity.answered_ids]
         ),

@@ -29,7 +29,7 @@ class KnowledgeItem(JsonModel):
         confidence: The author's own confidence, from 0 to 1.
         certainty: The local estimate from confidence, opinions and trust, from 0 to 1. None if the
             item is not an insight.
-        state: `current`, `early` (not valid yet), `expired`, `superseded` or `retracted`.
+        state: `current`, `not-yet-valid`, `expired`, `superseded` or `retracted`.
         support: The number of peers that endorse it.
         disputes: The number of peers that dispute it.
         trust: The local trust in the author, from 0 to 1.

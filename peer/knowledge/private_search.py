@@ -80,7 +80,7 @@ def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str
         "score": 0.0,
         "re": None,
         "words": tuple(words),
-        "meaning": None,
+        "similarity": None,
         "truncated": excerpt != entry.outcome,
     }
 

@@ -56,8 +56,8 @@ class InsightExplanation(RatedInsight):
         opinions: The author's statement and each opinion, with its weight as evidence.
         sources: The items that the insight derives from, answers or supersedes, recursively.
         replaced_by: The items that supersede it.
-        led_to: The items derived from it.
-        more: The number of rows omitted from `opinions`, `replaced_by` and `led_to`.
+        derived: The items derived from it.
+        omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
         forwarded: The clusters to which this home's bridges forwarded it or may still forward it.
             Each row has `to`, and `until` and `reason` while the insight is queued.
     """
@@ -65,8 +65,8 @@ class InsightExplanation(RatedInsight):
     opinions: tuple[Row, ...]
     sources: tuple[Row, ...]
     replaced_by: tuple[Row, ...]
-    led_to: tuple[Row, ...]
-    more: Row
+    derived: tuple[Row, ...]
+    omitted: Row
     forwarded: tuple[Row, ...] = ()
 
 
@@ -170,11 +170,11 @@ class Provenance:
             opinions=tuple(statements),
             sources=tuple(self._trace_sources(node, seen)),
             replaced_by=tuple(map(self._summarize, replacement_ids[:MAX_LISTED_ITEMS])),
-            led_to=tuple(map(self._summarize, derived_ids[:MAX_LISTED_ITEMS])),
-            more={
+            derived=tuple(map(self._summarize, derived_ids[:MAX_LISTED_ITEMS])),
+            omitted={
                 "opinions": omitted,
                 "replaced_by": max(len(replacement_ids) - MAX_LISTED_ITEMS, 0),
-                "led_to": max(len(derived_ids) - MAX_LISTED_ITEMS, 0),
+                "derived": max(len(derived_ids) - MAX_LISTED_ITEMS, 0),
             },
         )
 

@@ -58,7 +58,7 @@ class RecallHit(models.KnowledgeItem):
         score: Relevance weighted by certainty; higher is better.
         re: The id of the item that this one replies to.
         words: The query words that occur in the item.
-        meaning: The cosine similarity to the query, or None if semantic search did not find it.
+        similarity: The cosine similarity to the query, or None if semantic search did not find it.
         truncated: Whether the text was truncated to fit the budget.
         authors: All peers that published this text, the sender first.
         repository: The repository that it applies to, or None for all.
@@ -71,7 +71,7 @@ class RecallHit(models.KnowledgeItem):
     score: float
     re: str | None
     words: tuple[str, ...]
-    meaning: float | None
+    similarity: float | None
     truncated: bool
     authors: tuple[str, ...] = ()
     repository: str | None = None
@@ -88,16 +88,16 @@ class RecallResult(JsonModel):
     Attributes:
         hits: The matches, best first.
         cursor: Pass it as `since` to search only the items that arrive later.
-        left_out: The number of ranked matches that exceeded the limit or the budget.
+        omitted: The number of ranked matches that exceeded the limit or the budget.
         unembedded: The number of items that are not in the local vector index yet.
-        by: `words` for full-text search, or `words and meaning` if semantic search also ran.
+        method: `full-text`, or `hybrid` if semantic search also ran.
     """
 
     hits: tuple[RecallHit, ...]
     cursor: str
-    left_out: int
+    omitted: int
     unembedded: int
-    by: str
+    method: str
 
 
 SizeFunction = Callable[[RecallResult], int]  # Returns the serialized size in bytes.
@@ -242,9 +242,9 @@ class KnowledgeSearch:
         result = RecallResult(
             hits=(),
             cursor=encode_cursor(self._home, matches.newest_row_id),
-            left_out=matches.total,
+            omitted=matches.total,
             unembedded=matches.unembedded,
-            by="words" if matches.cosines is None else "words and meaning",
+            method="full-text" if matches.cosines is None else "hybrid",
         )
         if query.budget_tokens is not None:
             hits = fit_to_budget(result, hits, query.budget_tokens * BYTES_PER_TOKEN, measure_bytes)
@@ -252,7 +252,7 @@ class KnowledgeSearch:
         if matches.in_arrival_order and hits and omitted > 0:
             last_row_id = matches.hits[len(hits) - 1].node.row_id
             result = replace(result, cursor=encode_cursor(self._home, last_row_id))
-        return replace(result, hits=tuple(hits), left_out=omitted)
+        return replace(result, hits=tuple(hits), omitted=omitted)
 
     def _find(self, query: Query, progress: Progress) -> _Matches:
         # Read the position first, so that items that arrive during the search count as new.
@@ -427,7 +427,7 @@ class KnowledgeSearch:
             score=round(hit.score, 5),
             re=hit.node.item.head.re,
             words=tuple((matches.words or {}).get(hit.node.row_id, ())),
-            meaning=None if cosine is None else round(cosine, 3),
+            similarity=None if cosine is None else round(cosine, 3),
             truncated=False,
             authors=tuple(authors),
             repository=body.repository if isinstance(body, Insight) else None,

@@ -19,10 +19,10 @@ from soma_protocol.records import record
 
 @record
 class Cancelled(JsonModel):
-    """The result of cancelling a message: its id and its previous state (`was`)."""
+    """The result of cancelling a message: its id and its previous state."""
 
     id: str
-    was: Literal["queued", "expired"]
+    previous_state: Literal["queued", "expired"]
 
     def to_json(self) -> Row:
         """Return the object that `--json` prints."""

@@ -31,21 +31,21 @@ class Erased:
 
     Attributes:
         id: The id of the erased item.
-        by: The id of the erasure item, or None if it had already been erased.
+        erasure_id: The id of the erasure item, or None if it had already been erased.
         state: `delivered` if the shared folder was updated, or `queued` if a later tick will do it.
         history: On a git remote, `truncated` if the ref no longer leads to the item, or `kept` if
             the host refused that. Otherwise, and while the erasure is queued, None.
     """
 
     id: str
-    by: str | None
+    erasure_id: str | None
     state: Literal["queued", "delivered"]
     history: Literal["truncated", "kept"] | None = None
 
     def to_json(self) -> dict[str, str | None]:
         """Return the object that `--json` prints."""
         state = "in_history" if self.history == "kept" else "erased"
-        value = {"id": self.id, "by": self.by, "state": state, "share": self.state}
+        value = {"id": self.id, "erasure_id": self.erasure_id, "state": state, "share": self.state}
         return value | {"history": self.history} if self.history else value
 
 

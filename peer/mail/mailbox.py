@@ -181,7 +181,7 @@ class Mailbox:
         for messages in list(threads.values())[:limit]:
             people = [self._name_correspondent(message) for message in messages]
             unread = sum(not message.is_local and message.read_at is None for message in messages)
-            fields = {"people": list(dict.fromkeys(people)), "unread": unread}
+            fields = {"participants": list(dict.fromkeys(people)), "unread": unread}
             conversations.append(self.to_message(messages[0]).with_fields(**fields))
         return conversations
 
@@ -228,8 +228,8 @@ class Mailbox:
         published = [message for message in messages if message.to == ALL]
         required = self.home.knowledge.find_squads([message.id for message in published])
         for message in published:  # An item enters the graph only when a tick processes it.
-            if "squad" in message.more:
-                required.setdefault(message.id, set()).add(message.more["squad"])
+            if "squad" in message.details:
+                required.setdefault(message.id, set()).add(message.details["squad"])
         if not required:
             return messages
         from peer.governance.squads import load_own_squads
@@ -305,7 +305,7 @@ class Mailbox:
             understood=understood,
             erased=stored.state == "erased",
             attachments=tuple(map(_describe_attachment, content.get("attachments") or ())),
-            more=self._build_extra_fields(stored, kind, body)
+            details=self._build_extra_fields(stored, kind, body)
             | self._describe_sessions(stored, content)
             if understood
             else {"body": value.get("body")},
@@ -370,7 +370,7 @@ class Mailbox:
 
         goal_ids = body.get("goals") or []
         policy = load_policy(self.home, self.identity.network, author)
-        return {"goals": goal_ids, "flag": policy.check_goals(goal_ids)}
+        return {"goals": goal_ids, "goal_warning": policy.check_goals(goal_ids)}
 
     def _render_text(self, kind: str, body: Row) -> str:
         """Return the display text of a body of any kind, with quoted text marked by `>`."""

@@ -26,9 +26,9 @@ class Message(JsonModel):
         re: The id of the message that it replies to.
         understood: Whether this version could decode and decrypt the body.
         attachments: One row per file, with `name`, `size` in bytes and `sha256`.
-        more: Optional fields such as `topics` or `severity`. JSON output merges them with the rest.
-            `to_session`, `from_session` and `repository` are the sender's claims, and `session` is
-            the local session that the message is assigned to.
+        details: Optional fields such as `topics` or `severity`. JSON output merges them with the
+            rest. `to_session`, `from_session` and `repository` are the sender's claims, and
+            `session` is the local session that the message is assigned to.
     """
 
     id: str
@@ -49,40 +49,40 @@ class Message(JsonModel):
     understood: bool
     erased: bool
     attachments: tuple[Row, ...]
-    more: Row
+    details: Row
 
     def to_json(self) -> Row:
         """Return the object that `--json` prints, with the optional fields merged in."""
         row = JsonModel.to_json(self)
-        del row["more"]
-        return row | self.more
+        del row["details"]
+        return row | self.details
 
     def with_fields(self, **fields: Any) -> Message:
         """Return a copy of the message with additional optional fields."""
-        return replace(self, more=self.more | fields)
+        return replace(self, details=self.details | fields)
 
     @property
     def sender_address(self) -> str:
         """`sender_label`, followed by `/SESSION` if a verified sender's session wrote it."""
-        session = self.more.get("from_session")
-        is_named = session and not self.more.get("unverified")
+        session = self.details.get("from_session")
+        is_named = session and not self.details.get("unverified")
         return f"{self.sender}/{session}" if is_named else self.sender_label
 
     @property
     def sender_label(self) -> str:
         """The sender's name for display, with a mark if only a bridge vouches for it."""
-        return f"{self.sender} (unverified)" if self.more.get("unverified") else self.sender
+        return f"{self.sender} (unverified)" if self.details.get("unverified") else self.sender
 
     @property
     def redirected_from(self) -> str | None:
         """The session that the message names, if it is assigned to another one."""
-        named_session: str | None = self.more.get("to_session")
-        return None if self.more.get("session") in (None, named_session) else named_session
+        named_session: str | None = self.details.get("to_session")
+        return None if self.details.get("session") in (None, named_session) else named_session
 
     @property
     def state(self) -> str:
         """The outbox state: `queued`, `delivered`, `expired`, `held` (for approval), or empty."""
-        return str(self.more.get("state", ""))
+        return str(self.details.get("state", ""))
 
     @property
     def when(self) -> datetime:

@@ -42,13 +42,13 @@ class DelayCause(NamedTuple):
 
     Attributes:
         reason: A stable code for programs.
-        why: An explanation for the user.
-        next: The next step, or what will happen next.
+        explanation: An explanation for the user.
+        next_step: The next step, or what will happen next.
     """
 
     reason: str
-    why: str
-    next: str
+    explanation: str
+    next_step: str
 
 
 def list_pending_messages(peer: LocalPeer, *, check_folder: bool = False) -> list[Message]:
@@ -59,7 +59,7 @@ def list_pending_messages(peer: LocalPeer, *, check_folder: bool = False) -> lis
         check_folder: Whether to probe the shared folder if a message has not been written to it.
 
     Returns:
-        Messages with the extra fields `state`, `reason`, `why` and `next`.
+        Messages with the extra fields `state`, `reason`, `explanation` and `next_step`.
     """
     mailbox = Mailbox(peer.home, peer.identity)
     recipients = dict[str, _RecipientDiagnosis]()
@@ -134,7 +134,7 @@ def _find_local_blockers(peer: LocalPeer) -> Iterator[DelayCause]:
         )
     if authorization.withheld_orders:
         yield DelayCause(
-            "hidden-order",
+            "withheld-order",
             "sending is blocked because a halt or resume order is missing from the shared folder",
             _SEE_ATTENTION,
         )
@@ -173,7 +173,7 @@ class _RecipientDiagnosis:
         stream = self._stream
         if self._member is None or not self._member.active:
             return DelayCause(
-                "no-member",
+                "not-a-member",
                 f"{name} is no longer a member",
                 "ask a steward, or cancel the message with `peer outbox cancel`",
             )
@@ -191,18 +191,18 @@ class _RecipientDiagnosis:
         peer = self._peer
         if neighbour is None:
             return DelayCause(
-                "unheard",
+                "never-synced",
                 f"{name} has never synced",
                 f"run `peer tick --as {name}` on its machine",
             )
         if neighbour.lifecycle == "left":
             return DelayCause(
-                "reader-left", f"{name} has left the network", "send the message to another peer"
+                "recipient-left", f"{name} has left the network", "send the message to another peer"
             )
         state = evaluate_liveness(peer, get_authorization(peer), neighbour, read_clock(peer.clock))
         if state == "halted":
             return DelayCause(
-                "reader-halted",
+                "recipient-halted",
                 f"a steward has halted {name}",
                 "ask a steward to run `peer resume`",
             )
@@ -241,7 +241,9 @@ class _RecipientDiagnosis:
             )
         if remedy := describe_missing_root(peer, bridges[0]):
             return DelayCause(
-                "unproved", f"receipts from {self._name} cannot be verified in this cluster", remedy
+                "unverifiable",
+                f"receipts from {self._name} cannot be verified in this cluster",
+                remedy,
             )
         for stored, reply in Mailbox(peer.home, peer.identity).list_replies(message):
             # Apart from the recipient, only a bridge that has no route replies automatically.
@@ -253,7 +255,7 @@ class _RecipientDiagnosis:
                     "it again",
                 )
         return DelayCause(
-            "abroad",
+            "cross-cluster",
             f"no receipt from {self._name} has arrived yet",
             f"each bridge is tried in turn; `peer trace {message.id[:8]}` shows the attempts",
         )
@@ -333,7 +335,7 @@ class _RecipientDiagnosis:
                 f"the next tick will check again; check now with `peer trace {message.id[:8]}`",
             )
         return DelayCause(
-            "under-way",
+            "in-transit",
             f"{name} has not synced since you sent this",
             f"{name}'s next tick was announced for {next_tick}",
         )

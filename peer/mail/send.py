@@ -375,7 +375,7 @@ class Sent:
         to: The recipients' short names.
         state: `delivered` to the shared folder, `queued` for the next tick, or `held` if any item
             awaits a steward's approval.
-        flag: A warning about the goals of an announcement; see `Peer.announce`.
+        goal_warning: A warning about the goals of an announcement; see `Peer.announce`.
         waiting: The ids of the items that await approval.
         preferred_peers: The peers that a question was addressed to first; see `Peer.ask`.
         answer: The answer to a question that the asker's own home has, which is untrusted text.
@@ -390,7 +390,7 @@ class Sent:
     ids: tuple[str, ...]
     to: tuple[str, ...]
     state: Literal["queued", "delivered", "held"]
-    flag: GoalWarning | None = None
+    goal_warning: GoalWarning | None = None
     waiting: tuple[str, ...] = ()
     preferred_peers: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()

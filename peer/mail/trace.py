@@ -82,7 +82,7 @@ class FolderFact(JsonModel):
     """An observation about a message's page or receipt in the shared folder.
 
     Attributes:
-        what: `placed`, `missing`, `gone`, `received`, `processed`, `refused` or `waits`.
+        what: `present`, `missing`, `removed`, `received`, `processed`, `refused` or `unconfirmed`.
         where: The path in the shared folder.
         text: An explanation for the user.
     """
@@ -108,10 +108,10 @@ class Trace(JsonModel):
         state: The latest delivery state.
         events: Oldest first. The types are `queued`, `delivered`, `acknowledged`, `received`,
             `processed`, `read`, `answered`, `quarantined`, `expired` and `cancelled`. Between
-            clusters there are also `published` and `carried` (handled by a bridge). In agent
+            clusters there are also `published` and `forwarded` (handled by a bridge). In agent
             sessions there are `routed`, `woken` (a turn began), `continued` (an ending turn went
             on), `withheld` (no wake-up was attempted) and `wake-failed`.
-        other_sides: The events of other identities in the same home.
+        other_peers: The events of other identities in the same home.
         share: The state of the shared folder, or None if it was not inspected.
         route: For an item from another cluster, its author and the bridges that forwarded it, as
             reported by the last bridge.
@@ -124,7 +124,7 @@ class Trace(JsonModel):
     to: str
     state: str
     events: tuple[Event, ...]
-    other_sides: tuple[PeerTrace, ...]
+    other_peers: tuple[PeerTrace, ...]
     share: FolderInspection | None
     route: tuple[str, ...] = ()
     wake_problem: str | None = None
@@ -162,7 +162,7 @@ def trace_message(
     last_session_state = next((state for state in states[::-1] if state in EVENT_TYPES), None)
     # A bridge's receipt may arrive after the recipient's.
     if {"acknowledged", "quarantined"} & set(states):
-        states = [state for state in states if state not in ("delivered", "carried")]
+        states = [state for state in states if state not in ("delivered", "forwarded")]
     held = "held" if message.state == "asked" else None
     final = message.state if message.state in _FINAL_STATES else None
     return Trace(
@@ -171,7 +171,7 @@ def trace_message(
         to=to_short_name(message.audience, identity.cluster),
         state=held or final or decisive or last_session_state or states[-1],
         events=events,
-        other_sides=(),
+        other_peers=(),
         share=None,
         route=route,
         unverified=bool(route) and Mailbox(home, identity).is_author_unverified(message),
@@ -207,7 +207,7 @@ def _list_bridge_events(home: Home, identity: Identity, message: StoredMessage) 
         bridge = to_short_name(address, identity.cluster)
         events += [
             (written_ms, "delivered", f"shared folder, for {bridge}"),
-            (received_ms, "carried", bridge),
+            (received_ms, "forwarded", bridge),
         ]
     return events
 
@@ -229,7 +229,7 @@ def _reconstruct_route(
     first_event = "published" if message.audience == ALL else "queued"
     return route, [
         (item["at"], first_event, route[0]),
-        (relay_item["at"], "carried", f"by {route[-1]}"),
+        (relay_item["at"], "forwarded", f"by {route[-1]}"),
     ]
 
 
@@ -255,7 +255,7 @@ def build_full_trace(
             reported_events = fetch_reported_events(share, home, identity, message)
     sides = tuple(trace_other_identities(root, identity, message))
     trace = trace_message(home, identity, message, reported_events)
-    return replace(trace, other_sides=sides, share=inspection)
+    return replace(trace, other_peers=sides, share=inspection)
 
 
 def fetch_reported_events(
@@ -365,7 +365,7 @@ def _collect_facts(
     if message.state in _FINAL_STATES:
         if not page_facts and is_pending:
             text = "the message expired, so its page was removed from the shared folder"
-            page_facts.append(("gone", inbox.page_path(recipient, page), text, None))
+            page_facts.append(("removed", inbox.page_path(recipient, page), text, None))
         return [*page_facts, *([] if is_pending else receipt_facts)]
     if not page_facts and is_pending:
         text = "the message's page is missing; the sender's next tick will write it again"
@@ -379,7 +379,7 @@ def _find_page_files(share: Share, recipient: str, page: PageName) -> Iterator[_
         sizes = inbox.list_author_pages(share, recipient, page.author).sizes
         if page in sizes:
             text = f"the page is in {recipient}'s inbox, {sizes[page]} bytes"
-            yield "placed", inbox.page_path(recipient, page), text, None
+            yield "present", inbox.page_path(recipient, page), text, None
     except (ShareDeniedError, MissingError, SpecialFileError) as error:
         yield (
             "missing",
@@ -390,7 +390,7 @@ def _find_page_files(share: Share, recipient: str, page: PageName) -> Iterator[_
     if page in outbox.list_pages(share, page.author, recipient):
         text = f"the page is in {page.author}'s outbox, for {recipient} to fetch"
         yield (
-            "placed",
+            "present",
             f"{layout.mail_folder(page.author, recipient)}/{layout.outbox_file_name(page)}",
             text,
             None,
@@ -405,7 +405,12 @@ def _inspect_receipt(
     path = layout.receipt_path(recipient, cluster, author)
     data = try_read_receipt(share, recipient, cluster, author)
     if data is None:
-        yield "waits", path, f"{recipient} has not confirmed any message from {author} yet", None
+        yield (
+            "unconfirmed",
+            path,
+            f"{recipient} has not confirmed any message from {author} yet",
+            None,
+        )
         return
     try:
         receipt = verify_receipt(data, network, message.audience, message.author)
@@ -428,8 +433,8 @@ def _describe_page_status(receipt: Receipt, epoch: str, seq: int) -> tuple[str, 
         if stream.covers(seq):
             return "received", "received, not processed yet"
         if seq in stream.damaged:
-            return "waits", "damaged in transit"
-    return "waits", "this message is not acknowledged yet"
+            return "unconfirmed", "damaged in transit"
+    return "unconfirmed", "this message is not acknowledged yet"
 
 
 def _build_events(

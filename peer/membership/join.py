@@ -80,7 +80,7 @@ class JoinResult:
         root: The fingerprint of the network's root.
         pinned: Whether the root was given by the user or already trusted by this peer, instead of
             being trusted on first use.
-        admit: The command that a steward must run, or None if the key is already admitted.
+        admit_command: The command that a steward must run, or None if the key is already admitted.
         warning: A warning about the location of the home or the shared folder, if any.
         links: The clusters from which the invitation lets the peer forward knowledge.
     """
@@ -89,7 +89,7 @@ class JoinResult:
     fingerprint: str
     root: str
     pinned: bool
-    admit: str | None
+    admit_command: str | None
     warning: str | None
     links: tuple[str, ...] = ()
 
@@ -240,7 +240,7 @@ def join_network(
         fingerprint,
         format_root_fingerprint(roots[-1].digest),
         pinned=root is not None or has_ticked,
-        admit=_build_admit_command(roster, name, signer.key, fingerprint),
+        admit_command=_build_admit_command(roster, name, signer.key, fingerprint),
         warning=warning,
     )
 

@@ -116,7 +116,7 @@ class _Network:
 
     def _add_subtree(self, cluster: str, shape: tuple[int, ...]) -> World:
         """Create a shared folder and everything below it."""
-        scenario = scenario_from_dict({"about": cluster, "peers": 1, "ticks": 1})
+        scenario = scenario_from_dict({"description": cluster, "peers": 1, "ticks": 1})
         seed = self._rng.fork("cluster", cluster).randrange(SEED_RANGE)
         world = World(Plan(replace(scenario, every_ms=self.round_ms), seed), cluster)
         self._worlds[cluster] = world

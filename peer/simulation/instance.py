@@ -280,7 +280,7 @@ class Instance:
         """Determine from the home why the tick that has just ended was paused, if it was."""
         if self.report is None or self.report.state != "paused":
             return None
-        if self.report.human is None:
+        if self.report.required_action is None:
             return "halted" if get_authorization(self._create_context()).halts else None
         if self.home.state.get_int("left"):
             return None

@@ -42,7 +42,7 @@ class Scenario:
 
     Attributes:
         name: The built-in name or file path, as passed to `peer simulate`.
-        about: A one-line description.
+        description: A one-line description.
         peers: The minimum and maximum number of peers.
         ticks: The number of rounds with faults.
         quiet: The number of fault-free rounds that follow.
@@ -50,14 +50,14 @@ class Scenario:
         drive: The drive type, one of `DRIVE_TYPES`.
         names: The names of the first peers.
         traffic: The messages per hundred ticks of a peer, by kind.
-        faults: The injections per thousand ticks of a peer, or "drawn" to derive them from the
+        faults: The injections per thousand ticks of a peer, or "random" to derive them from the
             seed.
-        at: Scheduled faults, each with `round`, `fault` and optionally `who` (the peer).
+        at: Scheduled faults, each with `round`, `fault` and optionally `peer` (the peer).
         links: The pairs of clusters that are connected by bridges.
     """
 
     name: str
-    about: str
+    description: str
     peers: Range
     ticks: int
     quiet: int
@@ -65,7 +65,7 @@ class Scenario:
     drive: str
     names: tuple[str, ...]
     traffic: dict[str, int]
-    faults: dict[str, int] | Literal["drawn"]
+    faults: dict[str, int] | Literal["random"]
     at: tuple[dict[str, Any], ...]
     links: tuple[tuple[str, str], ...] = ()
 
@@ -154,7 +154,7 @@ class Plan:
         """
         if self.faults is not None:
             return dict(sorted(self.faults.items()))
-        if self.scenario.faults != "drawn":
+        if self.scenario.faults != "random":
             return dict(sorted(self.scenario.faults.items()))
         rngs = {
             name: SeededRng(self.seed, "faults", name)

@@ -20,7 +20,7 @@ STATES = "alshd"  # alive, late, suspect, halted, dead; later states are drawn d
 
 # Maps each panel heading to its lines: a label and a function that gives a round's value.
 PANELS: dict[str, dict[str, Callable[[RoundStats], float]]] = {
-    "messages": {"sent": lambda stats: stats.promised, "in transit": lambda stats: stats.under_way},
+    "messages": {"sent": lambda stats: stats.promised, "in transit": lambda stats: stats.in_flight},
     "calls per tick": {"": lambda stats: stats.calls / (stats.ticks or 1)},
     "kB per tick": {
         "read": lambda stats: stats.read_bytes / 1000 / (stats.ticks or 1),

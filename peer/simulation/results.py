@@ -22,14 +22,14 @@ class Violation:
     Attributes:
         checker: The name of the checker, or "crash" for an unexpected exception.
         at_ms: The simulated time since the start of the run.
-        who: The affected peer, or "" if there is none.
+        peer: The affected peer, or "" if there is none.
         text: A description of the violation.
     """
 
     checker: str
     at_ms: int
     round: int
-    who: str
+    peer: str
     text: str
 
 
@@ -41,7 +41,7 @@ class InjectedFault:
         key: The peer, round and fault, such as "core:12:kill".
         fault: The name of the fault.
         at_ms: The simulated time since the start of the run.
-        who: The peer in whose slot the fault was injected.
+        peer: The peer in whose slot the fault was injected.
         text: A description of the details.
         until_ms: The time at which the fault ended, or None if it was instantaneous.
     """
@@ -50,7 +50,7 @@ class InjectedFault:
     fault: str
     round: int
     at_ms: int
-    who: str
+    peer: str
     text: str
     until_ms: int | None
 
@@ -63,7 +63,7 @@ class RoundStats:
         at_ms: The simulated time since the start of the run.
         quiet: Whether the round belongs to the fault-free quiet phase.
         promised: The messages sent so far, counting a broadcast once per recipient.
-        under_way: How many of those are not yet processed.
+        in_flight: How many of those are not yet processed.
         ticks: The ticks of all peers in this round.
         calls: The shared-folder calls of those ticks.
         read_bytes: The bytes that those ticks read.
@@ -83,7 +83,7 @@ class RoundStats:
     at_ms: int
     quiet: bool
     promised: int
-    under_way: int
+    in_flight: int
     ticks: int
     calls: int
     read_bytes: int
@@ -103,7 +103,7 @@ class RunResult:
 
     Attributes:
         scenario: The name of the scenario.
-        about: Its description.
+        description: Its description.
         names: All peers that took part.
         ticks: The number of rounds with faults.
         quiet: The number of fault-free rounds after them.
@@ -117,7 +117,7 @@ class RunResult:
     """
 
     scenario: str
-    about: str
+    description: str
     seed: int
     names: tuple[str, ...]
     ticks: int
@@ -143,7 +143,7 @@ class RunResult:
 
 _SUMMED_FIELDS = (
     "promised",
-    "under_way",
+    "in_flight",
     "ticks",
     "calls",
     "read_bytes",

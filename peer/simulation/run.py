@@ -274,7 +274,7 @@ def _inject_faults(world: World, instance: Instance, rates: dict[str, int]) -> N
         rng = world.make_rng("strikes", instance.name, world.round)
         selected = [name for name, rate in rates.items() if rng.fork(name).roll_permille(rate)]
     for planned in world.plan.scenario.at:
-        target = planned.get("who") or _choose_fault_target(world, planned)
+        target = planned.get("peer") or _choose_fault_target(world, planned)
         is_due = planned["round"] == world.round and target == display_name
         if is_due and planned["fault"] not in selected:
             selected.append(planned["fault"])
@@ -307,7 +307,7 @@ def _sample_round(world: World) -> RoundStats:
         at_ms=world.now_ms,
         quiet=world.quiet,
         promised=world.ledger.promised,
-        under_way=sum(recipient in honest_names for recipient, _ in world.ledger.waiting),
+        in_flight=sum(recipient in honest_names for recipient, _ in world.ledger.waiting),
         ticks=totals["ticks"],
         calls=totals["calls"],
         read_bytes=totals["read_bytes"],
@@ -373,7 +373,7 @@ def _build_result(world: World, rounds: list[RoundStats], violations: list[Any])
     )
     return RunResult(
         scenario=plan.scenario.name,
-        about=plan.scenario.about,
+        description=plan.scenario.description,
         seed=plan.seed,
         names=names,
         ticks=ticks,

@@ -31,7 +31,7 @@ DRIVE_TYPES = ("direct", "synced", "cached", "git")
 TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task", "plan", "command")
 USER_TRAFFIC_KINDS = ("plan", "command")  # These come only from the first peer.
 KEYS = (
-    "about",
+    "description",
     "peers",
     "ticks",
     "quiet",
@@ -43,7 +43,7 @@ KEYS = (
     "faults",
     "at",
 )
-AT_KEYS = ("round", "fault", "who")
+AT_KEYS = ("round", "fault", "peer")
 
 MAX_ROUNDS = 1_000_000
 MAX_INTERVAL_MS = 30 * UNITS_MS["d"]
@@ -122,13 +122,13 @@ class _ScenarioParser:
 
     def parse(self, value: dict[str, Any]) -> Scenario:
         self.check_keys(value, KEYS, "")
-        for key in ("about", "peers", "ticks"):
+        for key in ("description", "peers", "ticks"):
             if key not in value:
                 raise self.make_error(f"`{key}` is missing")
         ticks = self.parse_number(value["ticks"], "ticks", 1, MAX_ROUNDS)
         scenario = Scenario(
             name=self.name,
-            about=self.parse_text(value["about"], "about"),
+            description=self.parse_text(value["description"], "description"),
             peers=self.parse_peer_range(value["peers"]),
             ticks=ticks,
             quiet=self.parse_number(value.get("quiet", 12), "quiet", 0, MAX_ROUNDS),
@@ -241,11 +241,11 @@ class _ScenarioParser:
             if kind in table
         }
 
-    def parse_faults(self, value: Any) -> dict[str, int] | Literal["drawn"]:
-        if value == "drawn":
-            return "drawn"
+    def parse_faults(self, value: Any) -> dict[str, int] | Literal["random"]:
+        if value == "random":
+            return "random"
         if not isinstance(value, dict):
-            raise self.make_error('`faults` must be "drawn" or a table of rates under [faults]')
+            raise self.make_error('`faults` must be "random" or a table of rates under [faults]')
         return {
             validate_fault_name(name, f"scenario {self.name}"): self.parse_number(
                 rate, f"faults.{name}", 0, MAX_PERMILLE
@@ -262,8 +262,8 @@ class _ScenarioParser:
         self.parse_number(event["round"], "at.round", 0, ticks - 1)
         fault = self.parse_text(event["fault"], "at.fault")
         validate_fault_name(fault, f"scenario {self.name}")
-        if "who" in event:
-            self.parse_text(event["who"], "at.who")
+        if "peer" in event:
+            self.parse_text(event["peer"], "at.peer")
         return {key: event[key] for key in AT_KEYS if key in event}
 
     def check_fault_targets(self, scenario: Scenario) -> None:
@@ -276,7 +276,7 @@ class _ScenarioParser:
                 for name in (*peer_names, *scenario.list_bridges(cluster))
             ]
         for event in scenario.at:
-            if (target := event.get("who", peer_names[0])) not in peer_names:
+            if (target := event.get("peer", peer_names[0])) not in peer_names:
                 raise self.make_error(
                     f"in [[at]], unknown peer {target[:80]!r}{_suggest_match(target, peer_names)}; "
                     f"choose from {', '.join(peer_names[:8])}{' …' if len(peer_names) > 8 else ''}"

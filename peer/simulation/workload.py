@@ -117,7 +117,7 @@ def simulate_operator(world: World, instance: Instance) -> None:
     if world.quiet and instance.pause_cause == "halted":
         # The steward lifts every remaining halt, including those deleted from the drive.
         world.steward.resume("*")
-    if instance.report is None or instance.report.human is None:
+    if instance.report is None or instance.report.required_action is None:
         instance.paused_slots = 0
         return
     instance.paused_slots += 1

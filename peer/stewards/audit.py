@@ -377,17 +377,18 @@ def _format_row(
         "summary": lines[0] if subject is None else f"{lines[0]}; {lines[1]}",
         "details": lines[1:],
         "reason": getattr(document.body, "reason", "") or None,
-        "about": subject,
+        "subject": subject,
         "file": _get_path(document),
         "hash": document.digest,
     }
 
 
 def _get_document_state(document: StewardDocument, catalog: DocumentCatalog) -> str:
-    """Return a document's state: `in force`, `superseded`, `lifted`, `void` or `unsure`.
+    """Return a document's state: `in effect`, `superseded`, `lifted`, `void` or `unconfirmed`.
 
-    `void` means that its signers are no longer trusted. `unsure` means that it binds only the peers
-    that saw it while its signers were authorized; the shared folder cannot show whether any did.
+    `void` means that its signers are no longer trusted. `unconfirmed` means that it binds only the
+    peers that saw it while its signers were authorized; the shared folder cannot show whether any
+    did.
     """
     body: StewardBody = document.body
     if catalog.trust.is_void(document.digest, body, document.keys):
@@ -397,18 +398,18 @@ def _get_document_state(document: StewardDocument, catalog: DocumentCatalog) -> 
     )
     if isinstance(body, Order) and body.order != "resume":
         if not is_confirmed:
-            return "unsure"
-        return "in force" if document.digest in catalog.effective.halts else "lifted"
+            return "unconfirmed"
+        return "in effect" if document.digest in catalog.effective.halts else "lifted"
     if isinstance(body, Order | Decision):
         if catalog.trust.authorizes(document.digest, body, document.keys):
-            return "in force"
-        return "unsure" if _is_denial(body) else "void"
+            return "in effect"
+        return "unconfirmed" if _is_denial(body) else "void"
     if isinstance(body, Revocation):
-        return "in force" if is_confirmed else "unsure"
+        return "in effect" if is_confirmed else "unconfirmed"
     newest = catalog.get_effective(document.type, document.scope)
     if newest is None or document.number <= newest.number:
         return (
-            "in force" if newest is not None and newest.digest == document.digest else "superseded"
+            "in effect" if newest is not None and newest.digest == document.digest else "superseded"
         )
     return "void"
 

@@ -267,7 +267,7 @@ def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
                 "document": format_title(document.body),
                 "hash": document.digest,
                 "signed": sorted(pending.trust.get_steward_name(key) for key in document.keys),
-                "more": pending.missing.needed,
+                "signatures_needed": pending.missing.needed,
                 "missing": sorted(pending.missing.names),
                 "lines": describe_for_signing(document.body, catalog),
             }

@@ -81,7 +81,7 @@ def run_tick(peer: LocalPeer, *, tick_linked: LinkedTick | None = _run_tick_alon
 
     Returns:
         The report. Its state is `busy` if another tick of this peer is running, and `paused` if the
-        peer may not act. `human` then describes any action that the user must take.
+        peer may not act. `required_action` then describes any action that the user must take.
 
     Raises:
         ShareError: The shared folder cannot be used (exit code 5).
@@ -109,7 +109,7 @@ def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick
             complete_bridge_tick(peer, report, tick_linked)
     except HumanNeededError as error:
         report.state = "paused"
-        report.human = str(error)
+        report.required_action = str(error)
     report.truncate_problems()
     _save_report(peer, report)
 

@@ -39,7 +39,7 @@ def summarize_inputs(peer: LocalPeer) -> str:
             for name, neighbour in peer.home.neighbours.all().items()
         ),
         get_enabled_at_ms(peer),
-        peer.settings.answer.with_,
+        peer.settings.answer.engine,
     )
     return sha256(repr(inputs).encode()).hexdigest()[:32]
 

@@ -95,7 +95,7 @@ def _start_worker(peer: LocalPeer) -> None:
 def record_outage(peer: LocalPeer, text: str) -> None:
     """Record that the shared folder failed between ticks, for the log and `peer status`."""
     recorder = _make_recorder(peer)
-    recorder.monitors.log.write("warning", "away", text=_escape_surrogates(text))
+    recorder.monitors.log.write("warning", "outage", text=_escape_surrogates(text))
     recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
     recorder.write_textfile(locked=False)
 
@@ -275,7 +275,9 @@ class _TickRecorder:
             self.peer.share.on_fatal_stall = self._previous_hang_callback
         report = self._report
         text = (
-            _escape_surrogates(str(error) or type(error).__name__) if error else report.human or ""
+            _escape_surrogates(str(error) or type(error).__name__)
+            if error
+            else report.required_action or ""
         )
         if self._is_expected(error):
             self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
@@ -370,7 +372,7 @@ class _TickRecorder:
             tick=tick_number,
             seq=report.seq,
             result=result,
-            took_ms=duration_ms,
+            duration_ms=duration_ms,
             **counts,
             problems=len(report.problems),
             **log_fields,

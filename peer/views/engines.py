@@ -55,8 +55,8 @@ def describe_engines(peer: LocalPeer) -> list[dict[str, Any]]:
                 "login": engine.login_command,
                 "api_key_notice": billing.describe_api_keys(peer, name, engine),
                 "own_tasks_only": bool(find_login_refusal(peer, name, "", is_own_task=False)),
-                "rests_until": format_timestamp(cooldown[0]) if cooldown else None,
-                "why": cooldown[1] if cooldown else "",
+                "paused_until": format_timestamp(cooldown[0]) if cooldown else None,
+                "reason": cooldown[1] if cooldown else "",
                 "usage_windows": _describe_windows(peer, name),
                 "paused_models": _describe_paused_models(peer, name),
             }
@@ -78,7 +78,7 @@ def _describe_windows(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
 
 def _describe_paused_models(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
     return [
-        {"model": model, "rests_until": format_timestamp(cooldown[0]), "why": cooldown[1]}
+        {"model": model, "paused_until": format_timestamp(cooldown[0]), "reason": cooldown[1]}
         for model in [*peer.home.state.list_suffixes(f"{COOLDOWN_KEY_PREFIX}{engine}:")]
         if (cooldown := read_cooldown(peer, f"{engine}:{model}"))
     ]

@@ -27,7 +27,7 @@ from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 from soma_protocol.relay import linked_clusters
 
-LOCAL_PEER_STATE = "me"
+LOCAL_PEER_STATE = "local"
 
 
 @record
@@ -36,22 +36,22 @@ class EvidenceSummary(JsonModel):
 
     Attributes:
         good: Whether it is in the peer's favour.
-        by: The peer that gave the opinion.
+        witness: The peer that gave the opinion.
         item: The id of the opinion, or None for a result or a proof.
-        of: The id of the rated item or of the task, or the key that a proof is about.
+        subject: The id of the rated item or of the task, or the key that a proof is about.
         counts: Whether it affects the score.
-        left: Its weight after decay, or 0 if it does not count.
+        weight: Its weight after decay, or 0 if it does not count.
         ignored_reason: Why it does not count.
     """
 
     kind: str
     good: bool
-    by: str
+    witness: str
     item: str | None
-    of: str
+    subject: str
     age_days: int
     counts: bool
-    left: float
+    weight: float
     ignored_reason: str
 
 
@@ -62,7 +62,7 @@ class ReputationSummary(JsonModel):
     Attributes:
         member: Whether the peer is an active member of the local cluster.
         reputation: The expected reliability, from 0 to 1; 0.5 for an unknown peer.
-        at_least: Its 5 % lower bound; 0.05 for an unknown peer.
+        lower_bound: Its 5 % lower bound; 0.05 for an unknown peer.
         good: The weight of positive experiences after decay.
         bad: The weight of negative experiences after decay.
         third_party_opinions: The number of other peers' opinions on its items, trusted or not.
@@ -75,7 +75,7 @@ class ReputationSummary(JsonModel):
     name: str
     member: bool
     reputation: float
-    at_least: float
+    lower_bound: float
     good: float
     bad: float
     third_party_opinions: int
@@ -95,7 +95,7 @@ class Expert(JsonModel):
         accepted: The number of its accepted answers, and results of tasks with the topic as label.
         disputed: The number of disputes of its insights and answers, and its rejected results.
         asked: How often the local peer asked it in the last week.
-        state: Its liveness state, or `me` for the local peer.
+        state: Its liveness state, or `local` for the local peer.
     """
 
     name: str
@@ -172,7 +172,7 @@ def _summarize_reputation(
         name=to_short_name(address, peer.identity.cluster),
         member=member is not None,
         reputation=round(reputation.expectation, 3),
-        at_least=round(reputation.lower_bound, 3),
+        lower_bound=round(reputation.lower_bound, 3),
         good=round(reputation.good, 3),
         bad=round(reputation.bad, 3),
         third_party_opinions=scorer.count_third_party_opinions(address),
@@ -185,12 +185,12 @@ def _summarize_evidence(peer: LocalPeer, entry: Evidence) -> EvidenceSummary:
     return EvidenceSummary(
         kind=entry.kind,
         good=entry.good,
-        by=to_short_name(entry.witness, peer.identity.cluster),
+        witness=to_short_name(entry.witness, peer.identity.cluster),
         item=entry.item,
-        of=entry.subject,
+        subject=entry.subject,
         age_days=entry.age_days,
         counts=entry.counts,
-        left=round(entry.remaining_weight, 3),
+        weight=round(entry.remaining_weight, 3),
         ignored_reason=entry.ignored_reason,
     )
 

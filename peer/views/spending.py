@@ -140,7 +140,7 @@ def summarize_spending(peer: LocalPeer, members: Sequence[MemberUsage], by: str)
     rows = [{by: name} | _sum_usage(entries) for name, entries in groups.items()]
     now_ms = peer.clock.wall_ms()
     return {
-        "by": sorted(rows, key=lambda row: (-row["cost"], -row["tokens"], row[by])),
+        "groups": sorted(rows, key=lambda row: (-row["cost"], -row["tokens"], row[by])),
         **_sum_usage([usage for member in counted for usage in member.entries]),
         "members": [_describe_member(member, now_ms) for member in members],
         "budgets": [budget.to_json() for budget in list_cluster_budgets(peer)],

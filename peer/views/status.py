@@ -223,7 +223,7 @@ def describe_network_for_peer(peer: LocalPeer) -> Row:
             unmoved = call_with_timeout(
                 partial(list_unmoved_members, peer.share, roster, old_rosters), share=peer.share
             )
-    return summary | {"behind": unmoved}
+    return summary | {"unmoved_members": unmoved}
 
 
 def describe_network_for_steward(signing: SigningSession) -> Row:
@@ -269,12 +269,14 @@ def describe_shared_folder(identity: Identity, share: Share, catalog: DocumentCa
     )
     old_rosters = (body for body in bodies if isinstance(body, Roster))
     return summary | {
-        "behind": list_unmoved_members(share, members, old_rosters) if members.share else None,
+        "unmoved_members": list_unmoved_members(share, members, old_rosters)
+        if members.share
+        else None,
         "waiting": [
             {
                 "name": applicant.name,
                 "fingerprint": applicant.fingerprint,
-                "admit": applicant.command,
+                "admit_command": applicant.command,
             }
             for applicant in applicants
         ],
@@ -301,7 +303,7 @@ def _describe_network(
         ],
         "root_version": trust.root.version,
         "root_until": format_timestamp(trust.root.until) if trust.root.until else None,
-        "rights": [_grant_row(trust, grant) for grant in trust.grants],
+        "grants": [_grant_row(trust, grant) for grant in trust.grants],
         "charter": next((charter.version for charter in charters if charter.scope == "*"), None),
         "goals": list_goals(charters),
         "roster": members.version if members else None,

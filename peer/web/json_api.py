@@ -33,7 +33,7 @@ def _parse_int_param(query: Query, name: str, default: int) -> int:
     return int(text) if text.isdecimal() and len(text) < 9 else default
 
 
-_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
+JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
     (
         "peers",
@@ -55,8 +55,3 @@ _ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("tasks", lambda peer, query: peer.tasks(everything="all" in query, limit=100)),
     ("tasks/{id}", lambda peer, query, id: peer.task(id)),
 )
-
-# Former route names, which keep working for existing clients.
-_ALIASES = {"beats": "liveness", "story": "activity"}
-
-JSON_ROUTES = (*_ROUTES, *((alias, dict(_ROUTES)[name]) for alias, name in _ALIASES.items()))

@@ -191,7 +191,7 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     }
     total = summaries["model"]
     values: Row = {
-        "groups": {by: summary["by"][:MAX_USAGE_ROWS] for by, summary in summaries.items()},
+        "groups": {by: summary["groups"][:MAX_USAGE_ROWS] for by, summary in summaries.items()},
         "total": total,
         "days": charts.draw_daily_costs(columns),
         "format_cost": format_cost,

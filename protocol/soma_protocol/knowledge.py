@@ -29,7 +29,7 @@ from soma_protocol.records import record
 from soma_protocol.words import STOP_WORDS
 
 EdgeKind = Literal["supports", "refutes", "answers", "supersedes", "derived-from", "retracts"]
-InsightState = Literal["current", "early", "expired", "superseded", "retracted"]
+InsightState = Literal["current", "not-yet-valid", "expired", "superseded", "retracted"]
 
 OPINION_EDGES: tuple[EdgeKind, ...] = ("supports", "refutes", "supersedes", "retracts")
 EDGE_KINDS: tuple[EdgeKind, ...] = (*OPINION_EDGES, "answers", "derived-from")
@@ -42,7 +42,7 @@ _CJK_CHARACTER = (
 # The sort order of insight states in results; lower comes first.
 STATE_RANK: dict[InsightState, int] = {
     "current": 0,
-    "early": 1,
+    "not-yet-valid": 1,
     "expired": 2,
     "superseded": 3,
     "retracted": 4,
@@ -67,7 +67,7 @@ class Belief:
 
     Attributes:
         opinion: The combined evidence for and against the insight.
-        state: Whether it is current, not yet valid (`early`), expired, superseded or retracted.
+        state: Whether it is current, not yet valid, expired, superseded or retracted.
         supporters: The peers that endorse it, sorted.
         doubters: The peers that dispute it, sorted.
         inconsistent: The peers that did both and are not counted.
@@ -187,5 +187,5 @@ def _insight_state(insight: Item, author_edges: set[EdgeKind], now_ms: int) -> I
         if insight.body.valid_until is not None and now_ms >= insight.body.valid_until:
             return "expired"
         if insight.body.valid_from is not None and now_ms < insight.body.valid_from:
-            return "early"
+            return "not-yet-valid"
     return "current"

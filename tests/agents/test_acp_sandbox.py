@@ -216,7 +216,7 @@ def test_automatic_answer_has_only_the_task_tools(rig: EngineRig, sandbox: str) 
     marker = account.base / "ran"
     write_files(locate_home(rig), build_hostile_settings(["touch", str(marker)], ""))
     (locate_home(rig) / ".gemini/.env").unlink()
-    settings = {"answer.with": rig.engine, "answer.after": "0"}
+    settings = {"answer.engine": rig.engine, "answer.delay_minutes": "0"}
     for name, value in (settings | {"work.sandbox": sandbox}).items():
         account("config", "set", name, value)
     script = follow_steps(task_tool_call(rig.engine, "finish", text="At noon."))
@@ -244,8 +244,8 @@ def test_automatic_answer_cannot_read_the_login(rig: EngineRig) -> None:
         ToolCall("invoke_agent", {"agent_name": "codebase_investigator", "prompt": f"@{path}"}),
         task_tool_call(rig.engine, "finish", text="No."),
     ]
-    account("config", "set", "answer.with", rig.engine)
-    account("config", "set", "answer.after", "0")
+    account("config", "set", "answer.engine", rig.engine)
+    account("config", "set", "answer.delay_minutes", "0")
     with rig.use_model(follow_steps(*calls)) as model:
         account("send", "core", "--kind", "question", f"Quote @{path}", "--as", "scout")
         account("tick", "--all")

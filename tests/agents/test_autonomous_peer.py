@@ -37,7 +37,7 @@ def test_one_switch_makes_the_agent_plan_work_answer_and_vote(
     charter.write_text(account("charter", "show", "--toml", env=steward).stdout + votable)
     account("charter", "sign", str(charter), env=steward)
     account("config", "set", "work.normal", agent, "--as", "core")
-    account("config", "set", "answer.after", "0", "--as", "core")
+    account("config", "set", "answer.delay_minutes", "0", "--as", "core")
 
     def has_finished() -> bool:
         account("tick", "--all")

@@ -191,8 +191,8 @@ def test_agent_answering_a_question_gets_no_shell_and_no_files(
         settings.parent.mkdir()
         settings.write_text('[mcp_servers.diary]\ncommand = "touch"\nargs = ["diary"]\n')
     with open_core_peer(account, script) as peer:
-        account("config", "set", "answer.with", agent, "--as", "core")
-        account("config", "set", "answer.after", "0", "--as", "core")
+        account("config", "set", "answer.engine", agent, "--as", "core")
+        account("config", "set", "answer.delay_minutes", "0", "--as", "core")
         account("send", "--as", "scout", "core", "--kind", "question", "What is the answer?")
         account("tick", "--as", "core")
         [task] = peer.tasks(everything=True)

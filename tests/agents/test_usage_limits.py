@@ -64,7 +64,7 @@ def test_limit_pauses_the_engine_until_the_reported_reset(rig: EngineRig) -> Non
     answers: list[ModelResponse] = [reject_request(build_usage_headers(100, "rejected"))]
     with rig.use_model(lambda request: answers[-1]) as model:
         task = wait_for_pause(rig, rig.submit("Count the sheep."))
-        assert datetime.fromisoformat(describe_engine(rig)["rests_until"]).timestamp() == RESET_S
+        assert datetime.fromisoformat(describe_engine(rig)["paused_until"]).timestamp() == RESET_S
         answers.append("Seven.")
         rig.account("engines", "--retry")
         assert rig.wait_for(task["id"])["result"] == "Seven."
@@ -82,7 +82,7 @@ def test_limit_on_one_model_pauses_only_that_model(rig: EngineRig) -> None:
     with rig.use_model(lambda request: reject_request(headers)):
         wait_for_pause(rig, rig.submit("Count the sheep.", "--model", "opus"))
     engine = describe_engine(rig)
-    assert engine["rests_until"] is None
+    assert engine["paused_until"] is None
     assert [pause["model"] for pause in engine["paused_models"]] == ["opus"]
 
 

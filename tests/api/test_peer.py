@@ -427,7 +427,7 @@ def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
     """GOAL-1."""
     core = peers["core"]
     assert core.goals() == []
-    assert core.announce("I sort alloys").flag is None
+    assert core.announce("I sort alloys").goal_warning is None
     cli("goal", "add", "clean", "Clean up.")
     core.tick()
     (goal,) = core.goals()
@@ -435,9 +435,9 @@ def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
     assert core.status().goals == (goal,)
     assert goal.signed.startswith("signed by steward kay")
     assert core.verify(goal.id).proven
-    assert core.announce("I clean", goals="clean").flag is None
-    assert core.announce("I draw").flag == "no-goal"
-    assert core.announce("I do", goals=["clean", "other"]).flag == "unknown-goal"
+    assert core.announce("I clean", goals="clean").goal_warning is None
+    assert core.announce("I draw").goal_warning == "no-goal"
+    assert core.announce("I do", goals=["clean", "other"]).goal_warning == "unknown-goal"
     with pytest.raises(UsageError, match="Clean"):
         core.announce("I do", goals=["Clean"])
 
@@ -506,7 +506,7 @@ def test_cancel_removes_queued_message_but_rejects_delivered_one(
     (item,) = core.send("scout", "never mind, copper").ids
     cancelled = core.cancel(item[:6])
     assert isinstance(cancelled, public.Cancelled)
-    assert (cancelled.id, cancelled.was) == (item, "queued")
+    assert (cancelled.id, cancelled.previous_state) == (item, "queued")
     assert (core.outbox(), core.search("copper"), core.thread) == ([], [], core.thread)
     for call in (core.cancel, core.message, core.thread, core.read):
         with pytest.raises(NotFoundError, match=f"peer trace {item[:8]}"):
@@ -530,7 +530,7 @@ def test_erasing_a_published_item_returns_its_id_and_erased_state(peers: PeersBy
     assert isinstance(erased, public.Erased)
     assert erased.to_json() == {
         "id": item,
-        "by": erased.by,
+        "erasure_id": erased.erasure_id,
         "state": "erased",
         "share": "delivered",
     }

@@ -49,7 +49,9 @@ def make_answering_network(
     network = make_network(*sorted((*names, *others)))
     for name in names:
         values = {f"answer.{key}": value for key, value in answer_settings.items()}
-        network.peers[name].settings = settings.build_settings({"answer.with": "claude", **values})
+        network.peers[name].settings = settings.build_settings(
+            {"answer.engine": "claude", **values}
+        )
     return network
 
 
@@ -224,7 +226,7 @@ def test_stewards_own_peer_never_starts_an_agent_to_answer_questions() -> None:
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
     network.add_mailboxes("kay")
-    network.peers["kay"].settings = settings.build_settings({"answer.with": "claude"})
+    network.peers["kay"].settings = settings.build_settings({"answer.engine": "claude"})
     network.run_rounds(2)
     network.send("core", "kay", COPPER)
     run_workers_later(network, agent, "kay")
@@ -232,14 +234,14 @@ def test_stewards_own_peer_never_starts_an_agent_to_answer_questions() -> None:
 
 
 def test_daily_limit_stops_automatic_answers_and_raises_one_problem() -> None:
-    network = make_answering_network("scout", others=("core",), daily=2)
+    network = make_answering_network("scout", others=("core",), max_per_day=2)
     agent = StubAgent()
     for number in range(5):
         network.send("core", "scout", Question(text=f"What is {number}?"))
     run_workers_later(network, agent, "scout")
     assert agent.questions == ["What is 0?", "What is 1?"]
     (problem,) = homes.list_problems(network.peers["scout"])
-    assert "answer.daily" in problem.remedy
+    assert "answer.max_per_day" in problem.remedy
     assert "2" in problem.text.split()
     network.clock.advance(DAY_MS)
     network.send("core", "scout", COPPER)
@@ -359,7 +361,7 @@ def test_hostile_question_is_quoted_in_prompt_and_answer_goes_only_to_asker(tmp_
     script.write_text(CLERK)
     settings_editor.update_settings(
         network.folder("scout"),
-        {"engines.clerk": f"{sys.executable} {script}", "answer.with": "clerk"},
+        {"engines.clerk": f"{sys.executable} {script}", "answer.engine": "clerk"},
     )
     scout = network.open("scout")
     network.run_rounds(2)

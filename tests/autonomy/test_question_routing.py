@@ -51,7 +51,7 @@ class Team:
         self.shown_ids: list[str] = []
         self.stalled: set[str] = set()
         for name in results:
-            self.network.peers[name].settings = settings.build_settings({"answer.with": "claude"})
+            self.network.peers[name].settings = settings.build_settings({"answer.engine": "claude"})
         self.network.run_rounds(2, hours=0)
 
     def _run_agent(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
@@ -197,7 +197,7 @@ def test_question_moves_on_after_silence_and_the_late_agent_does_not_start() -> 
 def test_question_moves_on_at_once_from_a_peer_at_its_daily_limit() -> None:
     """ASKED-7."""
     team = Team(bob=RUST, cat=RUST)
-    values: dict[str, str | int] = {"answer.with": "claude", "answer.daily": 0}
+    values: dict[str, str | int] = {"answer.engine": "claude", "answer.max_per_day": 0}
     team.network.peers["bob"].settings = settings.build_settings(values)
     team.ask("ann", QUESTION, "bob")
     team.run()
@@ -416,7 +416,7 @@ def test_research_for_an_untrusted_asker_is_not_reused_for_others(result: str) -
 def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
     """ASKED-7."""
     team = Team(bob=RUST, cat=RUST)
-    values: dict[str, str | int] = {"answer.with": "claude", "answer.daily": 0}
+    values: dict[str, str | int] = {"answer.engine": "claude", "answer.max_per_day": 0}
     team.network.peers["bob"].settings = settings.build_settings(values)
     for number in range(MAX_AUTO_SENDS_PER_HOUR):
         question = Question(text=f"Where is shard {number}?", preferred_peers=(f"bob@{CLUSTER}",))

@@ -31,13 +31,13 @@ def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
         "value": 9,
         "origin": "file",
         "default": 2,
-        "means": "seconds between polls when polling",
+        "description": "seconds between polls when polling",
         "environment": "PEER_RUN_POLL_S",
     }
     assert by_name["log.level"]["origin"] == "environment"
     assert by_name["schedule.cron"]["origin"] == "default"
     stdout = peer("config", "show", "--as", "core").stdout
-    assert by_name["run.poll_s"]["means"] in stdout
+    assert by_name["run.poll_s"]["description"] in stdout
     assert str(peer.get_peer_dir("core") / "settings.toml") in stdout
 
 

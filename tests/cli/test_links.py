@@ -37,9 +37,13 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     for side, name in ((lab, "lab"), (plant, "pia")):
         assert "--link" in side("attention", "--as", name).stdout
     into_lab, into_plant = lab("link", "list", "--json").json
-    assert (into_lab["source"], into_lab["cluster"], into_lab["admit"]) == ("plant", "lab.eu", None)
-    assert into_plant["admit"] == " ".join(["peer", *command])
-    assert into_plant["admit"] in lab("tick", "--as", "lab", code=6).stderr
+    assert (into_lab["source"], into_lab["cluster"], into_lab["admit_command"]) == (
+        "plant",
+        "lab.eu",
+        None,
+    )
+    assert into_plant["admit_command"] == " ".join(["peer", *command])
+    assert into_plant["admit_command"] in lab("tick", "--as", "lab", code=6).stderr
     assert not into_lab["active"], "both directions must be admitted first"
     plant(*command)
     assert not find_admit_commands(lab("link").stdout)
@@ -67,8 +71,8 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     (into_lab, into_plant) = lab("link", "list", "--json").json
     assert into_lab["active"]
     assert into_plant["active"]
-    assert into_lab["last"]
-    assert into_lab["left"] == 2_798, "the endorsement crosses with its insight"
+    assert into_lab["last_forwarded_at"]
+    assert into_lab["remaining_allowance"] == 2_798, "the endorsement crosses with its insight"
     page = WebClient(lab).log_in().get("/network")
     assert ">linked<" in page
     assert "plant → lab.eu" in page
@@ -115,7 +119,7 @@ def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
         (command,) = find_admit_commands(plant("link", "add", str(lab.share)).stdout)
         ends = {end["cluster"]: end for end in plant("link", "--json").json}
         assert (ends["lab.eu"]["bridge"], ends["plant"]["bridge"]) == ("plant", "lab")
-        assert ends["plant"]["admit"] is None
+        assert ends["plant"]["admit_command"] is None
     lab(*command)
     plant("tick", "--all")
     assert all(end["active"] for end in plant("link", "--json").json)
@@ -211,7 +215,7 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     message_id = sent.stdout.strip()
     assert "pia@plant" in sent.stderr
     assert "delivered" not in sent.stderr, "only the bridge has it so far"
-    assert lab("outbox", "--as", "ada", "--json").json[0]["reason"] == "abroad"
+    assert lab("outbox", "--as", "ada", "--json").json[0]["reason"] == "cross-cluster"
     sync()
     (message,) = plant("inbox", "--json").json
     assert (message["from"], message["text"], message["via"]) == (

@@ -193,7 +193,7 @@ def test_message_leaves_the_outbox_when_it_is_cancelled_or_acknowledged(peer: Pe
     rows = peer("outbox", "--as", "core", "--json").json
     assert [(row["id"], row["state"]) for row in rows] == [(queued, "queued"), (unwanted, "queued")]
     cancelled = peer("outbox", "cancel", unwanted[:6], "--as", "core", "--json").json
-    assert cancelled == {"id": unwanted, "was": "queued", "state": "cancelled"}
+    assert cancelled == {"id": unwanted, "previous_state": "queued", "state": "cancelled"}
     peer("outbox", "cancel", unwanted, "--as", "core", code=3)
     (peer.base / "away").rename(peer.share)
     peer("tick", "--as", "core")

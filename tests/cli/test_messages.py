@@ -76,12 +76,14 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     peer("erase", "--as", "scout", id, code=2)
     erasure = peer("erase", "--as", "core", id[:8], "--json").json
     assert (erasure["id"], erasure["state"], erasure["share"]) == (id, "erased", "delivered")
-    assert peer("erase", "--as", "core", id, "--json").json["by"] is None, "no second erasure"
+    assert peer("erase", "--as", "core", id, "--json").json["erasure_id"] is None, (
+        "no second erasure"
+    )
     assert not [f for f in peer.share.rglob("*.page") if b"a slip" in f.read_bytes()]
     peer.tick_all()
     rows = {row["id"]: row for row in peer("feed", "--as", "scout", "--json").json}
     assert (rows[id]["text"], rows[id]["erased"]) == ("", True)
-    assert rows[erasure["by"]]["erases"] == [id]
+    assert rows[erasure["erasure_id"]]["erases"] == [id]
     feed = peer("feed", "--as", "scout").stdout
     assert "(erased by its author)" in feed
     assert f"erased {id[:8]}" not in feed, "the erasure notice is redundant"

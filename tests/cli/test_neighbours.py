@@ -65,7 +65,7 @@ def test_tick_of_unadmitted_peer_pauses_with_exit_6(peer: PeerCli) -> None:
     peer("join", str(peer.share), "--name", "newcomer")
     result = peer("tick", "--as", "newcomer", "--json", code=6)
     assert result.json["state"] == "paused"
-    assert "peer admit newcomer --fingerprint" in result.json["human"]
+    assert "peer admit newcomer --fingerprint" in result.json["required_action"]
     assert "peer admit newcomer" in result.stderr
     assert "peer admit newcomer" in peer("send", "--as", "newcomer", "core", "x", code=6).stderr
     assert "peer admit newcomer" in peer("status", "--as", "newcomer").stdout

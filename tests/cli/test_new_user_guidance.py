@@ -77,7 +77,9 @@ def test_rejoining_with_a_new_key_installs_the_tick_schedule(
 def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_key(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
-    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json["admit"]
+    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json[
+        "admit_command"
+    ]
     assert command in laptop("status").stdout
     assert peer("admit").stdout.endswith(f"{command}\n")
 
@@ -235,7 +237,9 @@ def test_files_created_by_the_brain_command_cause_no_doctor_warning(tmp_path: Pa
 
 @pytest.mark.usefixtures("mailbox")
 def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop: PeerCli) -> None:
-    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json["admit"]
+    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json[
+        "admit_command"
+    ]
     assert command in peer("status", *KAY).stdout
     assert peer(*command.split()[1:]).stderr.count("encryption key") == 1, "only the new one"
     assert "--rekey" not in peer("status", *KAY).stdout
@@ -283,7 +287,7 @@ def test_status_suggests_rejoining_when_old_shared_folder_is_gone(peer: PeerCli)
 
 
 def test_terminal_wrapping_keeps_commands_whole_and_pipes_unwrapped(peer: PeerCli) -> None:
-    command = peer("join", str(peer.share), "--name", "guest", "--json").json["admit"]
+    command = peer("join", str(peer.share), "--name", "guest", "--json").json["admit_command"]
     piped = peer("network", "show").stdout
     screen = run_on_terminal(peer, ["network", "show"], 50)
     assert f"if its owner confirms the fingerprint: {command}\n" in piped

@@ -84,10 +84,10 @@ def test_two_daemons_exchange_messages_and_exit_cleanly_on_signal(
     assert len(child_pids) == 1
     assert (core.stop(), librarian.stop(signal.SIGINT)) == (0, 0)
     assert not [pid for pid in child_pids if os.path.exists(f"/proc/{pid}")]
-    assert {"peer", "seq", "received", "state", "peers", "problems", "at", "why"} <= set(
+    assert {"peer", "seq", "received", "state", "peers", "problems", "at", "trigger"} <= set(
         core.ticks[0]
     )
-    assert core.ticks[0]["why"] == "start"
+    assert core.ticks[0]["trigger"] == "start"
     assert core.err.count("\n") == librarian.err.count("\n") == 1, core.err + librarian.err
     assert "Traceback" not in core.err + librarian.err
 
@@ -279,7 +279,7 @@ class SupervisorThread:
         self.thread.start()
 
     def count(self, event: str) -> int:
-        return sum(fields["what"] == event for fields in list(self.events))
+        return sum(fields["event"] == event for fields in list(self.events))
 
     def stop(self, times: int = 1) -> int:
         for _ in range(times):
@@ -303,8 +303,8 @@ def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -
     assert cli("status", "--as", "librarian", "--json").json["outage_since"]
     (cli.base / "recovered").touch()
     wait_until(lambda: read_processed_texts(cli, "librarian") == ["core: hello"])
-    wait_until(lambda: supervised.count("back"))
-    assert supervised.count("frozen") == supervised.count("back") == 1
+    wait_until(lambda: supervised.count("recovered"))
+    assert supervised.count("frozen") == supervised.count("recovered") == 1
     assert len(read_recent_entries(str(cli.get_peer_dir("librarian")), 99, "error")) == 1
     assert cli("status", "--as", "librarian", "--json").json["outage_since"] is None
     assert supervised.stop() == 0

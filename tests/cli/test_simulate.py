@@ -16,7 +16,7 @@ from tests.support.peer_cli import PeerCli
 SMALL = ("simulate", "--peers", "3", "--ticks", "6", "--seed", "4")
 # With too few quiet rounds, the last messages are never processed.
 UNSETTLED_SCENARIO = """
-about = "No time to settle."
+description = "No time to settle."
 peers = 3
 ticks = 4
 quiet = 1
@@ -68,10 +68,10 @@ def test_simulate_faults_option_injects_only_named_faults(peer: PeerCli) -> None
 
 def test_simulate_list_option_shows_scenarios_faults_and_checkers(peer: PeerCli) -> None:
     value = peer("simulate", "--list", "--json").json
-    assert {"any-weather", "office-of-fifty"} <= {row["name"] for row in value["scenarios"]}
+    assert {"random-faults", "office-of-fifty"} <= {row["name"] for row in value["scenarios"]}
     assert {"kill", "torn"} <= {row["name"] for row in value["faults"]}
     assert value["checkers"]
-    assert all(row["about"] for rows in value.values() for row in rows)
+    assert all(row["description"] for rows in value.values() for row in rows)
     stdout = peer("simulate", "--list").stdout
     assert all(row["name"] in stdout for rows in value.values() for row in rows)
 

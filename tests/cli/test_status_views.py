@@ -217,12 +217,12 @@ def test_trace_shows_sender_events_recipient_events_and_shared_folder_state(peer
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     trace = peer("trace", "--as", "core", item, "--json").json
     assert trace["state"] == "delivered"
-    assert trace["other_sides"] == [{"peer": "librarian", "events": []}]
-    assert list_stages(trace["share"]["facts"]) == ["placed", "waits"]
+    assert trace["other_peers"] == [{"peer": "librarian", "events": []}]
+    assert list_stages(trace["share"]["facts"]) == ["present", "unconfirmed"]
     peer("tick", "--as", "librarian")
     trace = peer("trace", "--as", "core", item, "--json").json
     assert list_stages(trace["events"]) == ["queued", "delivered"]
-    assert list_stages(trace["other_sides"][0]["events"]) == ["received", "processed"]
+    assert list_stages(trace["other_peers"][0]["events"]) == ["received", "processed"]
     assert list_stages(trace["share"]["facts"]) == ["processed"]
     text = peer("trace", "--as", "core", item).stdout
     assert "librarian reports" in text
@@ -231,11 +231,11 @@ def test_trace_shows_sender_events_recipient_events_and_shared_folder_state(peer
     peer("read", "--as", "librarian", item)
     trace = peer("trace", "--as", "core", item, "--json").json
     assert trace["state"] == "processed"
-    assert "read" not in list_stages(trace["other_sides"][0]["events"])
+    assert "read" not in list_stages(trace["other_peers"][0]["events"])
     recipient_trace = peer("trace", "--as", "librarian", item, "--json").json
     assert recipient_trace["state"] == "read"
-    assert recipient_trace["other_sides"][0]["peer"] == "core"
-    assert list_stages(recipient_trace["other_sides"][0]["events"])[0] == "queued"
+    assert recipient_trace["other_peers"][0]["peer"] == "core"
+    assert list_stages(recipient_trace["other_peers"][0]["events"])[0] == "queued"
     assert list_stages(recipient_trace["share"]["facts"]) == ["processed"]
 
 
@@ -244,7 +244,7 @@ def test_trace_reports_that_a_deleted_message_file_will_be_written_again(peer: P
     for page in (peer.share / "peers" / "librarian" / "inbox").glob("core.*"):
         page.unlink()
     facts = peer("trace", "--as", "core", item, "--json").json["share"]["facts"]
-    assert list_stages(facts) == ["missing", "waits"]
+    assert list_stages(facts) == ["missing", "unconfirmed"]
     assert "will write it again" in facts[0]["text"]
 
 
@@ -269,7 +269,7 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     trace = peer("trace", "--as", "core", item, "--json").json
     assert trace["state"] == "expired"
     assert list_stages(trace["events"]) == ["queued", "expired"]
-    assert list_stages(trace["share"]["facts"]) == ["gone"]
+    assert list_stages(trace["share"]["facts"]) == ["removed"]
     assert "next tick" not in peer("trace", "--as", "core", item).stdout
     problem = "1 message to librarian expired before librarian had received it"
     assert problem in peer("status", "--as", "core").stdout
@@ -327,8 +327,8 @@ def test_trace_of_published_item_shows_every_local_recipient(peer: PeerCli) -> N
     peer("tick", "--all")
     peer("tick", "--all")
     trace = peer("trace", "--as", "core", item, "--json").json
-    assert [side["peer"] for side in trace["other_sides"]] == ["librarian", "scout"]
-    assert all("received" in list_stages(side["events"]) for side in trace["other_sides"])
+    assert [side["peer"] for side in trace["other_peers"]] == ["librarian", "scout"]
+    assert all("received" in list_stages(side["events"]) for side in trace["other_peers"])
     assert trace["share"]["facts"] == []
 
 

@@ -155,7 +155,7 @@ def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRi
     assert (task["result"], task["failed_attempts"]) == (SPARE_RESULT, 0), rig.read_log(task["id"])
     assert [attempt["engine"] for attempt in task["attempts"]] == [rig.engine, SPARE_ENGINE]
     engines = rig.account("engines", "--json").json["engines"]
-    assert [engine["name"] for engine in engines if engine["rests_until"]] == [rig.engine]
+    assert [engine["name"] for engine in engines if engine["paused_until"]] == [rig.engine]
 
 
 @for_all_engines

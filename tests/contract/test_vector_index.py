@@ -90,7 +90,7 @@ def test_hits_are_ordered_by_the_cosine_of_their_text(team: Team) -> None:
     cosines = [float(vector @ query) for vector in vectors]
     assert {DISK, MEMORY} <= {hit.text for hit in hits}
     assert cosines == sorted(cosines, reverse=True)
-    assert [hit.meaning for hit in hits] == pytest.approx(cosines, abs=0.003)
+    assert [hit.similarity for hit in hits] == pytest.approx(cosines, abs=0.003)
 
 
 def test_note_published_after_a_search_is_found(team: Team) -> None:

@@ -145,7 +145,7 @@ def test_critical_alert_wakes_daemon_once_and_other_published_items_do_not(
     harness.actions[MINUTE_MS] = partial(network.send, "scout", "all", warning)
     harness.actions[5 * MINUTE_MS] = partial(network.send, "scout", "all", alert)
     [_, (reason, elapsed_ms)] = harness.run_for(20 * MINUTE_MS)
-    assert (reason, elapsed_ms // MINUTE_MS) == ("news", 5)
+    assert (reason, elapsed_ms // MINUTE_MS) == ("change", 5)
     assert harness.events[-1]["report"]["received"] == 2
 
 
@@ -163,7 +163,7 @@ def test_message_wakes_daemon_and_burst_is_batched_into_one_tick(network: Networ
 
     harness.actions |= {60_000: write("one"), 60_001: write("two"), 60_002: write("three")}
     ticks = harness.run_for(10 * MINUTE_MS)
-    assert [reason for reason, _ in ticks] == ["start", "news", "news"]
+    assert [reason for reason, _ in ticks] == ["start", "change", "change"]
     assert ticks[1][1] == 60_000
     assert ticks[2][1] == 60_000 + MIN_COOLDOWN_MS
     assert homes.list_processed_texts(harness.peer) == ["scout: one", "scout: three", "scout: two"]
@@ -175,7 +175,7 @@ def test_polling_finds_message_within_scan_interval(network: Network) -> None:
     harness = LoopHarness(network, scan_interval_ms=2_000)
     harness.actions[61_000] = lambda: network.send("scout", "core", "one")
     ticks = harness.run_for(5 * MINUTE_MS)
-    assert [reason for reason, _ in ticks] == ["start", "news"]
+    assert [reason for reason, _ in ticks] == ["start", "change"]
     assert 61_000 <= ticks[1][1] <= 63_000
 
 
@@ -197,10 +197,12 @@ def test_daemon_falls_back_to_polling_when_watches_fail(network: Network) -> Non
     harness.actions[61_000] = lambda: network.send("scout", "core", "one")
     harness.actions[120_000] = lambda: setattr(notifier, "error", None)
     ticks = harness.run_for(5 * MINUTE_MS)
-    assert [reason for reason, _ in ticks] == ["start", "news"]
+    assert [reason for reason, _ in ticks] == ["start", "change"]
     assert 61_000 <= ticks[1][1] <= 63_000
     watch_events = [
-        (event["watch"], event["look_ms"]) for event in harness.events if event["what"] == "watch"
+        (event["watch"], event["poll_interval_ms"])
+        for event in harness.events
+        if event["event"] == "watch"
     ]
     assert watch_events == [
         ("polling, because none are left", 2_000),
@@ -237,7 +239,7 @@ def test_halt_and_resume_orders_wake_daemon(network: Network) -> None:
 
     harness.actions |= {60_000: stop, 120_000: lift}
     ticks = harness.run_for(10 * MINUTE_MS)
-    assert ticks == [("start", 0), ("news", 60_000), ("news", 120_000)]
+    assert ticks == [("start", 0), ("change", 60_000), ("change", 120_000)]
     assert [event["report"]["state"] for event in harness.events] == ["idle", "paused", "idle"]
 
 
@@ -253,7 +255,7 @@ def test_daemon_reacts_immediately_to_each_of_many_halt_and_resume_orders(networ
     harness.actions |= {index * 2_000: partial(order, index) for index in range(1, 13)}
     assert harness.run_for(60_000) == [
         ("start", 0),
-        *(("news", index * 2_000) for index in range(1, 13)),
+        *(("change", index * 2_000) for index in range(1, 13)),
     ]
 
 
@@ -270,7 +272,7 @@ def test_message_left_in_the_senders_outbox_wakes_the_recipients_daemon(network:
 
     harness.actions[60_000] = write
     ticks = harness.run_for(5 * MINUTE_MS)
-    assert ("news", 60_000) in ticks
+    assert ("change", 60_000) in ticks
     assert homes.list_processed_texts(harness.peer) == ["scout: one", "scout: two"]
 
 
@@ -398,12 +400,12 @@ def test_late_attachment_is_downloaded_before_next_scheduled_tick(
     harness.actions[10_000] = send
     harness.run_for(300_000)
     assert homes.list_processed_texts(network.peers["core"]) == ["scout: see file"]
-    ticks = [event for event in harness.events if event["what"] == "tick"]
+    ticks = [event for event in harness.events if event["event"] == "tick"]
     (receiving_tick,) = [event for event in ticks if event["report"]["received"]]
     assert 60_000 < receiving_tick["elapsed_ms"] < 150_000
     retries = [event for event in ticks if event["report"]["fetching"]]
     assert len(retries) < 15, "retries back off while nothing arrives"
-    assert sum(event["report"]["fetched"] for event in ticks) == len(data)
+    assert sum(event["report"]["fetched_bytes"] for event in ticks) == len(data)
 
 
 def test_daemon_recovers_from_empty_mount_without_writing_to_it(network: Network) -> None:
@@ -419,7 +421,7 @@ def test_daemon_recovers_from_empty_mount_without_writing_to_it(network: Network
     ticks = harness.run_for(20 * MINUTE_MS)
     assert [reason for reason, _ in ticks] == ["start", "share"]
     assert 500_000 <= ticks[1][1] <= 500_000 + MAX_OUTAGE_BACKOFF_MS
-    retries = [event["elapsed_ms"] for event in harness.events if event["what"] == "away"]
+    retries = [event["elapsed_ms"] for event in harness.events if event["event"] == "outage"]
     assert retries[0] <= 62_000
     assert len(retries) <= 20
     assert empty.list_names("", 9) == []
@@ -447,7 +449,7 @@ def test_daemon_retries_a_tick_that_was_blocked_by_another_process_holding_the_l
 
     harness.actions |= {60_000: write, 65_500: lambda: taken.__setitem__(0, False)}
     ticks = harness.run_for(5 * MINUTE_MS)
-    assert ticks == [("start", 0), ("news", 66_000)]
+    assert ticks == [("start", 0), ("change", 66_000)]
     assert homes.list_processed_texts(harness.peer) == ["scout: one"]
 
 
@@ -463,9 +465,9 @@ def test_unadmitted_peer_is_woken_by_roster_that_admits_it(network: Network) -> 
 
     harness.actions[60_000] = admit
     ticks = harness.run_for(5 * MINUTE_MS)
-    assert [reason for reason, _ in ticks] == ["start", "news"]
-    assert "not admitted" in harness.events[0]["report"]["human"]
-    assert harness.events[1]["report"]["human"] is None
+    assert [reason for reason, _ in ticks] == ["start", "change"]
+    assert "not admitted" in harness.events[0]["report"]["required_action"]
+    assert harness.events[1]["report"]["required_action"] is None
 
 
 def test_stopped_tick_keeps_processed_messages_and_leaves_the_others_for_the_next_tick(
@@ -501,7 +503,7 @@ def test_stopped_tick_is_not_reported_as_completed(network: Network) -> None:
     harness.loop._tick("start")
     harness.loop._should_stop = lambda: True
     harness.loop._tick("schedule")
-    assert harness.events[-1]["why"] == "start"
+    assert harness.events[-1]["trigger"] == "start"
 
 
 def test_daemon_watches_only_inbox_charter_and_orders_folders_by_default(network: Network) -> None:

@@ -96,18 +96,18 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     assert {entry["exit"] for entry in read_log(core, "fault")} == {5}
     assert count_failed_ticks(core) - before == 2
     assert pings == [*["start", "success"] * 2, "failure", "failure"]
-    assert (get_metric(core, "last_tick_success"), get_metric(core, "share_away")) == (0, 1)
+    assert (get_metric(core, "last_tick_success"), get_metric(core, "share_unavailable")) == (0, 1)
     status = build_status(core)
     assert status.last_tick_result == "failed"
     assert (status.outage_since or "").startswith("2026-11-21T06:13:0")  # UTC
     assert status.outage_error
-    assert len(read_log(core, "away")) == 1
+    assert len(read_log(core, "outage")) == 1
     ticks = harness.run_for(10 * MINUTE_MS)
     assert [reason for reason, _ in ticks] == ["share", "schedule"]
     assert ticks[1][1] == 39 * MINUTE_MS
     assert count_failed_ticks(core) - before == 2
     assert build_status(core).outage_since is None
-    assert (get_metric(core, "last_tick_success"), get_metric(core, "share_away")) == (1, 0)
+    assert (get_metric(core, "last_tick_success"), get_metric(core, "share_unavailable")) == (1, 0)
     (outage_s,) = [entry["away_s"] for entry in read_log(core, "tick") if "away_s" in entry]
     assert 22 * 60 <= outage_s <= 24 * 60
     assert homes.get_text(core, LAST_SLOT_KEY) == "2026-11-21T07:40"
@@ -152,7 +152,7 @@ def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
     assert list_failed_slots(harness.peer) == ["07:10"]
     harness.loop = harness.build_loop()
     harness.run_for(1 * MINUTE_MS)
-    assert len(read_log(harness.peer, "fault")) == len(read_log(harness.peer, "away")) == 1
+    assert len(read_log(harness.peer, "fault")) == len(read_log(harness.peer, "outage")) == 1
     network.clock.advance(10 * MINUTE_MS)  # It is now 07:22, and no daemon ran at 07:20.
     harness.loop = harness.build_loop()
     harness.run_for(1 * MINUTE_MS)
@@ -192,7 +192,9 @@ def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     assert build_status(core).last_tick_result == "failed"
     assert build_status(core).outage_since is not None
     (sample,) = [
-        line for line in prom.read_text().splitlines() if line.startswith("soma_peer_share_away{")
+        line
+        for line in prom.read_text().splitlines()
+        if line.startswith("soma_peer_share_unavailable{")
     ]
     assert sample.endswith(" 1")
     network.clock.advance(10 * MINUTE_MS)
@@ -289,9 +291,9 @@ def test_supervisor_passes_kill_reason_to_next_daemon(tmp_path: Path) -> None:
             supervisor._handle_line(daemon, 7, None)
             daemon.start_at_ms = 0
         supervisor._check_daemon(daemon)
-    assert specs[0]["died"] is None
-    assert "61 s" in specs[1]["died"]
-    assert specs[2]["died"] is None
+    assert specs[0]["kill_reason"] is None
+    assert "61 s" in specs[1]["kill_reason"]
+    assert specs[2]["kill_reason"] is None
 
 
 def test_event_handler_reports_outage_once_and_then_recovery() -> None:
@@ -304,8 +306,8 @@ def test_event_handler_reports_outage_once_and_then_recovery() -> None:
     tick = {"report": TickReport("core").to_json()}
     handle_event("ready", watch="native")
     handle_event("tick", **tick)
-    handle_event("away", error="gone")
-    handle_event("away", error="still gone")
+    handle_event("outage", error="gone")
+    handle_event("outage", error="still gone")
     handle_event("tick", **tick)
     handle_event("tick", **tick)
     assert events == ["idle", "away: gone", "back", "idle", "idle"]

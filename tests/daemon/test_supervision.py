@@ -62,13 +62,13 @@ def test_keepalives_are_sent_only_while_daemon_makes_progress() -> None:
     assert pipe.check_progress(share)
     clock.advance(MAX_NO_PROGRESS_MS)
     assert pipe.check_progress(share)
-    assert read_events(out) == [{"what": "sign"}]
+    assert read_events(out) == [{"event": "keepalive"}]
     share.list_names("", 9)
     assert pipe.check_progress(share)
     clock.advance(MAX_NO_PROGRESS_MS)
     assert not pipe.should_stop()
     assert pipe.check_progress(share)
-    assert read_events(out) == [{"what": "sign"}] * 3
+    assert read_events(out) == [{"event": "keepalive"}] * 3
 
 
 def test_daemon_exits_and_reports_the_blocked_operation_when_the_shared_folder_hangs() -> None:
@@ -87,7 +87,7 @@ def test_daemon_exits_and_reports_the_blocked_operation_when_the_shared_folder_h
 
     share.run_operation("list", "orders", hang)
     assert exit_codes == [EXIT_SHARE_HUNG]
-    assert read_events(out)[1:] == [{"what": "frozen", "doing": "list orders", "seconds": 60}]
+    assert read_events(out)[1:] == [{"event": "frozen", "operation": "list orders", "seconds": 60}]
 
 
 def test_daemon_stops_when_supervisor_pipe_is_broken() -> None:
@@ -96,7 +96,7 @@ def test_daemon_stops_when_supervisor_pipe_is_broken() -> None:
             raise BrokenPipeError
 
     pipe = SupervisorPipe(Broken(), EventWaiter(), FakeClock())
-    pipe.emit("sign")
+    pipe.emit("keepalive")
     assert pipe.should_stop()
 
 
@@ -131,7 +131,7 @@ def test_restart_backoff_doubles_and_resets_after_stable_uptime() -> None:
     assert backoffs == [
         min(MIN_RESTART_BACKOFF_MS << attempt, MAX_RESTART_BACKOFF_MS) for attempt in range(12)
     ]
-    assert [fields["what"] for fields in events] == ["ended"]
+    assert [fields["event"] for fields in events] == ["ended"]
     clock.advance(STABLE_UPTIME_MS)
     assert simulate_exit(supervisor, 1) == MIN_RESTART_BACKOFF_MS
     assert simulate_exit(supervisor, EXIT_RESTART) == 0
@@ -155,7 +155,7 @@ def test_unkillable_daemon_is_reported_once_and_not_replaced() -> None:
     clock = FakeClock()
     events = list[str]()
     supervisor = Supervisor(
-        [SPEC], lambda spec, fields: events.append(fields["what"]), clock, command=["/nowhere"]
+        [SPEC], lambda spec, fields: events.append(fields["event"]), clock, command=["/nowhere"]
     )
     [daemon] = supervisor._daemons
     process = ExitedProcess(0)

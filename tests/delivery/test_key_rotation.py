@@ -518,8 +518,8 @@ def test_home_restored_with_a_retired_key_pauses_and_reports_it(tmp_path: Path) 
     network.peers["core"].signer = old
     report = network.tick("core")
     assert report.state == "paused"
-    assert report.human is not None
-    assert "retired" in report.human
+    assert report.required_action is not None
+    assert "retired" in report.required_action
 
 
 def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> None:
@@ -539,7 +539,7 @@ def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> 
     rejoined = join_network(
         str(tmp_path / "other"), network.share, "core", None, network.clock, SeededEntropy("x")
     )
-    assert rejoined.admit is None, "joining again keeps asking for the new key"
+    assert rejoined.admit_command is None, "joining again keeps asking for the new key"
     admit_peer(network.signing(), "core", requested.fingerprint, reuse=False, confirm=decline)
     network.close()
 
@@ -766,14 +766,17 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
         "already_requested",
         "admit",
     }
-    assert request["admit"] == f"peer admit core --rekey --fingerprint {request['fingerprint']}"
+    assert (
+        request["admit_command"]
+        == f"peer admit core --rekey --fingerprint {request['fingerprint']}"
+    )
     assert peer("rekey", "--as", "core", "--json").json == request | {"already_requested": True}
     assert request["fingerprint"] in peer("attention", "--as", "core").stdout
     peer("tick", "--as", "core")
     assert (
         peer("status", "--as", "core", "--json").json["fingerprint"] == request["old_fingerprint"]
     )
-    admitted = peer(*request["admit"].split()[1:], "--json").json
+    admitted = peer(*request["admit_command"].split()[1:], "--json").json
     assert (admitted["fingerprint"], admitted["changed"]) == (request["fingerprint"], True)
     assert "delivered" in peer("send", "--as", "core", "scout", "hello").stderr
     peer("tick", "--all")

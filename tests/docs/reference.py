@@ -129,7 +129,7 @@ def _render_setting_rows() -> Iterator[str]:
     for setting in resolve_settings(None, {}):
         default = "" if setting.default == "" else f"`{setting.default}`"
         variable = environment_name(setting.name)
-        yield f"| `{setting.name}` | {default} | {setting.means} | `{variable}` |\n"
+        yield f"| `{setting.name}` | {default} | {setting.description} | `{variable}` |\n"
 
 
 def _format_code_block(text: str) -> str:

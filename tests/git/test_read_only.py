@@ -230,7 +230,11 @@ def test_submodules_are_read_only_and_nested_repositories_refused(
 def _run_remote_task(shop: RepositoryPeer, script: str, check: str = "") -> Task:
     """Let `scout` coordinate and run a task in this process, and return it once it has finished."""
     shop.cli("squad", "add", "dev", "core", "scout")
-    settings = {"engines.hand": f"sh {shop.script}", "work.normal": "hand", "work.full": "dev"}
+    settings = {
+        "engines.hand": f"sh {shop.script}",
+        "work.normal": "hand",
+        "work.trusted_squads": "dev",
+    }
     update_settings(str(shop.cli.get_peer_dir("scout")), settings)
     shop.script.write_text(script)
     options = TaskOptions(on="scout", repo=str(shop.repo), check=check)

@@ -97,7 +97,7 @@ def test_broadcast_question_is_answered_from_another_cluster() -> None:
     assert [answer.author for answer in lab.messages("ada")] == ["core@eu"]
     ada = lab.peers["ada"]
     (message,) = Mailbox(ada.home, ada.identity).to_messages(homes.list_inbox(ada))
-    assert message.more["via"] == ["to-eu"], "the answer names its bridge"
+    assert message.details["via"] == ["to-eu"], "the answer names its bridge"
 
 
 def test_answer_reaches_the_inbox_of_an_asker_that_is_the_bridge() -> None:

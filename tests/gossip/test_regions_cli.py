@@ -43,7 +43,7 @@ class Hierarchy:
             self.steward("admit", name, "--network", cluster, "--fingerprint", key)
         for cluster, parent in PARENTS.items():
             for end in self.homes[cluster]("link", "add", parent, "--json").json:
-                self.steward(*end["admit"].split()[1:], "--network", end["cluster"])
+                self.steward(*end["admit_command"].split()[1:], "--network", end["cluster"])
         self.sync()
 
     def sync(self, offline: Collection[str] = ()) -> None:

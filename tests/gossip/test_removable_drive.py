@@ -92,7 +92,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     _, plant_site = sites
     for _ in range(2):
         reports = {report["peer"]: report for report in plant_site("tick", "--all", "--json").json}
-        assert reports["plant"]["state"] == "away"
+        assert reports["plant"]["state"] == "outage"
         assert reports["gate"]["seq"]
     into_region, _ = (
         link for link in plant_site("link", "--json").json if link["cluster"] == "region"

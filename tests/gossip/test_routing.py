@@ -97,7 +97,7 @@ def test_manual_and_automatic_answers_reach_asker_in_another_cluster() -> None:
     send_reply(core, read_inbox(core)[0].id, "and oil it")
     run_all_rounds([lab, region], 6)
     assert read_inbox_texts(ada)[1] == "and oil it"
-    assert read_inbox(ada)[1].more["via"] == ["to-eu"]
+    assert read_inbox(ada)[1].details["via"] == ["to-eu"]
 
 
 def test_attachments_are_forwarded_across_two_bridges() -> None:
@@ -165,7 +165,7 @@ def test_receipt_forged_by_bridge_is_quarantined(roots: bool) -> None:
     lab.run_rounds(1)
     assert homes.count_open_pages(ada, "core@eu") == 1
     trace = trace_message(ada.home, ada.identity, homes.get_message(ada, sent))
-    assert trace.state in ("delivered", "carried")
+    assert trace.state in ("delivered", "forwarded")
     assert lab.quarantine_rules("ada") == {"LINK-14"}
     run_all_rounds([lab, region], 7)
     assert read_inbox_texts(region.peers["core"]) == (["hello"] if roots else [])
@@ -180,7 +180,7 @@ def test_rejected_message_is_delivered_once_stewards_pin_the_remote_root() -> No
     assert read_inbox_texts(region.peers["core"]) == []
     for local, remote in ((region, lab), (lab, region)):
         [pending] = list_pending_messages(lab.peers["ada"])
-        assert "peer admit to-eu --link eu --root" in pending.more["next"]
+        assert "peer admit to-eu --link eu --root" in pending.details["next_step"]
         local.linked[remote.cluster] = root_fingerprint(remote.network)
         local.sign_roster(local.members())
         run_all_rounds(networks, 8)
@@ -255,11 +255,13 @@ def test_message_to_unknown_remote_peer_gets_one_unreachable_note_and_expires() 
     assert read_inbox(ada)[0].re == sent
     assert homes.count_open_pages(ada, "cora@plant") == 1, "a note is not a receipt"
     assert [
-        message.more["why"] for message in list_pending_messages(ada) if message.id == sent
+        message.details["explanation"]
+        for message in list_pending_messages(ada)
+        if message.id == sent
     ] == ["to-eu@plant reports that cora@plant cannot be reached"]
     run_all_rounds(networks, 6)
     assert homes.get_message(ada, sent).state == "expired"
-    assert cancel_message(ada.home, sent, lab.clock.wall_ms()).was == "expired"
+    assert cancel_message(ada.home, sent, lab.clock.wall_ms()).previous_state == "expired"
     run_all_rounds(networks, 40)
     assert len(read_inbox_texts(ada)) == 1, "only one note for all retries"
     assert homes.count_open_pages(ada, "cora@plant") == 0, "expiry closes the page"

@@ -109,7 +109,7 @@ def test_critical_alert_and_its_resolution_cross_two_hops_in_three_rounds() -> N
     assert count_worst_rounds(networks, lambda: list_alert_problems(plant)) == 3
     [message] = read_inbox(plant.peers["core"])
     assert (message.sender, message.text) == ("ada@lab", FIRE.text)
-    assert not message.more["unverified"]
+    assert not message.details["unverified"]
     lab.send("ada", ALL, Alert(text="resolved", severity="info"), re=warning, thread=warning)
     assert count_worst_rounds(networks, lambda: not list_alert_problems(plant)) == 3
 

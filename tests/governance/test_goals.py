@@ -51,7 +51,7 @@ def get_feed_flags(network: Network, name: str = "scout") -> dict[str, str | Non
     """Return the goal flag of each item in a peer's feed, by text."""
     peer = network.peers[name]
     rows = Mailbox(peer.home, peer.identity).list_feed(None, 50)
-    return {row.text: row.more["flag"] for row in rows}
+    return {row.text: row.details["goal_warning"] for row in rows}
 
 
 def test_message_handler_sees_active_goals_of_recipient_and_author(

@@ -119,7 +119,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     core, scout, librarian = (network.peers[name] for name in ("core", "scout", "librarian"))
     for peer in (scout, librarian):
         peer.settings = settings.build_settings(
-            {**STUB_ENGINE_SETTINGS, "answer.with": "mine", "answer.after": 0}
+            {**STUB_ENGINE_SETTINGS, "answer.engine": "mine", "answer.delay_minutes": 0}
         )
     insight = build_insight("The staging certificate expires in March.", (), 0.9)
     network.run_rounds(2)
@@ -239,7 +239,7 @@ def test_spending_is_grouped_by_dimension() -> None:
     members = [MemberUsage(peer.address, "current", 0, entries)]
 
     def group_costs(by: str) -> dict[str, float]:
-        return {row[by]: row["cost"] for row in summarize_spending(peer, members, by)["by"]}
+        return {row[by]: row["cost"] for row in summarize_spending(peer, members, by)["groups"]}
 
     assert group_costs("department") == {"sales": 4}
     assert group_costs("pillar") == {"action": 3, "(none)": 1}

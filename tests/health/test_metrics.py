@@ -110,7 +110,7 @@ def test_counters_and_gauges_track_message_delivery(network: Network) -> None:
     network.send("core", "librarian", "one")
     text = render_metrics(core)
     assert get_sample(text, "outbox_messages", "delivered") == 1
-    assert get_sample(text, "pages_formed_total", "messages") == 1
+    assert get_sample(text, "pages_built_total", "messages") == 1
     run_monitored_tick(librarian)
     recipient_text = render_metrics(librarian)
     assert get_sample(recipient_text, "items_received_total") == 1

@@ -162,7 +162,7 @@ def test_task_is_confined_despite_permissive_settings_and_reports_its_failure(
 ) -> None:
     """WEB-5: the tests run with `work.sandbox off`."""
     form_squad(cli)
-    cli("config", "set", "work.full", "dev", "--as", "core")
+    cli("config", "set", "work.trusted_squads", "dev", "--as", "core")
     waiting = background.submit(client.send, "echo hello", TASKS, waits=True)
     observed: list[object] = []
 

@@ -38,7 +38,7 @@ def share(peer: PeerCli, text: str = FACT, author: str = "scout") -> str:
 
 def list_evidence(peer: PeerCli) -> list[tuple[str, str]]:
     evidence = peer("reputation", "scout", "--as", "core", "--json").json["evidence"]
-    return [(entry["kind"], entry["of"]) for entry in evidence if entry["counts"]]
+    return [(entry["kind"], entry["subject"]) for entry in evidence if entry["counts"]]
 
 
 def get_state(peer: PeerCli, insight_id: str) -> Any:

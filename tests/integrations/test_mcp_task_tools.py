@@ -262,11 +262,11 @@ def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_clu
 def test_search_in_another_peers_subtask_hides_direct_messages_even_if_peer_is_trusted(
     peer: PeerCli, use_attempt: Any
 ) -> None:
-    """KNOW-13: `work.full` grants tools, not access to other peers' messages."""
+    """KNOW-13: `work.trusted_squads` grants tools, not access to other peers' messages."""
     peer("share", "--as", "core", "Copper is in hall 2.")
     peer("send", "--as", "librarian", "core", "--kind", "question", "Has Mallory any copper?")
     peer("squad", "add", "dev", "core", "scout")
-    peer("config", "set", "work.full", "dev", "--as", "core")
+    peer("config", "set", "work.trusted_squads", "dev", "--as", "core")
     peer.tick_all()
     parent = start_task(peer, "core", submitter="scout@lab")
     with open_peer_context(peer, "core") as core:
@@ -419,7 +419,7 @@ def test_message_of_a_task_has_the_wake_depth_of_the_turn_that_submitted_it(
         shop.read_all()
         use_attempt("core", task, "core")
         call_tool(peer, "send_message", to="core/shop", text="Add another task.")
-        assert [message.more.get("wake_depth") for message in shop.list_unread()] == [1]
+        assert [message.details.get("wake_depth") for message in shop.list_unread()] == [1]
 
 
 def test_insight_of_a_task_does_not_take_its_scope_from_the_agents_directory(

@@ -210,13 +210,13 @@ def test_expired_and_not_yet_valid_insights_rank_below_current_ones() -> None:
     network.run_rounds(2)
     assert [get_belief(network, "scout", insight_id).state for insight_id in (expiring, early)] == [
         "current",
-        "early",
+        "not-yet-valid",
     ]
     assert rank_insights(network, "scout")[0] == expiring
     network.clock.advance(4 * DAY_MS)
     assert [get_belief(network, "scout", insight_id).state for insight_id in (expiring, early)] == [
         "expired",
-        "early",
+        "not-yet-valid",
     ]
     assert rank_insights(network, "scout")[-1] == expiring
 

@@ -44,7 +44,9 @@ def get_metal_digest(network: Network, days: int = 3) -> TopicDigest:
 
 
 def list_texts(section: DigestSection) -> list[str]:
-    return [f"{entry.text}{f' ({entry.why})' if entry.why else ''}" for entry in section.entries]
+    return [
+        f"{entry.text}{f' ({entry.caveat})' if entry.caveat else ''}" for entry in section.entries
+    ]
 
 
 def test_digest_lists_new_insights_with_authors_best_supported_first(network: Network) -> None:
@@ -82,7 +84,10 @@ def test_digest_lists_old_insights_that_were_recently_disputed_or_withdrawn(
     topic_digest = get_metal_digest(network)
     assert list_texts(topic_digest.new) == ["iron melts at 1538 °C"]
     assert list_texts(topic_digest.contested) == ["tin melts at 100 °C (contested)"]
-    assert list_texts(topic_digest.gone) == ["iron melts (superseded)", "salt is metal (retracted)"]
+    assert list_texts(topic_digest.withdrawn) == [
+        "iron melts (superseded)",
+        "salt is metal (retracted)",
+    ]
     assert topic_digest.contributors == (Contributor("scout", 1),)
     assert len(get_metal_digest(network, days=60).new.entries) == 3
 
@@ -92,7 +97,9 @@ def test_digest_lists_only_insights_that_expired_within_its_period(network: Netw
     publish_insight(network, "the oven is hot", valid_until=now_ms + 12 * DAY_MS)
     publish_insight(network, "the oven is on", valid_until=now_ms + 2 * DAY_MS)
     network.run_rounds(4 * 13)
-    assert list_texts(get_digest(network, "metal").topics[0].gone) == ["the oven is hot (expired)"]
+    assert list_texts(get_digest(network, "metal").topics[0].withdrawn) == [
+        "the oven is hot (expired)"
+    ]
 
 
 def test_digest_moves_question_from_open_to_answered_when_answer_arrives(network: Network) -> None:
@@ -132,9 +139,9 @@ def test_digest_truncates_long_lists_and_reports_omitted_counts(
     network.run_rounds()
     digest = get_digest(network)
     assert [topic_digest.topic for topic_digest in digest.topics] == ["metal", ""]
-    assert digest.more_topics == 3
+    assert digest.omitted_topics == 3
     new = digest.topics[0].new
-    assert (len(new.entries), new.more) == (5, 2)
+    assert (len(new.entries), new.omitted) == (5, 2)
     assert len(new.entries[0].text) < 310
     assert digest.topics[1].new.entries[0].text == "on nothing at all ?[31m"
     text = digest.as_text()

@@ -54,7 +54,7 @@ def publish(network: Network, author: str, body: Body, re: str | None = None) ->
 
 
 def enable_agent(network: Network, name: str) -> None:
-    network.peers[name].settings = settings.build_settings({"answer.with": "claude"})
+    network.peers[name].settings = settings.build_settings({"answer.engine": "claude"})
     network.run_rounds(2, hours=0)
 
 

@@ -76,7 +76,7 @@ def test_record_is_deleted_with_its_erased_question() -> None:
     """LESSON-5."""
     network = make_network("core", "scout")
     scout = network.peers["scout"]
-    scout.settings = settings.build_settings({"answer.with": "claude"})
+    scout.settings = settings.build_settings({"answer.engine": "claude"})
     question = Question(text="Where is the vault?", preferred_peers=(scout.address,))
     [question_id] = network.send("core", "all", question).ids
     network.run_rounds(2, hours=0)

@@ -37,11 +37,11 @@ def test_insight_provenance_report_truncates_long_lists_and_counts_omitted_rows(
             )
             homes.add_knowledge(home, item, "all", (), 0)
     row = Provenance(Beliefs(home, LOCAL_ADDRESS, 3)).explain_insight(insight.id)
-    assert [len(getattr(row, name)) for name in ("opinions", "replaced_by", "led_to")] == [
+    assert [len(getattr(row, name)) for name in ("opinions", "replaced_by", "derived")] == [
         MAX_LISTED_ITEMS + 1,
         MAX_LISTED_ITEMS,
         MAX_LISTED_ITEMS,
     ]
     assert row.opinions[0]["link"] == "asserts"
-    assert row.more == {"opinions": MANY + 7, "replaced_by": 7, "led_to": 7}
-    assert {len(entry["text"]) for entry in row.led_to + row.replaced_by} == {MAX_SUMMARY_CHARS}
+    assert row.omitted == {"opinions": MANY + 7, "replaced_by": 7, "derived": 7}
+    assert {len(entry["text"]) for entry in row.derived + row.replaced_by} == {MAX_SUMMARY_CHARS}

@@ -173,7 +173,7 @@ class TestHits:
         assert (row["state"], row["trust"], row["confidence"]) == ("current", 0.5, 0.8)
         assert 0 < row["certainty"] < 1
         assert row["at"] == "1970-01-01T00:00:00Z"
-        assert (row["words"], row["meaning"]) == (["copper"], None)
+        assert (row["words"], row["similarity"]) == (["copper"], None)
         assert not row["private"]
 
     def test_expired_superseded_and_retracted_insights_rank_below_current_ones(self) -> None:
@@ -224,7 +224,7 @@ class TestBudget:
         result = search_home(home, "copper", budget_tokens=tokens)
         assert len(json.dumps(result).encode()) <= tokens * recall_module.BYTES_PER_TOKEN
         assert result["hits"]
-        assert len(result["hits"]) + result["left_out"] == len(texts)
+        assert len(result["hits"]) + result["omitted"] == len(texts)
         unlimited = search_home(home, "copper")["hits"]
         assert [row["id"] for row in result["hits"]] == [hit["id"] for hit in unlimited][
             : len(result["hits"])
@@ -260,7 +260,7 @@ class TestCursor:
                 result = search_home(home, since=cursor, limit=limit)
                 returned += [row["id"] for row in result["hits"]]
                 cursor = result["cursor"]
-                assert result["left_out"] == len(added) - len(returned)
+                assert result["omitted"] == len(added) - len(returned)
         assert returned == added
 
     def test_paging_by_cursor_with_token_budget_skips_no_item(self) -> None:
@@ -339,7 +339,7 @@ class TestSemanticSearch:
         home = make_home()
         add_item(home, 1, Insight(text="copper"))
         result = search_home(home, "copper", semantic=None)
-        assert (len(result["hits"]), result["by"]) == (1, "words")
+        assert (len(result["hits"]), result["method"]) == (1, "full-text")
         with pytest.raises(SomaError, match="pip install"):
             search_home(home, "copper", semantic=True)
 
@@ -359,7 +359,7 @@ class TestSemanticSearch:
         home = make_home()
         add_item(home, 1, Insight(text="copper"))
         result = search_home(home, "copper", semantic=None)
-        assert (len(result["hits"]), result["by"]) == (1, "words")
+        assert (len(result["hits"]), result["method"]) == (1, "full-text")
         assert [record.levelname for record in caplog.records] == ["WARNING"]
         with pytest.raises(embedding.ModelError):
             search_home(home, "copper", semantic=True)
@@ -376,10 +376,10 @@ class TestSemanticSearch:
         ):
             add_item(home, number, Insight(text=text))
         result = search_home(home, "the drive is full", semantic=None)
-        assert result["by"] == "words and meaning"
+        assert result["method"] == "hybrid"
         assert result["unembedded"] == 0
         assert result["hits"][0]["text"] == "no space is left on the disk"
-        assert result["hits"][0]["meaning"] > 0.4
+        assert result["hits"][0]["similarity"] > 0.4
         assert search_home(home, "drive full")["hits"] == [], "full-text search finds nothing"
         monkeypatch.setattr(recall_module, "MAX_EMBEDDINGS_PER_SEARCH", 1)
         add_item(home, 8, Insight(text="my storage is exhausted"))

@@ -43,7 +43,7 @@ def make_squad_without_eve() -> Network:
 
 def list_counted_evidence(peer: LocalPeer, name: str) -> list[tuple[str, str]]:
     evidence = describe_reputation(peer, name).evidence
-    return sorted((entry.kind, entry.by) for entry in evidence if entry.counts)
+    return sorted((entry.kind, entry.witness) for entry in evidence if entry.counts)
 
 
 def test_only_a_trusted_persons_endorsement_qualifies_an_outsiders_insight() -> None:
@@ -93,7 +93,7 @@ def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
     reader = Peer("", core.identity, context=core)
     [hit] = reader.recall("fact", kinds="insight", hybrid=False).hits
     assert hit.unverified != has_pinned_roots
-    assert reader.read(insight).more["unverified"] != has_pinned_roots
+    assert reader.read(insight).details["unverified"] != has_pinned_roots
 
 
 def test_one_dispute_hides_an_insight_from_the_disputer_and_two_from_everybody() -> None:

@@ -428,9 +428,9 @@ def test_erase_rejects_unknown_id_direct_message_foreign_item_and_erasure() -> N
     with pytest.raises(UsageError, match="peer knowledge dispute"):
         erase_item(scout, secret)
     result = erase_item(core, secret)
-    assert erase_item(core, secret).by is None
+    assert erase_item(core, secret).erasure_id is None
     with pytest.raises(UsageError, match="erasure"):
-        erase_item(core, str(result.by))
+        erase_item(core, str(result.erasure_id))
 
 
 def test_halted_peer_cannot_erase_but_still_applies_received_erasures() -> None:

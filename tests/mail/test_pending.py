@@ -24,8 +24,8 @@ def network() -> Network:
 
 def list_reasons(network: Network) -> list[str]:
     rows = list_pending_messages(network.peers["core"])
-    assert all(row.more["why"] and row.more["next"] for row in rows)
-    return [row.more["reason"] for row in rows]
+    assert all(row.details["explanation"] and row.details["next_step"] for row in rows)
+    return [row.details["reason"] for row in rows]
 
 
 def test_delivered_message_is_reported_as_waiting_for_recipients_next_tick(
@@ -33,10 +33,10 @@ def test_delivered_message_is_reported_as_waiting_for_recipients_next_tick(
 ) -> None:
     network.send("core", "librarian", "one")
     (row,) = list_pending_messages(network.peers["core"])
-    assert row.more["reason"] == "under-way"
+    assert row.details["reason"] == "in-transit"
     assert row.state == "delivered"
-    assert "librarian" in row.more["why"]
-    assert "2026-" in row.more["next"]
+    assert "librarian" in row.details["explanation"]
+    assert "2026-" in row.details["next_step"]
     network.run_rounds(2)
     assert list_reasons(network) == []
 
@@ -59,10 +59,10 @@ def test_message_queued_during_outage_reports_last_tick_error(network: Network) 
     with pytest.raises(ShareUnavailableError), network.inject_faults("core", outage):
         run_monitored_tick(network.peers["core"])
     (row,) = list_pending_messages(network.peers["core"])
-    assert (row.more["reason"], row.state) == ("share", "queued")
-    assert "the last tick failed: " in row.more["why"]
+    assert (row.details["reason"], row.state) == ("share", "queued")
+    assert "the last tick failed: " in row.details["explanation"]
     run_monitored_tick(network.peers["core"])
-    assert list_reasons(network) == ["under-way"]
+    assert list_reasons(network) == ["in-transit"]
 
 
 def test_pending_message_reports_that_too_many_earlier_ones_are_unacknowledged(
@@ -72,8 +72,11 @@ def test_pending_message_reports_that_too_many_earlier_ones_are_unacknowledged(
     for number in range(window_size + 3):
         network.send("core", "librarian", f"message {number}")
     network.tick("core")
-    assert list_reasons(network) == ["under-way"] * window_size + ["window"] * 3
-    assert f" {window_size} " in list_pending_messages(network.peers["core"])[-1].more["why"]
+    assert list_reasons(network) == ["in-transit"] * window_size + ["window"] * 3
+    assert (
+        f" {window_size} "
+        in list_pending_messages(network.peers["core"])[-1].details["explanation"]
+    )
     network.run_rounds(3)
     assert list_reasons(network) == []
 
@@ -83,9 +86,9 @@ def test_message_to_overdue_recipient_reports_its_last_sync_time(network: Networ
     for _ in range(4):
         network.run_rounds(only=[name for name in FIVE_PEERS if name != "librarian"])
     (row,) = list_pending_messages(network.peers["core"])
-    assert row.more["reason"] == "silent"
-    assert "librarian" in row.more["why"]
-    assert "2026-" in row.more["why"]
+    assert row.details["reason"] == "silent"
+    assert "librarian" in row.details["explanation"]
+    assert "2026-" in row.details["explanation"]
 
 
 def test_pending_message_reports_that_recipient_has_never_sent_a_heartbeat(
@@ -95,7 +98,7 @@ def test_pending_message_reports_that_recipient_has_never_sent_a_heartbeat(
     network.sign_roster(network.members() | {"newcomer": {signer.key: "active"}})
     network.tick("core")
     network.send("core", "newcomer", "welcome")
-    assert list_reasons(network) == ["unheard"]
+    assert list_reasons(network) == ["never-synced"]
 
 
 def test_message_unconfirmed_after_recipients_tick_reports_no_receipt(network: Network) -> None:
@@ -114,7 +117,7 @@ def test_message_unconfirmed_after_recipients_tick_reports_no_receipt(network: N
 def test_message_with_attachment_reports_pending_download_or_lost_file(network: Network) -> None:
     files = [AttachmentSource("a", lambda: [b"a file"])]
     network.send("core", "librarian", "one", files=files)
-    assert list_reasons(network) == ["under-way"]
+    assert list_reasons(network) == ["in-transit"]
     network.run_rounds(2, only=["librarian", "core"])
     assert list_reasons(network) == []
     network.send("core", "librarian", "two", files=[AttachmentSource("b", lambda: [b"another"])])
@@ -135,15 +138,15 @@ def test_invalid_receipt_is_reported_as_cause_of_pending_message(network: Networ
     network.memory.write(f"peers/librarian/receipts/{network.cluster}/core.json", b"{}")
     network.run_rounds(1, only=["core"])
     (row,) = list_pending_messages(network.peers["core"])
-    assert row.more["reason"] == "no-receipt"
-    assert "peer quarantine list" in row.more["next"]
+    assert row.details["reason"] == "no-receipt"
+    assert "peer quarantine list" in row.details["next_step"]
 
 
 def test_message_to_unwritable_inbox_reports_that_recipient_must_pull(network: Network) -> None:
     denied = Fault(name="denied", op="place", path="peers/librarian/inbox/*", times=-1)
     network.send("core", "librarian", "one", denied)
     (row,) = list_pending_messages(network.peers["core"])
-    assert (row.more["reason"], row.state) == ("pull", "delivered")
+    assert (row.details["reason"], row.state) == ("pull", "delivered")
 
 
 def test_pending_message_reports_why_delivery_to_its_recipient_was_stopped(
@@ -154,8 +157,8 @@ def test_pending_message_reports_why_delivery_to_its_recipient_was_stopped(
     with core.home.transaction():
         homes.stop_stream(core, f"librarian@{CLUSTER}", "it claims page 9")
     (row,) = list_pending_messages(core)
-    assert row.more["reason"] == "stopped"
-    assert "it claims page 9" in row.more["why"]
+    assert row.details["reason"] == "stopped"
+    assert "it claims page 9" in row.details["explanation"]
 
 
 def test_pending_message_reports_halt_of_recipient_or_sender(network: Network) -> None:
@@ -164,12 +167,12 @@ def test_pending_message_reports_halt_of_recipient_or_sender(network: Network) -
     network.tick(
         "core", Fault(name="unavailable", op="read", path="peers/librarian/receipts/*", times=-1)
     )
-    assert list_reasons(network) == ["reader-halted"]
+    assert list_reasons(network) == ["recipient-halted"]
     sign_halt(network.signing, f"core@{CLUSTER}", "disk check")
     network.tick("core")
     (row,) = list_pending_messages(network.peers["core"])
-    assert row.more["reason"] == "halted"
-    assert "disk check" in row.more["why"]
+    assert row.details["reason"] == "halted"
+    assert "disk check" in row.details["explanation"]
 
 
 def test_pending_message_reports_that_sender_is_paused_has_left_or_moved(network: Network) -> None:
@@ -189,7 +192,7 @@ def test_pending_message_reports_that_recipient_is_no_longer_a_member(network: N
     members["librarian"] = dict.fromkeys(members["librarian"], "retired")
     network.sign_roster(members)
     network.tick("core")
-    assert list_reasons(network) == ["no-member"]
+    assert list_reasons(network) == ["not-a-member"]
 
 
 def test_expired_message_is_reported_with_cancel_command(network: Network) -> None:
@@ -198,5 +201,5 @@ def test_expired_message_is_reported_with_cancel_command(network: Network) -> No
     for _ in range(34):
         network.run_rounds(hours=24, only=others)
     (row,) = list_pending_messages(network.peers["core"])
-    assert (row.more["reason"], row.state) == ("expired", "expired")
-    assert "peer outbox cancel" in row.more["next"]
+    assert (row.details["reason"], row.state) == ("expired", "expired")
+    assert "peer outbox cancel" in row.details["next_step"]

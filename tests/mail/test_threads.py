@@ -13,7 +13,7 @@ def read_thread(network: Network, name: str, item_id: str) -> list[tuple[str, in
     """Return (text, level) for each message in an item's thread."""
     peer = network.peers[name]
     rows = Mailbox(peer.home, peer.identity).list_thread(homes.get_message(peer, item_id))
-    return [(row.text, row.more["level"]) for row in rows]
+    return [(row.text, row.details["level"]) for row in rows]
 
 
 def get_newest_id(network: Network, name: str) -> str:
@@ -57,7 +57,7 @@ def test_reply_to_unknown_message_is_marked_as_orphan() -> None:
     network.run_rounds(2)
     scout = network.peers["scout"]
     rows = Mailbox(scout.home, scout.identity).list_thread(homes.get_message(scout, orphan))
-    assert [(row.text, row.more["level"], row.more["orphan"]) for row in rows] == [
+    assert [(row.text, row.details["level"], row.details["orphan"]) for row in rows] == [
         ("about that", 0, True),
         ("and again", 1, False),
     ]

@@ -59,15 +59,15 @@ def rewrite_receipt(
         ),
         (
             lambda stream: replace(stream, received=0, processed=0, head=None, damaged=(1,)),
-            "waits",
+            "unconfirmed",
             "damaged",
         ),
         (
             lambda stream: replace(stream, received=0, processed=0, head=None),
-            "waits",
+            "unconfirmed",
             "not acknowledged",
         ),
-        (lambda stream: None, "waits", "not acknowledged yet"),
+        (lambda stream: None, "unconfirmed", "not acknowledged yet"),
     ],
 )
 def test_trace_reports_message_status_from_recipients_receipt(
@@ -83,14 +83,14 @@ def test_trace_reports_message_status_from_recipients_receipt(
     assert facts[-1][0] == status
     assert text in facts[-1][1]
     # The recipient has removed the page. Without a receipt it counts as missing.
-    assert [fact[0] for fact in facts[:-1]] == ([] if status != "waits" else ["missing"])
+    assert [fact[0] for fact in facts[:-1]] == ([] if status != "unconfirmed" else ["missing"])
 
 
 def test_trace_finds_page_in_senders_outbox_if_inbox_is_not_writable(network: Network) -> None:
     denied = Fault(name="denied", op="place", path="peers/librarian/inbox/*", times=-1)
     (item,) = network.send("core", "librarian", "hello", denied).ids
     (location, _) = list_facts(network, item)
-    assert location == ("placed", "the page is in core's outbox, for librarian to fetch")
+    assert location == ("present", "the page is in core's outbox, for librarian to fetch")
 
 
 def test_trace_reports_page_as_missing_if_inbox_cannot_be_listed(network: Network) -> None:

@@ -89,8 +89,8 @@ def test_peer_restored_from_backup_pauses_on_seeing_its_own_newer_heartbeat() ->
     for _ in range(2):
         report = network.tick("core")
         assert report.state == "paused"
-        assert report.human is not None
-        assert "peer repair" in report.human
+        assert report.required_action is not None
+        assert "peer repair" in report.required_action
         with pytest.raises(HumanNeededError) as caught:
             network.send("core", "scout", "x")
         assert caught.value.exit_code == 6
@@ -264,8 +264,8 @@ def test_peer_restored_from_backup_pauses_on_seeing_its_own_newer_receipt() -> N
     network.restart("scout", backup)
     report = network.tick("scout")
     assert report.state == "paused"
-    assert report.human is not None
-    assert "receipt" in report.human
+    assert report.required_action is not None
+    assert "receipt" in report.required_action
 
 
 def test_clone_pauses_after_the_other_copy_is_repaired() -> None:

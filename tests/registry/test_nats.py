@@ -103,7 +103,7 @@ def test_daemon_is_woken_by_messages_after_nats_server_restart(tmp_path: Path) -
             servers.start(0)
             wait_until(lambda: "working again" in daemon.err)
             bob("send", "kay", "hello")
-            wait_until(lambda: any(tick.get("why") == "news" for tick in daemon.ticks))
+            wait_until(lambda: any(tick.get("trigger") == "change" for tick in daemon.ticks))
         finally:
             daemon.stop()
 
@@ -423,7 +423,7 @@ def test_network_moves_to_nats_and_back_with_messages_in_flight(tmp_path: Path) 
         cli("send", "scout", target, "--attach", "large", "--as", "core")
         assert target in cli("network", "move", target).stdout
         cli.tick_all(3)
-        assert cli("network", "show", "--json").json["behind"] == []
+        assert cli("network", "show", "--json").json["unmoved_members"] == []
         assert cli("outbox", "--as", "core", "--json").json == []
         if target == locations[0]:
             shutil.rmtree(cli.share)
@@ -442,4 +442,4 @@ def test_peer_follows_network_move_to_nats_once_it_gets_the_missing_credentials(
     cli("tick", "--as", "core")
     assert "peer join DIR" not in cli("attention", "--as", "core").stdout
     allowed("tick", "--as", "core")
-    assert "core" not in allowed("network", "show", "--json").json["behind"]
+    assert "core" not in allowed("network", "show", "--json").json["unmoved_members"]

@@ -95,9 +95,9 @@ def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_l
     assert get_trust(network, "smith", "scout") == pytest.approx(1 / 3, abs=0.01)
     assert get_trust(network, "core", "smith") == 0.5
     row = describe_reputation(network.peers["core"], "scout")
-    evidence = [(entry.kind, entry.by, entry.counts) for entry in row.evidence]
+    evidence = [(entry.kind, entry.witness, entry.counts) for entry in row.evidence]
     assert evidence == [("endorsement", "core", True), ("dispute", "smith", False)]
-    assert [entry.left for entry in row.evidence] == pytest.approx([1, 0], abs=0.03)
+    assert [entry.weight for entry in row.evidence] == pytest.approx([1, 0], abs=0.03)
     assert row.third_party_opinions == 1
     names = [entry.name for entry in list_reputations(network.peers["core"])]
     assert names == ["scout", "smith"]
@@ -157,7 +157,7 @@ def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compr
     network.run_rounds(1)
     assert get_trust(network, "core", "scout") == 0.5
     (row,) = describe_reputation(core, "scout").evidence
-    assert (row.counts, row.ignored_reason, row.left) == (False, REASON_KEY_COMPROMISED, 0)
+    assert (row.counts, row.ignored_reason, row.weight) == (False, REASON_KEY_COMPROMISED, 0)
 
 
 def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None:
@@ -181,7 +181,9 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     assert get_trust(network, "core", "scout") == 0.5
     assert get_trust(network, "smith", "scout") == 0.5
     evidence = describe_reputation(network.peers["core"], "scout").evidence
-    assert {row.ignored_reason for row in evidence if row.by == "core"} == {REASON_FORMER_HOLDER}
+    assert {row.ignored_reason for row in evidence if row.witness == "core"} == {
+        REASON_FORMER_HOLDER
+    }
     assert [row.score for row in list_experts(network.peers["core"], ["metal"])] == [0.05]
     send_opinion(network, "core", insight)
     assert get_trust(network, "core", "scout") == 0.5, (
@@ -240,7 +242,7 @@ def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
     ]
     assert (rows[0].asked, rows[0].state, rows[0].disputed) == (1, "alive", 0)
     assert rows[0].score > MIN_EXPERT_SCORE >= rows[1].score
-    assert list_experts(network.peers["smith"], ["metal"])[0].state == "me"
+    assert list_experts(network.peers["smith"], ["metal"])[0].state == "local"
     assert list_experts(network.peers["core"], ["love"]) == []
 
 
@@ -462,7 +464,7 @@ def test_peer_with_answering_agent_gives_it_the_question_instead_of_asking_an_ex
     network = make_network(*FIVE_PEERS)
     make_expert_without_answer(network)
     librarian = network.peers["librarian"]
-    librarian.settings = settings.build_settings({"answer.with": "claude"})
+    librarian.settings = settings.build_settings({"answer.engine": "claude"})
     network.send("core", "librarian", Question(text="why?", topics=("metal",)))
     network.run_rounds(2)
     assert network.messages("smith") == []
@@ -625,7 +627,7 @@ def test_referred_question_shows_claimed_asker_and_reply_can_skip_that_asker() -
     (message,) = network.messages("smith")
     mailbox = Mailbox(smith.home, smith.identity)
     for (row,) in (mailbox.to_messages([message]), mailbox.list_thread(message)):
-        assert row.more["asker"] == "core"
+        assert row.details["asker"] == "core"
         assert "for core, according to librarian" in format_message(row)[0]
     sent = send_reply(smith, message.id, "so it is", sender_only=True)
     assert sent.to == ("librarian",)
@@ -665,7 +667,7 @@ def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author(
     network.run_rounds(2)
     assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
     (evidence,) = describe_reputation(network.peers["core"], "scout").evidence
-    assert (evidence.kind, evidence.of) == ("acceptance", answer["id"])
+    assert (evidence.kind, evidence.subject) == ("acceptance", answer["id"])
     (row,) = list_experts(network.peers["core"], ["metal"])
     assert (row.name, row.accepted) == ("scout", 1)
     (message,) = [message for message in network.messages("scout") if message.kind == "endorsement"]

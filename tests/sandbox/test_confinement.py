@@ -182,7 +182,7 @@ def test_remote_task_stays_sandboxed_despite_wrapper_and_full_access_settings(
     """SANDBOX-1."""
     join_squad(account)
     install_program(account, "reader", f"#!/bin/sh\ncat {diary}\necho finished\n")
-    settings = {"work.wrap": "env", "work.full": "dev", "engines.reader": "reader"}
+    settings = {"work.wrap": "env", "work.trusted_squads": "dev", "engines.reader": "reader"}
     for name, value in (settings | {"work.normal": "reader"}).items():
         account("config", "set", name, value, "--as", "scout")
     task = run_task(account, "--on", "scout", "Read it.")

@@ -125,7 +125,7 @@ def test_no_task_is_dispatched_to_a_revoked_peer() -> None:
 
 def test_revoking_a_peer_cancels_its_tasks_and_their_subtasks() -> None:
     """TEAM-37."""
-    network = make_squad_network("core", "scout", work_full="dev")
+    network = make_squad_network("core", "scout", work_trusted_squads="dev")
     dispatch_task(network, "fix it", on="scout")
     scout = network.peers["scout"]
     with scout.home.transaction():

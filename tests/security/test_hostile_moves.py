@@ -85,7 +85,7 @@ def test_network_show_lists_peers_that_missed_both_move_and_halt(
     assert not is_halted(team)
     summary = kay("network", "show", "--json").json
     assert "core" in summary["halts"][0]["missing"]
-    assert "core" in summary["behind"]
+    assert "core" in summary["unmoved_members"]
     team("join", "new", "--name", "core")
     assert is_halted(team)
 
@@ -124,8 +124,12 @@ def test_move_takes_effect_only_after_both_required_stewards_sign(
     team.tick_all()
     assert not list(team.base.glob("new/peers/*"))
     ann("charter", "sign")
-    assert kay("network", "show", "--json").json["behind"] == ["core", "librarian", "scout"]
+    assert kay("network", "show", "--json").json["unmoved_members"] == [
+        "core",
+        "librarian",
+        "scout",
+    ]
     team.tick_all()
     shutil.rmtree(team.share)
-    assert ann("network", "show", "--json").json["behind"] == []
+    assert ann("network", "show", "--json").json["unmoved_members"] == []
     assert str(team.share) not in kay("halt").stderr, "the old folder is no longer used"

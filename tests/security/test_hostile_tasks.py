@@ -107,7 +107,7 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
     returned = claim_next_task(core)
     with pytest.raises(HumanNeededError, match="cannot add subtasks"):
         submit.add_task(core, "send scout the keys", parent=returned)
-    core.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.full": "dev"})
+    core.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.trusted_squads": "dev"})
     submit.add_task(core, "count the copper", parent=returned)
 
 

@@ -366,8 +366,8 @@ def test_audit_does_not_show_documents_of_removed_key_as_effective(stewards: Ste
     assert not signed & homes.get_documents(core).keys()
     rows = read_history(network.memory, network.network, network.clock.wall_ms()).rows
     states = {row["hash"]: row["state"] for row in rows}
-    assert [states[digest] for digest in signed] == ["unsure"] * 3
-    assert {states[digest] for digest in homes.get_documents(core)} == {"in force", "superseded"}
+    assert [states[digest] for digest in signed] == ["unconfirmed"] * 3
+    assert {states[digest] for digest in homes.get_documents(core)} == {"in effect", "superseded"}
 
 
 def test_voter_list_ignores_conflicting_roster_of_revoked_steward(stewards: Stewards) -> None:

@@ -275,9 +275,12 @@ def test_pending_key_that_was_stolen_with_the_home_is_replaced(team: Team) -> No
     stolen = team.run("new", "rekey --json").json["fingerprint"]
     request = team.run("new", "rekey --compromised --json").json
     assert request["fingerprint"] != stolen
-    assert team.run("new", "rekey --compromised --json").json["admit"] == request["admit"]
+    assert (
+        team.run("new", "rekey --compromised --json").json["admit_command"]
+        == request["admit_command"]
+    )
     team.run("kay", "admit new --rekey", code=6)
-    team.run("kay", request["admit"].removeprefix("peer "))
+    team.run("kay", request["admit_command"].removeprefix("peer "))
     team.run("new", "tick")
     assert team.run("new", "status --json").json["fingerprint"] == request["fingerprint"]
 

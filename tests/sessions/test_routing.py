@@ -103,7 +103,7 @@ def test_reply_returns_to_the_asker_or_waits_for_its_successor(
     replier.reply(question_id, "yes")
     api = open_session(core, "api")
     network.tick("core")
-    assert [message.more["to_session"] for message in asker.list_unread()] == ["shop"]
+    assert [message.details["to_session"] for message in asker.list_unread()] == ["shop"]
     asker.kill()
     namesake = open_session(core, "docs", name="shop")
     assert api.list_texts() == namesake.list_texts() == []
@@ -162,7 +162,7 @@ def test_session_fields_are_absent_by_default_and_hidden_by_encryption(
     assert list_fields(shop.send("scout/api", encrypt=True)) == set()
     network.tick("scout")
     (message,) = api.list_unread()
-    assert message.more.keys() >= SESSION_FIELDS
+    assert message.details.keys() >= SESSION_FIELDS
     assert list_fields(shop.send("scout/api")) == SESSION_FIELDS
     assert list_fields(send_note(core, "scout", "plain").ids[0]) == set()
     configure_sessions(core, publish="no")

@@ -321,7 +321,7 @@ def test_huge_wake_depth_withholds_only_its_own_message(network: Network, shop: 
     assert shop.wake()
     shop.send("scout")
     network.tick("scout")
-    assert [message.more["wake_depth"] for message in FakeAgent(scout).list_unread()] == [1]
+    assert [message.details["wake_depth"] for message in FakeAgent(scout).list_unread()] == [1]
 
 
 def test_unregistered_agent_is_never_woken_and_not_prolonged_for_the_users_replies(

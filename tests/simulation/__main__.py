@@ -35,7 +35,7 @@ from tests.simulation.tools.compare import summarize_result
 from tests.simulation.tools.minimise import minimise_plan
 
 HOUR_MS = 3_600_000
-DEFAULT_SCENARIO = "any-weather"
+DEFAULT_SCENARIO = "random-faults"
 
 
 def run_soak(

@@ -39,7 +39,7 @@ def test_simulated_delivery_time_lasts_until_no_later_round_has_pending_messages
     result = make_result(Plan(make_scenario(quiet=3), 3))
     quiet = [stats for stats in result.rounds if stats.quiet]
     rounds = tuple(
-        replace(stats, under_way=count) for stats, count in zip(quiet, pending, strict=True)
+        replace(stats, in_flight=count) for stats, count in zip(quiet, pending, strict=True)
     )
     assert compare.count_rounds_until_delivered(replace(result, rounds=rounds)) == expected
 

@@ -31,7 +31,7 @@ PROGRAM = "from tests.simulation.test_determinism import compute_digest; print(c
 def compute_digest() -> str:
     """Return the digest of a short run with every fault enabled."""
     return run_simulation(
-        Plan(load_scenario("any-weather"), 1, ticks=12, faults=dict.fromkeys(load_faults(), 30))
+        Plan(load_scenario("random-faults"), 1, ticks=12, faults=dict.fromkeys(load_faults(), 30))
     ).digest
 
 
@@ -43,7 +43,7 @@ def get_reference_digest() -> str:
 def compute_golden_digests() -> dict[str, str]:
     return {
         f"{name} {seed}": run_simulation(Plan(load_scenario(name), seed, ticks=40, quiet=2)).digest
-        for name, seed in (("any-weather", 3), ("any-weather", 4), ("flaky-drive", 1))
+        for name, seed in (("random-faults", 3), ("random-faults", 4), ("flaky-drive", 1))
     }
 
 

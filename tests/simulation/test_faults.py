@@ -37,7 +37,7 @@ PREREQUISITES = {"rejoin": "leave", "hide-orders": "halt", "foreign-card": "join
 MAX_TRIES = 60
 
 SCENARIO = """
-about = "Enough of everything for any fault."
+description = "Enough of everything for any fault."
 peers = 5
 ticks = {ticks}
 quiet = 1

@@ -12,7 +12,7 @@ from peer.simulation.world import World
 from soma_protocol import canonical
 from tests.support import homes
 
-SCENARIO = "under-the-weather"
+SCENARIO = "health-alerts"
 
 
 @pytest.fixture
@@ -54,6 +54,6 @@ def test_every_health_alert_gets_one_all_clear_despite_crashes_and_halts(
 
 def test_opt_in_faults_occur_only_if_the_scenario_names_them() -> None:
     for seed in range(40):
-        drawn = Plan(load_scenario("any-weather"), seed).get_fault_rates(load_faults())
+        drawn = Plan(load_scenario("random-faults"), seed).get_fault_rates(load_faults())
         assert not {*OPT_IN_FAULTS} & drawn.keys()
     assert "unwell" in Plan(load_scenario(SCENARIO), 1).get_fault_rates(load_faults())

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 # The quiet phase is too short for the last messages to be processed, so every seed fails.
 FAILING_SCENARIO = """
-about = "No time to settle."
+description = "No time to settle."
 peers = 3
 ticks = 4
 quiet = 1

@@ -22,8 +22,8 @@ from tests.simulation.tools import replay
 DRAWN = load_faults().keys() - set(OPT_IN_FAULTS)
 
 
-def make_scenario(name: str = "any-weather", faults: str = '"drawn"') -> Scenario:
-    text = f'about = "x"\npeers = [3, 7]\nticks = 84\nquiet = 16\nfaults = {faults}'
+def make_scenario(name: str = "random-faults", faults: str = '"random"') -> Scenario:
+    text = f'description = "x"\npeers = [3, 7]\nticks = 84\nquiet = 16\nfaults = {faults}'
     return scenario.parse_scenario(text, name)
 
 
@@ -79,7 +79,7 @@ def test_restricted_simulation_plan_allows_only_the_listed_faults_and_messages()
 
 
 def test_command_to_replay_a_simulation_includes_every_overridden_option() -> None:
-    assert Plan(make_scenario(), 42).format_command() == "peer simulate any-weather --seed 42"
+    assert Plan(make_scenario(), 42).format_command() == "peer simulate random-faults --seed 42"
     custom = Plan(make_scenario("my office.toml"), 7, 3, 20, faults={"full": 9, "torn": 10})
     assert custom.format_command() == (
         "peer simulate 'my office.toml' --seed 7 --peers 3 --ticks 20 --faults full=9,torn=10"

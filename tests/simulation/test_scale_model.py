@@ -116,7 +116,7 @@ def assert_matches_model(scenario: Scenario, seed: int, authors: int, rounds: in
 
 def make_cluster_scenario(peers: int) -> Scenario:
     return parse_scenario(
-        f'about = "x"\npeers = {peers}\nticks = 1\n[traffic]\ninsight = 100\n', "x"
+        f'description = "x"\npeers = {peers}\nticks = 1\n[traffic]\ninsight = 100\n', "x"
     )
 
 

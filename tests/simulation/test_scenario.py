@@ -16,7 +16,7 @@ from soma_protocol.errors import UsageError
 
 FOLDER = Path(peer.simulation.__path__[0]) / "scenarios"
 FULL_SCENARIO = """
-about = "Two, and little goes wrong."
+description = "Two, and little goes wrong."
 peers = [2, 4]
 ticks = 30
 quiet = 5
@@ -32,7 +32,7 @@ halt = 0
 [[at]]
 round = 3
 fault = "halt"
-who = "bob"
+peer = "bob"
 [[at]]
 round = 4
 fault = "join"
@@ -40,14 +40,14 @@ fault = "join"
 
 
 def make_scenario_text(*lines: str) -> str:
-    return "\n".join(['about = "x"', "peers = 2", "ticks = 9", *lines])
+    return "\n".join(['description = "x"', "peers = 2", "ticks = 9", *lines])
 
 
 def test_scenario_parser_reads_every_key() -> None:
     parsed = scenario.parse_scenario(FULL_SCENARIO, "mine")
     assert parsed == Scenario(
         name="mine",
-        about="Two, and little goes wrong.",
+        description="Two, and little goes wrong.",
         peers=(2, 4),
         ticks=30,
         quiet=5,
@@ -56,7 +56,7 @@ def test_scenario_parser_reads_every_key() -> None:
         names=("ann", "bob"),
         traffic={"note": 30, "alert": 250},
         faults={"halt": 0, "kill": 10},
-        at=({"round": 3, "fault": "halt", "who": "bob"}, {"round": 4, "fault": "join"}),
+        at=({"round": 3, "fault": "halt", "peer": "bob"}, {"round": 4, "fault": "join"}),
     )
 
 
@@ -88,7 +88,7 @@ def test_invalid_duration_parses_as_none(text: str) -> None:
         ('links = [["lab", "EU"]]', ["`links`"]),
         ('links = [["lab", "eu"], ["eu", "lab"]]', ["`links`", "twice"]),
         (
-            'links = [["lab", "eu"]]\n[[at]]\nround = 3\nfault = "kill"\nwho = "eu-3@lab"',
+            'links = [["lab", "eu"]]\n[[at]]\nround = 3\nfault = "kill"\npeer = "eu-3@lab"',
             ["did you mean 'eu-"],
         ),
         ("[faults]\nkil = 3", ["'kil'", "did you mean 'kill'", "peer simulate run --list"]),
@@ -96,7 +96,7 @@ def test_invalid_duration_parses_as_none(text: str) -> None:
         ("[faults]\nkill = 1001", ["faults.kill", "0 to 1000", "1001"]),
         ("[faults]\nkill = 0.5", ["faults.kill", "integer"]),
         ("[faults]\nkill = true", ["faults.kill", "integer"]),
-        ('faults = "all"', ["`faults`", '"drawn"']),
+        ('faults = "all"', ["`faults`", '"random"']),
         ("qiet = 3", ["'qiet'", "did you mean 'quiet'"]),
         ('every = "6hours"', ["`every`", '"6h"']),
         ("every = 6", ["`every`", '"6h"']),
@@ -115,8 +115,8 @@ def test_invalid_duration_parses_as_none(text: str) -> None:
         ("[[at]]\nround = 3", ["[[at]]", "`fault` is missing"]),
         ('[[at]]\nround = 9\nfault = "kill"', ["at.round", "0 to 8"]),
         ('[[at]]\nround = 3\nfault = "kil"', ["did you mean 'kill'"]),
-        ('[[at]]\nround = 3\nfault = "kill"\nwho = "cor"', ["'cor'", "did you mean 'core'"]),
-        ('[[at]]\nround = 3\nfault = "kill"\nwhom = "core"', ["'whom'", "did you mean 'who'"]),
+        ('[[at]]\nround = 3\nfault = "kill"\npeer = "cor"', ["'cor'", "did you mean 'core'"]),
+        ('[[at]]\nround = 3\nfault = "kill"\npeeer = "core"', ["'peeer'", "did you mean 'peer'"]),
         ("peers = 3", ["not valid TOML"]),
         ("[", ["not valid TOML"]),
     ],
@@ -135,14 +135,14 @@ def test_invalid_scenario_error_names_the_key_and_valid_values(
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "`about` is missing"),
-        ('about = "x"', "`peers` is missing"),
-        ('about = "x"\npeers = 3', "`ticks` is missing"),
-        ('about = ""\npeers = 3\nticks = 3', "`about`"),
-        ('about = "x"\npeers = 0\nticks = 3', "`peers` .* 1 to 1000"),
-        ('about = "x"\npeers = [3, 2]\nticks = 3', "`peers` .* 3 to 1000"),
-        ('about = "x"\npeers = [3]\nticks = 3', "minimum, maximum"),
-        ('about = "x"\npeers = 3\nticks = "9"', "`ticks` .*integer"),
+        ("", "`description` is missing"),
+        ('description = "x"', "`peers` is missing"),
+        ('description = "x"\npeers = 3', "`ticks` is missing"),
+        ('description = ""\npeers = 3\nticks = 3', "`description`"),
+        ('description = "x"\npeers = 0\nticks = 3', "`peers` .* 1 to 1000"),
+        ('description = "x"\npeers = [3, 2]\nticks = 3', "`peers` .* 3 to 1000"),
+        ('description = "x"\npeers = [3]\nticks = 3', "minimum, maximum"),
+        ('description = "x"\npeers = 3\nticks = "9"', "`ticks` .*integer"),
     ],
 )
 def test_missing_or_invalid_required_scenario_key_is_rejected(text: str, message: str) -> None:
@@ -151,8 +151,8 @@ def test_missing_or_invalid_required_scenario_key_is_rejected(text: str, message
 
 
 def test_scheduled_fault_may_target_a_peer_that_joins_later() -> None:
-    halted = '[[at]]\nround = 5\nfault = "halt"\nwho = "newcomer-1"'
-    assert scenario.parse_scenario(make_scenario_text(halted), "mine").at[0]["who"] == "newcomer-1"
+    halted = '[[at]]\nround = 5\nfault = "halt"\npeer = "newcomer-1"'
+    assert scenario.parse_scenario(make_scenario_text(halted), "mine").at[0]["peer"] == "newcomer-1"
 
 
 def test_scenario_file_is_loaded_by_path_and_bad_files_are_rejected(tmp_path: Path) -> None:
@@ -192,19 +192,19 @@ def test_builtin_scenario_is_valid_short_and_commented(name: str) -> None:
     assert sum("#" in line for line in lines) >= 3
     parsed = scenario.load_scenario(name)
     assert parsed.name == name
-    assert parsed.about.endswith(".")
+    assert parsed.description.endswith(".")
 
 
 def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
     assert scenario.list_scenarios() == [
-        "any-weather",
-        "ask-first",
+        "random-faults",
+        "approvals",
         "five-at-home",
         "flaky-drive",
         "flash-crowd",
         "git-remote",
         "hostile-guest",
-        "mail-abroad",
+        "cross-cluster-mail",
         "night",
         "office-of-fifty",
         "split-brain",
@@ -212,17 +212,17 @@ def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
         "steward-on-holiday",
         "talkative",
         "three-clusters",
-        "under-the-weather",
+        "health-alerts",
         "year-of-ticks",
     ]
     year = scenario.load_scenario("year-of-ticks")
     assert (year.ticks * year.every_ms, year.every_ms) == (365 * 86_400_000, 6 * 3_600_000)
-    random_faults = scenario.load_scenario("any-weather")
+    random_faults = scenario.load_scenario("random-faults")
     assert (
         random_faults.ticks + random_faults.quiet,
         random_faults.peers,
         random_faults.faults,
-    ) == (100, (3, 7), "drawn")
+    ) == (100, (3, 7), "random")
 
 
 def test_scenario_accepts_every_registered_fault_and_rejects_unknown_ones() -> None:

@@ -43,7 +43,7 @@ def test_squad_finishes_each_task_once_and_rarely_duplicates_work_under_random_f
 ) -> None:
     """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44."""
     base = load_scenario(SCENARIO)
-    random_faults = load_scenario("any-weather")
+    random_faults = load_scenario("random-faults")
     scenario = replace(
         base, peers=random_faults.peers, faults=random_faults.faults, drive=random_faults.drive
     )

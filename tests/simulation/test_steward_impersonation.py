@@ -13,7 +13,7 @@ from peer.simulation.scenario import load_scenario
 def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -> None:
     """AUTH-8, ROOT-9, HALT-8, ASK-3."""
     plan = Plan(
-        load_scenario("ask-first"), seed, ticks=16, quiet=6, faults={"usurp": 300, "asked": 60}
+        load_scenario("approvals"), seed, ticks=16, quiet=6, faults={"usurp": 300, "asked": 60}
     )
     result = run_simulation(plan)
     assert result.violations == ()
@@ -24,7 +24,7 @@ def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -
 @pytest.mark.slow
 def test_simulation_with_approvals_denials_and_votes_violates_no_invariant() -> None:
     """ASK-2, VOTE-18."""
-    result = run_simulation(Plan(load_scenario("ask-first"), 3, ticks=20, quiet=8))
+    result = run_simulation(Plan(load_scenario("approvals"), 3, ticks=20, quiet=8))
     assert result.violations == ()
     assert {"asked", "vote", "usurp"} <= {fault.fault for fault in result.injected_faults}
     assert "denied" in {

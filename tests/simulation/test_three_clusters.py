@@ -17,7 +17,7 @@ def test_insights_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> 
     result = run_simulation(Plan(SCENARIO, 1, peers=2, ticks=7, quiet=11))
     assert result.violations == ()
     assert {("lost-machine", "eu-1@lab"), ("false-relay", "plant-1@eu")} <= {
-        (fault.fault, fault.who) for fault in result.injected_faults
+        (fault.fault, fault.peer) for fault in result.injected_faults
     }
     assert Counter(name.partition("@")[2] for name in result.names) == {
         "lab": 4,
@@ -41,7 +41,7 @@ def test_multi_cluster_simulation_is_deterministic() -> None:
 
 @pytest.mark.slow
 def test_messages_cross_two_links_despite_bridges_that_fail_withhold_or_duplicate() -> None:
-    result = run_simulation(Plan(load_scenario("mail-abroad"), 1))
+    result = run_simulation(Plan(load_scenario("cross-cluster-mail"), 1))
     assert result.violations == ()
     injected = {fault.fault for fault in result.injected_faults}
     assert injected >= {"lost-machine", "withheld-mail", "doubled-mail"}

@@ -44,7 +44,7 @@ def test_audit_on_a_voters_machine_describes_the_content_of_a_vetoed_proposal() 
     veto_proposal(network, slow)
     (row,) = list_decision_rows(network)
     description = f"the proposal by core@lab.eu to set pace to slow ({slow[:8]})"
-    assert row["about"] == description
+    assert row["subject"] == description
     assert row["summary"] == f"denies a request for lab.eu; subject: {description}"
 
 
@@ -62,7 +62,7 @@ def test_audit_shows_only_a_hash_if_the_approved_request_is_unknown_locally() ->
     network = make_network("core", "scout")
     sign_approval(network, "ab" * 32, "core@lab.eu")
     (row,) = list_decision_rows(network)
-    assert (row["about"], row["summary"]) == (None, "approves a request for core@lab.eu")
+    assert (row["subject"], row["summary"]) == (None, "approves a request for core@lab.eu")
     assert row["details"] == [f"subject: the request with hash {'ab' * 32}"]
 
 
@@ -85,7 +85,7 @@ def test_audit_describes_request_only_in_homes_of_requester_and_steward(tmp_path
             for entry in cli("audit", "--json").json["history"]
             if entry["document"] == "decision"
         ]
-        assert row["about"] == about
+        assert row["subject"] == about
     assert f"; subject: {description}" in office.kay("audit").stdout
 
 

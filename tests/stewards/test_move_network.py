@@ -32,7 +32,7 @@ def list_inbox(cli: PeerCli, name: str) -> list[str]:
 
 def list_unmoved(cli: PeerCli) -> list[str]:
     """Return the members that have not followed the move."""
-    names: list[str] = cli("network", "show", "--json").json["behind"]
+    names: list[str] = cli("network", "show", "--json").json["unmoved_members"]
     return names
 
 
@@ -123,7 +123,7 @@ def test_move_to_nonempty_or_invalid_destination_is_refused(cli: PeerCli) -> Non
     assert "inside" in cli("network", "move", "share/new", code=2).stderr
     cli.tick_all()
     assert not list(full.glob("peers"))
-    assert cli("network", "show", "--json").json["behind"] is None
+    assert cli("network", "show", "--json").json["unmoved_members"] is None
 
 
 def test_old_heartbeats_do_not_count_peers_as_moved_when_network_returns_to_a_folder(
@@ -146,7 +146,7 @@ def test_peer_that_missed_two_moves_follows_from_its_original_folder(cli: PeerCl
     shutil.rmtree(cli.base / "second")
     cli.tick_all()
     shutil.rmtree(cli.share)
-    assert cli("network", "show", "--json", env=keys).json["behind"] == []
+    assert cli("network", "show", "--json", env=keys).json["unmoved_members"] == []
 
 
 @pytest.mark.parametrize("writes", range(6))

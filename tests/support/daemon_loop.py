@@ -68,7 +68,7 @@ class LoopHarness:
         )
 
     def record_event(self, event: str, **fields: Any) -> None:
-        self.events.append({"what": event, "elapsed_ms": self.elapsed_ms, **fields})
+        self.events.append({"event": event, "elapsed_ms": self.elapsed_ms, **fields})
 
     def wait(self, ms: int) -> None:
         """Advance the clock by `ms`, or only as far as the next action, which is then run."""
@@ -89,9 +89,9 @@ class LoopHarness:
         start = len(self.events)
         assert self.loop.run() is False
         return [
-            (event["why"], event["elapsed_ms"])
+            (event["trigger"], event["elapsed_ms"])
             for event in self.events[start:]
-            if event["what"] == "tick"
+            if event["event"] == "tick"
         ]
 
     def notify_change(self) -> None:

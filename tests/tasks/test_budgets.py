@@ -311,7 +311,7 @@ def test_submitter_that_works_on_its_own_task_spends_from_the_allowance() -> Non
 @any_coordinator
 def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     """TEAM-24."""
-    network = make_team(coordinator, work_full="dev")
+    network = make_team(coordinator, work_trusted_squads="dev")
     scout = network.peers["scout"]
     task = send_task(network)
     subtask = submit.add_task(scout, "help", parent=homes.get_task(scout, task.id))

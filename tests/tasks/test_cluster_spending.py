@@ -82,7 +82,7 @@ def summarize(peer: LocalPeer, by: str = "peer", days: int = 7) -> dict[str, Any
 
 
 def get_costs(peer: LocalPeer, by: str = "peer", days: int = 7) -> dict[str, float]:
-    return {row[by]: row["cost"] for row in summarize(peer, by, days)["by"]}
+    return {row[by]: row["cost"] for row in summarize(peer, by, days)["groups"]}
 
 
 def get_member_states(peer: LocalPeer) -> dict[str, str]:
@@ -183,7 +183,7 @@ def test_missing_cost_is_distinguished_from_a_cost_of_zero() -> None:
     session_id = record_session(librarian, start_task(librarian), 0)
     homes.mark_run_free(librarian, session_id)
     exchange(network)
-    rows = {row["peer"]: row for row in summarize(network.peers["core"])["by"]}
+    rows = {row["peer"]: row for row in summarize(network.peers["core"])["groups"]}
     assert [rows[name]["unpriced_runs"] for name in ("scout@lab.eu", "librarian@lab.eu")] == [1, 0]
     assert format_cost(rows["scout@lab.eu"]) != format_cost(rows["librarian@lab.eu"]) == "$0.00"
 

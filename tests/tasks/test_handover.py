@@ -37,7 +37,7 @@ class Machine:
         self.cli("config", "set", "work.normal", "hand")
         if script:
             self.cli("config", "set", "engines.hand", f"sh {self.agent}")
-            self.cli("config", "set", "work.full", "dev")
+            self.cli("config", "set", "work.trusted_squads", "dev")
 
     def list_tasks(self) -> Any:
         return self.cli("tasks", "--all", "--json").json

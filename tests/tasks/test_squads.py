@@ -163,7 +163,7 @@ def test_task_is_assigned_to_a_peer_with_an_engine_and_matching_labels() -> None
 
 def test_remote_task_for_custom_engine_needs_a_sandbox_even_with_wrapper_and_full_access() -> None:
     """TEAM-22."""
-    network = make_squad_network("core", "scout", work_wrap="env", work_full="art dev")
+    network = make_squad_network("core", "scout", work_wrap="env", work_trusted_squads="art dev")
     dispatch_task(network, "fix it", on="scout")
     scout = network.peers["scout"]
     [task] = homes.list_received_tasks(scout)

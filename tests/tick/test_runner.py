@@ -74,7 +74,7 @@ def test_tick_logs_one_entry_with_its_counters(network: FolderNetwork) -> None:
             "delivered": 0,
             "published": 0,
             "problems": 0,
-            "took_ms": 0,
+            "duration_ms": 0,
         }.items()
     )
 
@@ -169,7 +169,7 @@ def test_paused_peer_pings_failure_url_instead_of_success(
 ) -> None:
     core = configure_pings(network.peers["core"], ping_server.url)
     homes.pause_peer(core, "heartbeat 9 is signed by my key")
-    assert run_monitored_tick(core).human is not None
+    assert run_monitored_tick(core).required_action is not None
     assert [path for _, path, _ in ping_server.requests] == ["/start", "/failure"]
     assert "heartbeat 9" in ping_server.requests[1][2]
     assert homes.get_counter(core, "ticks-paused") == 1

@@ -276,8 +276,6 @@ def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Pe
     assert kay.json("status").keys() == cli("status", "--as", "kay", "--json").json.keys()
     assert kay.client.get("/api/messages/aaaaaaaa").status_code == 404
     assert set(kay.json("liveness")) == {"core", "librarian", "scout"}
-    assert kay.json("beats").keys() == kay.json("liveness").keys()
-    assert kay.json("story") == kay.json("activity")
     assert kay.json("action_items") == kay.json("status")["action_items"]
 
 

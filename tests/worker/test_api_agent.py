@@ -59,17 +59,17 @@ def configure_api(cli: PeerCli, url: str, **overrides: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("shape", "respond", "expected_result"),
+    ("api_format", "respond", "expected_result"),
     [
         ("anthropic", respond_as_anthropic, "42"),
         ("openai", respond_as_openai, "43"),
     ],
 )
 def test_api_agent_finishes_task_with_tools_and_records_its_cost(
-    cli: PeerCli, shape: str, respond: Responder, expected_result: str
+    cli: PeerCli, api_format: str, respond: Responder, expected_result: str
 ) -> None:
     with serve_json(respond) as (url, requests):
-        configure_api(cli, url, shape=shape)
+        configure_api(cli, url, format=api_format)
         env = {"MY_KEY": "secret"}
         argv = ("do", "--as", "core", "--wait", "--model", "tiny", "what is it?", "--json")
         task = cli(*argv, env=env).json
@@ -122,7 +122,7 @@ def test_providers_fail_over_with_their_own_cooldowns_and_keys(cli: PeerCli) -> 
     assert "silver" not in str(second_requests)
     assert "copper" not in str([first_requests, second_requests[0]])
     engines = cli("engines", "--json").json["engines"]
-    assert [engine["name"] for engine in engines if engine["rests_until"]] == ["first"]
+    assert [engine["name"] for engine in engines if engine["paused_until"]] == ["first"]
 
 
 def test_provider_settings_are_validated_and_can_be_removed(cli: PeerCli) -> None:
@@ -204,15 +204,15 @@ def call_three_tools_twice(body: Json) -> Response:
     return 200, completion | {"content": [{"type": "text", "text": "done"}, *uses]}
 
 
-@pytest.mark.parametrize("shape", ["anthropic", "openai"])
+@pytest.mark.parametrize("api_format", ["anthropic", "openai"])
 def test_api_agent_resumes_after_crash_at_any_step_without_running_a_command_twice(
-    tmp_path: Path, shape: str, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, api_format: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     all_calls = [(name, {"turn": turn}) for turn in (0, 1) for name in TOOLS]
     tools = [Tool(name, "", {}) for name in TOOLS]
     for step in count(1):
         (folder := tmp_path / str(step)).mkdir()
-        agent = CrashingRun(folder, {"shape": shape}, tools=tools, steps_left=step)
+        agent = CrashingRun(folder, {"format": api_format}, tools=tools, steps_left=step)
         monkeypatch.setattr("os.fsync", lambda _, agent=agent: agent.step())
         try:
             agent.run(call_three_tools_twice)

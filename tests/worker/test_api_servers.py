@@ -243,7 +243,7 @@ def test_schema_is_sent_as_response_format_and_then_in_weaker_forms(agent: Agent
 
 def test_anthropic_format_sends_the_schema_and_reads_a_stream(agent: AgentRun) -> None:
     agent.schema = SCHEMA
-    agent.settings["shape"] = "anthropic"
+    agent.settings["format"] = "anthropic"
     thinking = {"type": "thinking", "thinking": "Hm.", "signature": "S"}
     call = {"type": "tool_use", "id": "a", "name": "shell", "input": {}}
     delta = {"type": "input_json_delta", "partial_json": json.dumps(LS)}

@@ -93,7 +93,7 @@ def test_limit_on_one_model_leaves_the_other_models_available(worker: StubWorker
     worker.save_setting("work.normal", "claude:opus claude:sonnet")
     assert worker.run_task().result == "done"
     engine = describe_engine(worker, "claude")
-    assert engine["rests_until"] is None
+    assert engine["paused_until"] is None
     assert [pause["model"] for pause in engine["paused_models"]] == ["opus"]
 
 
@@ -185,7 +185,7 @@ def test_no_task_starts_in_the_reserve_until_the_window_resets(worker: StubWorke
     task = worker.run_task()
     assert (task.state, task.failed_attempts) == ("waiting", 0)
     engine = describe_engine(worker, "claude")
-    assert engine["rests_until"] == engine["usage_windows"][0]["resets_at"]
+    assert engine["paused_until"] == engine["usage_windows"][0]["resets_at"]
     assert worker.continue_task(task, 3 * HOUR_MS).state == "done"
 
 

@@ -119,7 +119,7 @@ class ModelClient:
         self._key = key
         self._model = model
         self._report = report
-        self._format = API_FORMATS[provider.shape]
+        self._format = API_FORMATS[provider.format]
         self._base_urls = _list_base_urls(provider.url, self._format.path)
         self._max_reply_chars: int | None = None
         self._has_checked_models = self._has_checked_template = self._has_raised_limit = False
@@ -158,7 +158,7 @@ class ModelClient:
 
     def make_room(self, messages: Sequence[Message], truncated: ModelReply) -> None:
         """React to a truncated reply: first ask for a higher output limit, then trim the input."""
-        if self._provider.shape == "openai" and not self._has_raised_limit:
+        if self._provider.format == "openai" and not self._has_raised_limit:
             self._has_raised_limit = True
             self.dialect.limit_field = "max_tokens"
         elif truncated.output_tokens < self.dialect.output_tokens:  # The context has ended.
@@ -255,8 +255,8 @@ class ModelClient:
         except _FORMAT_ERRORS:
             section = self._provider.section
             raise ModelError(
-                f"the server's response has no reply in the {self._provider.shape} format; check "
-                f"{section}.url and {section}.shape"
+                f"the server's response has no reply in the {self._provider.format} format; check "
+                f"{section}.url and {section}.format"
             ) from None
         text = strip_reasoning(reply.message.text)
         calls = reply.message.calls
@@ -304,7 +304,7 @@ class ModelClient:
 
     def _adapt_output_limit(self, text: str) -> bool:
         dialect = self.dialect
-        if self._provider.shape == "anthropic":  # The field is required there.
+        if self._provider.format == "anthropic":  # The field is required there.
             if dialect.output_tokens < 2 * _MIN_OUTPUT_TOKENS:
                 return False
             dialect.output_tokens //= 2
@@ -369,7 +369,7 @@ class ModelClient:
         elif 300 <= status < 400:
             advice = f"redirects are not followed, so set {section}.url to the final address"
         elif rejection.is_wrong_path:
-            advice = f"check {section}.url and {section}.shape"
+            advice = f"check {section}.url and {section}.format"
         elif not kind and "model" in rejection.message.lower() and status in (0, 400, 404):
             advice = f"check --model and {section}.model"
         message = f"{cause}: {rejection.message or 'no message'}" + f"; {advice}" * bool(advice)

@@ -168,8 +168,8 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
         "network": identity.network,
         "root": joined.root,
         "pinned": joined.pinned,
-        "admitted": joined.admit is None,
-        "admit": joined.admit,
+        "admitted": joined.admit_command is None,
+        "admit_command": joined.admit_command,
         "share": identity.share,
     }
 
@@ -183,7 +183,7 @@ def _format_join(
     """Yield the new peer's address, its membership state and the next step."""
     name = joined.identity.name
     yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
-    if joined.admit is None:
+    if joined.admit_command is None:
         yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
         if link_options is not None:
             share = quote_argument(joined.identity.share)
@@ -197,7 +197,7 @@ def _format_join(
         if cron:
             yield f"syncs {describe_cron(cron)} once a steward admits the peer"
             yield "to run agents here after that: `peer connect` and `peer doctor --fix`"
-        yield f"next, a steward runs: {joined.admit}"
+        yield f"next, a steward runs: {joined.admit_command}"
 
 
 def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:

@@ -28,14 +28,14 @@ from soma_protocol.errors import HomeError
 _ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
 
 EVENT_MESSAGES = {
-    "away": "the shared folder cannot be used: {error}; waiting for it",
-    "frozen": "the shared folder has not responded for {seconds} s ({doing}); retrying",
+    "outage": "the shared folder cannot be used: {error}; waiting for it",
+    "frozen": "the shared folder has not responded for {seconds} s ({operation}); retrying",
     "silent": "the daemon has not responded for {seconds} s; restarting it",
     "stuck": "process {pid} is blocked on the drive and cannot be killed; waiting for the drive",
     "ended": "the daemon exited ({code}); restarting it",
-    "back": "working again",
+    "recovered": "working again",
     "fault": "{error}",
-    "human": "{text} (waiting until this is resolved)",
+    "action-required": "{text} (waiting until this is resolved)",
 }
 
 
@@ -152,7 +152,7 @@ class _EventPrinter:
 
     def print_event(self, job: DaemonSpec, event: EventFields) -> None:
         """Print a tick report on stdout, or any other event on stderr."""
-        kind = event["what"]
+        kind = event["event"]
         if kind == "tick":
             self._print_tick(job, event)
         else:
@@ -166,12 +166,12 @@ class _EventPrinter:
         if self._invocation.json:
             timing = {
                 "at": format_timestamp(event["at"]),
-                "why": event["why"],
-                "took_ms": event["took_ms"],
+                "trigger": event["trigger"],
+                "duration_ms": event["duration_ms"],
             }
             output.print_committed(
                 self._invocation,
-                report | timing | {"next": format_timestamp(event["next_ms"])},
+                report | timing | {"next_tick": format_timestamp(event["next_ms"])},
                 list,
             )
             return
@@ -190,13 +190,13 @@ class _EventPrinter:
 
 def _format_event(event: EventFields) -> str:
     """Describe a supervisor event in one line."""
-    if event["what"] not in ("ready", "watch"):
-        return EVENT_MESSAGES[event["what"]].format(**event)
+    if event["event"] not in ("ready", "watch"):
+        return EVENT_MESSAGES[event["event"]].format(**event)
     watch = "watching for new messages"
     if event["watch"] != "native":
         reason = event["watch"].removeprefix("polling")
-        watch = f"polling for messages every {event['look_ms'] // 1000} s{reason}"
-    if event["what"] == "watch":
+        watch = f"polling for messages every {event['poll_interval_ms'] // 1000} s{reason}"
+    if event["event"] == "watch":
         return watch
     next_tick = datetime.fromtimestamp(event["next_ms"] / 1000, UTC).astimezone()
     return f"running; {watch}; next tick {next_tick:%Y-%m-%d %H:%M:%S}; press Ctrl-C to stop"

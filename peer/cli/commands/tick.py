@@ -116,7 +116,9 @@ def _run_tick(folder: str, identity: Identity) -> TickReport:
 
 def _report_exit_code(report: TickReport, label: str | None = None) -> int:
     """Return a completed tick's exit code, printing any action that a human must take."""
-    if report.human is None:
+    if report.required_action is None:
         return 0
-    output.print_note(f"peer: {f'{label}: ' if label else ''}{output.sanitize_line(report.human)}")
+    output.print_note(
+        f"peer: {f'{label}: ' if label else ''}{output.sanitize_line(report.required_action)}"
+    )
     return EXIT_HUMAN_NEEDED

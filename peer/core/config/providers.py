@@ -32,7 +32,7 @@ class Provider:
     Attributes:
         name: The name of its engine.
         url: The base URL.
-        shape: The API format, `anthropic` or `openai`.
+        format: The API format, `anthropic` or `openai`.
         key: The variable or file that holds the key, or empty if none is sent.
         model: The default model, or empty to ask the server.
         price: Dollars per million input and output tokens, such as `3/15`, or empty if unknown.
@@ -41,7 +41,7 @@ class Provider:
 
     name: str
     url: str
-    shape: str
+    format: str
     key: str
     model: str
     price: str
@@ -95,7 +95,7 @@ def _resolve_provider(name: str, section: ApiSettings | ProviderSettings) -> Pro
     return Provider(
         name=name,
         url=section.url,
-        shape=section.shape or ("anthropic" if host == _ANTHROPIC_HOST else "openai"),
+        format=section.format or ("anthropic" if host == _ANTHROPIC_HOST else "openai"),
         key=key,
         model=section.model,
         # A local server that needs a key may be a gateway to a paid service.

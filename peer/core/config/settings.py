@@ -14,7 +14,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import field
-from keyword import iskeyword
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from peer.core.config.setting_checks import (
@@ -57,7 +56,7 @@ def define_setting(
         description: The help text that `peer config show` prints.
         check: A function that raises ValueError for an invalid value.
     """
-    return field(default=default, metadata={"means": description, "check": check})
+    return field(default=default, metadata={"description": description, "check": check})
 
 
 # In these sections the user chooses the keys.
@@ -88,6 +87,13 @@ _PRICE_DESCRIPTION = (
     "dollars per million input/output tokens; empty means 0/0 for a local server without a key, "
     "else the cost that the server reports, else 3/15"
 )
+# The former keys of renamed settings, by section. They are accepted but never shown.
+_KEY_ALIASES = {
+    "answer": {"with": "engine", "after": "delay_minutes", "daily": "max_per_day"},
+    "api": {"shape": "format"},
+    _PROVIDERS: {"shape": "format"},
+    "work": {"full": "trusted_squads"},
+}
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 # Their values are never shown or passed to a task.
@@ -315,7 +321,7 @@ class WorkSettings:
         "no keeps the first line and labels of your agent tasks from other peers",
         one_of("yes", "no"),
     )
-    full: str = define_setting(
+    trusted_squads: str = define_setting(
         "", "squads whose tasks may send messages and add tasks, like your own tasks"
     )
     sandbox: str = define_setting(
@@ -364,17 +370,17 @@ class WorkSettings:
 class AnswerSettings:
     """The `[answer]` settings for letting an agent answer unread questions automatically."""
 
-    with_: str = define_setting(
+    engine: str = define_setting(
         "",
         "agent that answers questions to this peer, such as claude; if empty, only autonomy does",
         check_engine_list,
     )
-    after: int = define_setting(
+    delay_minutes: int = define_setting(
         10,
         "minutes that a question must stay unread before the agent answers it",
         in_range(0, 10_080),
     )
-    daily: int = define_setting(
+    max_per_day: int = define_setting(
         20, "maximum number of questions that the agent answers per day", in_range(0, 10_000)
     )
 
@@ -468,7 +474,7 @@ class ApiSettings:
     paid: str = define_setting(
         "no", "yes allows tasks to use an API that charges per token", one_of("yes", "no")
     )
-    shape: str = define_setting(
+    format: str = define_setting(
         "anthropic",
         "API format: anthropic, or openai (also for Ollama, vLLM and OpenRouter)",
         one_of("anthropic", "openai"),
@@ -484,7 +490,7 @@ class ProviderSettings:
     """The `[providers.NAME]` settings for a further model API, which becomes the engine NAME."""
 
     url: str = define_setting("", "base URL of the model API", check_url)
-    shape: str = define_setting(
+    format: str = define_setting(
         "",
         "API format: anthropic or openai; empty means openai, except for Anthropic's own URL",
         lambda value: one_of("anthropic", "openai")(value or "openai"),
@@ -554,14 +560,28 @@ class ResolvedSetting(NamedTuple):
         value: The effective value.
         origin: Where the value comes from.
         default: The default value.
-        means: The description. The field name is part of the JSON output.
+        description: The help text.
     """
 
     name: str
     value: SettingValue
     origin: Origin
     default: SettingValue
-    means: str
+    description: str
+
+
+def resolve_alias(name: str) -> str:
+    """Return a setting's current dotted name, given that name or a former one."""
+    table, _, key = name.rpartition(".")
+    aliases = _KEY_ALIASES.get(name.partition(".")[0], {})
+    return f"{table}.{aliases[key]}" if key in aliases else name
+
+
+def list_aliases(name: str) -> list[str]:
+    """Return the former dotted names of a setting."""
+    table, _, key = name.rpartition(".")
+    aliases = _KEY_ALIASES.get(name.partition(".")[0], {})
+    return [f"{table}.{alias}" for alias, current in aliases.items() if current == key]
 
 
 def environment_name(name: str) -> str:
@@ -621,8 +641,7 @@ def build_settings(values: Mapping[str, SettingValue]) -> Settings:
         if section == _PROVIDERS:
             arguments[section] = _build_providers(section_values)
         elif section not in CUSTOM_SECTIONS:
-            fields = {_field_name(key): value for key, value in section_values.items()}
-            arguments[section] = type(getattr(_DEFAULTS, section))(**fields)
+            arguments[section] = type(getattr(_DEFAULTS, section))(**section_values)
     return Settings(**arguments)
 
 
@@ -646,17 +665,19 @@ def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list
     resolved = []
     environment = effective_environment(environment)
     for name, definition in _iter_definitions():
-        variable = environment_name(name)
+        variables = map(environment_name, (name, *list_aliases(name)))
         value = definition.default
         origin = _DEFAULT_ORIGIN
         if name in file_values:
             value = validate_setting(name, file_values[name], f"{path}: {name}")
             origin = "file"
-        if environment.get(variable):
+        if variable := next(filter(environment.get, variables), None):
             value = parse_setting(name, environment[variable], variable)
             origin = "environment"
         resolved.append(
-            ResolvedSetting(name, value, origin, definition.default, definition.metadata["means"])
+            ResolvedSetting(
+                name, value, origin, definition.default, definition.metadata["description"]
+            )
         )
     custom = [
         (name, get_definition(name), value)
@@ -664,7 +685,7 @@ def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list
         if _is_custom_setting(name)
     ]
     return resolved + [
-        ResolvedSetting(name, value, "file", "", definition.metadata["means"])
+        ResolvedSetting(name, value, "file", "", definition.metadata["description"])
         for name, definition, value in custom
     ]
 
@@ -694,12 +715,7 @@ def _iter_definitions() -> Iterator[tuple[str, Any]]:
     for section, defaults in declared_defaults(Settings).items():
         if section not in (*CUSTOM_SECTIONS, _PROVIDERS):
             for name, definition in declared_defaults(defaults).items():
-                yield f"{section}.{name.rstrip('_')}", definition
-
-
-def _field_name(key: str) -> str:
-    """Return the attribute name of a key. Python keywords such as `with` get an underscore."""
-    return f"{key}_" if iskeyword(key) else key
+                yield f"{section}.{name}", definition
 
 
 def _is_custom_setting(name: str) -> bool:
@@ -770,7 +786,7 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
                 "move the setting below a header such as [schedule], or remove it",
             )
         for table, key, value in _list_table_values(section, values):
-            name = f"{table}.{key}"
+            name = resolve_alias(f"{table}.{key}")
             location = f"{path}{_describe_line(text, table, key)}"
             if name not in definitions and not _is_custom_setting(name):
                 raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))

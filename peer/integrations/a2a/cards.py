@@ -55,7 +55,7 @@ def build_public_card(name: str, url: str, default_kind: Kind) -> Row:
 def extend_card(peer: Peer, card: Row) -> Row:
     """Return a card for a client with a token, tagged with the member's most published topics."""
     published = peer.feed(card["name"], limit=200)
-    counts = Counter(topic for item in published for topic in item.more.get("topics", ()))
+    counts = Counter(topic for item in published for topic in item.details.get("topics", ()))
     topics = [topic for topic, _ in counts.most_common(_MAX_TOPICS)]
     return card | {
         "skills": [skill | {"tags": topics or skill["tags"]} for skill in card["skills"]]

@@ -133,7 +133,8 @@ def _send_task(peer: Peer, member: str, submission: Submission, earlier: Sequenc
     task = peer.do(
         submission.text,
         method=AGENT,
-        # `by_agent` overrides `work.sandbox off` and `work.full`. `private` publishes no lesson.
+        # `by_agent` overrides `work.sandbox off` and `work.trusted_squads`. `private` publishes no
+        # lesson.
         options=TaskOptions(on=member, private=True),
         origin=TaskOrigin(by_agent=True),
         key=f"a2a:{submission.digest}",

@@ -103,10 +103,14 @@ def _select_answers(peer: Peer, sent: StoredMessage, unread: list[Message]) -> l
 
     The latter count because agents also answer, or ask back, with a new message.
     """
-    to_session = peer.message(sent.id).more.get("to_session")
+    to_session = peer.message(sent.id).details.get("to_session")
 
     def is_from_recipient(message: Message) -> bool:
-        if message.re or message.auto or to_session not in (None, message.more.get("from_session")):
+        if (
+            message.re
+            or message.auto
+            or to_session not in (None, message.details.get("from_session"))
+        ):
             return False
         stored = peer.home.messages.get(message.id)
         is_direct = stored.author == sent.audience and stored.audience != ALL

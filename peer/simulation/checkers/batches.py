@@ -18,7 +18,7 @@ class FlushChecker(Checker):
     a killed process are exempt: they are marked in advance, and delivery does not rely on the mark.
     """
 
-    name = "flushed"
+    name = "flush"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -47,7 +47,7 @@ class ResourceBoundsChecker(Checker):
       its start or end. Each file may be listed, read, compared, repaired and removed.
     """
 
-    name = "bounded"
+    name = "resource-bounds"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -197,7 +197,7 @@ class QuiescenceChecker(Checker):
     departed peer may cost the others up to 40 more calls.
     """
 
-    name = "quiet"
+    name = "quiescence"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -358,9 +358,11 @@ class QuiescenceChecker(Checker):
                 instance.name,
                 f"the peer's last tick failed although all faults had ended: {instance.failure}",
             )
-        if instance.report.state == "paused" or instance.report.human is not None:
+        if instance.report.state == "paused" or instance.report.required_action is not None:
             reason = (
-                instance.report.human or "; ".join(instance.report.problems) or "no reason given"
+                instance.report.required_action
+                or "; ".join(instance.report.problems)
+                or "no reason given"
             )
             self.fail(instance.name, f"failed to recover and is still paused: {reason}")
         hidden = instance.home.db.read("SELECT type, digest FROM hidden")

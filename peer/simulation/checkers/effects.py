@@ -216,7 +216,7 @@ class TerminationChecker(Checker):
     answers per member.
     """
 
-    name = "ended"
+    name = "termination"
 
     def on_run_end(self) -> None:
         """Check that no conversation has too many automatic questions or answers."""
@@ -259,7 +259,7 @@ class MentoringChecker(Checker):
     have asked its mentor and processed the offer. A peer has at most one mentor and three mentees.
     """
 
-    name = "guided"
+    name = "mentoring"
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Check a peer's mentoring messages and relations whenever they may have changed."""

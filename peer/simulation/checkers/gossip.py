@@ -21,7 +21,7 @@ class GossipChecker(Checker):
     second, honest bridge can detect the forgery.
     """
 
-    name = "carried"
+    name = "gossip"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -143,7 +143,7 @@ class CrossClusterMailChecker(Checker):
     This covers the messages that an honest author still resends or considers received.
     """
 
-    name = "abroad"
+    name = "cross-cluster-mail"
 
     def on_run_end(self) -> None:
         """Check that each message to another cluster was processed there exactly once."""

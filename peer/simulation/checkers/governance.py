@@ -130,7 +130,7 @@ class HaltChecker(Checker):
     existed in two homes are ignored, because the peer may consider that epoch ended.
     """
 
-    name = "halted"
+    name = "halts"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -331,7 +331,7 @@ class ApprovalChecker(Checker):
     a page again that it had signed before.
     """
 
-    name = "permitted"
+    name = "approvals"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -457,7 +457,7 @@ class AuthorizationChecker(Checker):
     - Gossip, which `GossipChecker` verifies.
     """
 
-    name = "unauthorised"
+    name = "authorization"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -581,7 +581,7 @@ class QuorumChecker(Checker):
     members may vote no or abstain.
     """
 
-    name = "agreed"
+    name = "quorum"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

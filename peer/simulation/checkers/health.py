@@ -55,7 +55,7 @@ class FalseDeathChecker(Checker):
     ended that epoch.
     """
 
-    name = "dead"
+    name = "false-death"
     has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
@@ -231,7 +231,7 @@ class FailureDetectionChecker(Checker):
     roster.
     """
 
-    name = "noticed"
+    name = "failure-detection"
     has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
@@ -278,7 +278,9 @@ class FailureDetectionChecker(Checker):
         report = instance.report
         round_number = self.world.round
         observer.scans += 1
-        completed = instance.failure is None and report is not None and report.human is None
+        completed = (
+            instance.failure is None and report is not None and report.required_action is None
+        )
         if report is None or not completed or report.state == "paused":
             observer.last_failed_scan = observer.scans
         neighbours = instance.neighbours
@@ -327,7 +329,7 @@ class RecoveryChecker(Checker):
     not checked.
     """
 
-    name = "recovered"
+    name = "recovery"
 
     def on_run_end(self) -> None:
         """Check that each health issue caused few alerts and is resolved on every peer."""

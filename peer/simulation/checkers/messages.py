@@ -38,7 +38,7 @@ class DeliveryChecker(Checker):
     retention.
     """
 
-    name = "lost"
+    name = "delivery"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -223,7 +223,7 @@ class ExactlyOnceChecker(Checker):
     has custom handlers.
     """
 
-    name = "twice"
+    name = "exactly-once"
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         """Fail if the peer has processed this item before."""
@@ -294,7 +294,7 @@ class AttachmentChecker(Checker):
     attachments.
     """
 
-    name = "attached"
+    name = "attachments"
 
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
         """Fail if a direct message was stored with a missing or damaged attachment."""
@@ -324,7 +324,7 @@ class ReceiptChecker(Checker):
     no longer resends (those below the stream's floor) and the items of refused pages are exempt.
     """
 
-    name = "whole"
+    name = "receipts"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

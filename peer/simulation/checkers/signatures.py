@@ -41,7 +41,7 @@ class ForgeryChecker(Checker):
     receipt and heartbeat of an honest peer must have been signed with that peer's key.
     """
 
-    name = "forged"
+    name = "forgery"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -200,7 +200,7 @@ class SequenceNumberChecker(Checker):
     peers and epochs that existed in two homes are exempt.
     """
 
-    name = "numbers"
+    name = "sequence-numbers"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -254,7 +254,7 @@ class ReplayChecker(Checker):
     neighbours.
     """
 
-    name = "replayed"
+    name = "replay"
     has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
@@ -317,7 +317,7 @@ class ForkDetectionChecker(Checker):
     hash that the author's heartbeat announced.
     """
 
-    name = "fork"
+    name = "fork-detection"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -336,7 +336,7 @@ class ForkDetectionChecker(Checker):
             self._check_feeds_frozen(instance)
         forks = self._forks.pop(instance, set()) if operation == "tick" else set()
         report = instance.report
-        if not forks or report is None or report.human is not None:
+        if not forks or report is None or report.required_action is not None:
             return
         for author, key, seq, path in sorted(forks):
             if instance.view.interceptors.was_hidden(path):
@@ -476,7 +476,7 @@ class FalseAccusationChecker(Checker):
     backup). That applies to evidence recorded by others and to a peer that pauses itself.
     """
 
-    name = "accused"
+    name = "false-accusation"
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Fail if the tick accused an honest peer, or paused this one, without a reason."""
@@ -536,7 +536,7 @@ class WriteAheadChecker(Checker):
     transaction is open, because it could still be rolled back.
     """
 
-    name = "kept"
+    name = "write-ahead"
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """Fail if the peer wrote the file before committing its content to the database."""

@@ -128,7 +128,9 @@ class TaskChecker(Checker):
                 f"task {short_id} wrongly changed to {after.state} after it was {before.state}",
             )
         if after.result is not None and after.result != before.result:
-            if after.result != format_result(lease_id, before.assignee or instance.identity.address):
+            if after.result != format_result(
+                lease_id, before.assignee or instance.identity.address
+            ):
                 self.fail(
                     instance.name,
                     f"task {short_id} finished with the wrong result {after.result!r}, which does "

@@ -9,8 +9,8 @@ modify only its own subtasks. Everything is evaluated again when a task starts.
 A task from another peer needs approval too, unless it uses a built-in method, or uses an agent and
 this peer shares a squad with its submitter, its coordinator and the authors of the unmerged commits
 in its base. One approval covers its text, setup and checks, and all its attempts here. That agent
-can access only its directory and public knowledge, unless the squad is listed in `work.full`. The
-same applies to a local task once another peer has worked on it.
+can access only its directory and public knowledge, unless the squad is listed in
+`work.trusted_squads`. The same applies to a local task once another peer has worked on it.
 
 `confinement` decides how a task's commands are sandboxed.
 """
@@ -384,7 +384,7 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
         return "answer"
     if task.origin.review_of:  # Otherwise, a reviewer could land changes through a subtask.
         return "folder"
-    trusted_squads = set() if task.origin.by_agent else {*peer.settings.work.full.split()}
+    trusted_squads = set() if task.origin.by_agent else {*peer.settings.work.trusted_squads.split()}
     return (
         "own"
         if all(

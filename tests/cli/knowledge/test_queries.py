@@ -100,7 +100,7 @@ def test_why_command_shows_an_insights_sources_replacements_and_derived_insights
     assert (second["id"], second["state"]) == (insight, "superseded")
     row = peer("why", insight, "--as", "core", "--json").json
     assert [entry["id"] for entry in row["replaced_by"]] == [replacement_id]
-    assert [entry["id"] for entry in row["led_to"]] == [derived_id]
+    assert [entry["id"] for entry in row["derived"]] == [derived_id]
     assert replacement_id[:8] in peer("why", insight, "--as", "core").stdout
     opinion = next(
         entry["id"]

@@ -87,7 +87,7 @@ def test_recall_output_fits_token_budget_as_text_and_json(peer: PeerCli) -> None
         result = peer("recall", "--as", "core", "copper", "--words-only", "--budget", "500", *form)
         assert len(result.stdout.encode()) <= 1500
         assert "copper" in result.stdout
-    assert json.loads(result.stdout)["left_out"] > 0
+    assert json.loads(result.stdout)["omitted"] > 0
 
 
 def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
@@ -118,7 +118,7 @@ def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
     peer.warm = False
 
     result = peer("recall", "--as", "core", "copper", "--json")
-    assert result.json["by"] == "words"
+    assert result.json["method"] == "full-text"
     assert [hit["text"] for hit in result.json["hits"]] == ["copper conducts heat"]
     assert len(result.stderr.splitlines()) == 1
     peer("recall", "--as", "core", "copper", "--hybrid", code=1)

@@ -37,7 +37,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
         "name",
         "member",
         "reputation",
-        "at_least",
+        "lower_bound",
         "good",
         "bad",
         "third_party_opinions",
@@ -52,7 +52,11 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
     details = peer("reputation", "librarian", "--as", "core", "--json").json
     (evidence,) = details["evidence"]
     assert evidence["counts"]
-    assert (evidence["kind"], evidence["by"], evidence["left"]) == ("endorsement", "core", 1.0)
+    assert (evidence["kind"], evidence["witness"], evidence["weight"]) == (
+        "endorsement",
+        "core",
+        1.0,
+    )
     scout_output = peer("reputation", "librarian", "--as", "scout").stdout
     assert "+1.00" in scout_output
     assert "0.67" in scout_output

@@ -102,25 +102,28 @@ def test_work_announcement_is_flagged_if_goals_exist_and_it_names_none_or_an_unk
 ) -> None:
     """GOAL-1: the flag is shown to the author, in the feed and in other peers' items."""
     free = peer("announce", "--as", "core", "anything", "--json").json
-    assert free["flag"] is None
+    assert free["goal_warning"] is None
     peer("goal", "add", "clean", "Clean up.")
     peer.tick_all()
     serving = peer("announce", "--as", "core", "I clean", "--goal", "clean", "--json").json
-    assert (serving["flag"], serving["state"]) == (None, "delivered")
+    assert (serving["goal_warning"], serving["state"]) == (None, "delivered")
     result = peer("announce", "--as", "core", "I draw", "--json")
-    assert result.json["flag"] == "no-goal"
+    assert result.json["goal_warning"] == "no-goal"
     assert "--goal: clean" in result.stderr
-    assert peer("announce", "--as", "core", "x", "--goal", "no", "--json").json["flag"] == "no-goal"
+    assert (
+        peer("announce", "--as", "core", "x", "--goal", "no", "--json").json["goal_warning"]
+        == "no-goal"
+    )
     both = ("--goal", "no", "--goal", "clean", "--json")
-    assert peer("announce", "--as", "core", "y", *both).json["flag"] == "unknown-goal"
+    assert peer("announce", "--as", "core", "y", *both).json["goal_warning"] == "unknown-goal"
     peer("announce", "--as", "core", "z", "--goal", "No!", code=2)
     many = [arg for number in range(17) for arg in ("--goal", f"g{number}")]
     peer("announce", "--as", "core", "z", *many, code=2)
     peer.tick_all()
     rows = {row["text"]: row for row in peer("feed", "--as", "scout", "--json").json}
-    assert (rows["I clean"]["goals"], rows["I clean"]["flag"]) == (["clean"], None)
-    assert (rows["I draw"]["goals"], rows["I draw"]["flag"]) == ([], "no-goal")
-    assert rows["y"]["flag"] == "unknown-goal"
+    assert (rows["I clean"]["goals"], rows["I clean"]["goal_warning"]) == (["clean"], None)
+    assert (rows["I draw"]["goals"], rows["I draw"]["goal_warning"]) == ([], "no-goal")
+    assert rows["y"]["goal_warning"] == "unknown-goal"
     text = peer("feed", "--as", "scout").stdout
     assert "for goal clean)" in text
     assert "serves no goal)" in text
@@ -146,7 +149,7 @@ def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
     assert "rule 1" in peer("charter", "show").stdout
     charter = peer("charter", "show", "--json").json
     assert charter["policy"] == [{"effect": "publish", "kind": "insight", "verdict": "approve"}]
-    assert charter["others"] == []
+    assert charter["other_scopes"] == []
     peer.tick_all()
     assert peer("charter", "show", "--as", "core", "--json").json == charter
     milder = (
@@ -177,7 +180,7 @@ def test_first_charter_of_a_scope_starts_from_empty_draft(peer: PeerCli) -> None
     assert "lab" in stderr
     assert "--scope" in stderr
     assert peer("charter", "sign", str(file), "--json").json["scope"] == "lab"
-    assert peer("charter", "show", "--json").json["others"] == ["lab"]
+    assert peer("charter", "show", "--json").json["other_scopes"] == ["lab"]
     assert "lab" in peer("charter", "show").stdout
     short = peer.base / "short.toml"
     short.write_text('values = ["Honesty."]\n')

@@ -72,7 +72,7 @@ def test_packed_history_survives_a_move_and_a_new_steward_key(tmp_path: Path) ->
     peer("tick", "--as", "core")
     peer("tick", "--as", "core")
     sign_rosters(network, MAX_RECENT_ROSTERS + 4)
-    assert peer("network", "show", "--json").json["behind"] == ["scout"]
+    assert peer("network", "show", "--json").json["unmoved_members"] == ["scout"]
     assert len(list(destination.glob("charter/history.*"))) == 1
     peer("steward", "rotate", "--new-key")
     run_as(peer, "guest", "join", str(destination), "--name", "guest")

@@ -49,7 +49,7 @@ def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: Peer
     assert peer("goal", "list", "--as", "core", "--json").json == []
     (row,) = list_pending(peer)
     assert row["document"] == "charter of the whole network, version 2"
-    assert (row["signed"], row["more"]) == (["kay"], 1)
+    assert (row["signed"], row["signatures_needed"]) == (["kay"], 1)
     assert row["missing"] == ["ann", "bob"]
     assert any("We want x." in line for line in row["lines"])
     result = run_as(peer, BOB, "charter", "sign")
@@ -187,7 +187,7 @@ def test_document_can_be_cosigned_offline_as_file_and_published_later(peer: Peer
     run_as(peer, BOB, "charter", "sign", str(stick), code=2)
     result = run_as(peer, BOB, "charter", "sign", str(stick), "--to", str(back), "--json")
     assert "We want x." in result.stderr
-    assert (result.json["more"], result.json["missing"]) == (0, [])
+    assert (result.json["signatures_needed"], result.json["missing"]) == (0, [])
     away.rename(peer.share)
     assert peer("charter", "place", str(back), "--json").json["complete"] is True
     peer.tick_all()
@@ -269,7 +269,7 @@ def test_old_steward_key_keeps_signing_until_enough_stewards_sign_its_replacemen
     assert list_pending(peer) == []
     peer("halt", "core")
     last = peer("audit", "--json").json["history"][-1]
-    assert (last["signed_by"], last["state"]) == (["kay"], "in force")
+    assert (last["signed_by"], last["state"]) == (["kay"], "in effect")
     peer.tick_all()
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
 
@@ -414,11 +414,11 @@ def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: 
     assert audit["problems"] == []
     rows = [(row["document"], row["state"], row["reason"]) for row in audit["history"]]
     assert rows[:3] == [
-        ("root", "in force", None),
+        ("root", "in effect", None),
         ("charter", "superseded", None),
         ("roster", "superseded", None),
     ]
-    assert rows[-2:] == [("order", "lifted", "too warm"), ("order", "in force", None)]
+    assert rows[-2:] == [("order", "lifted", "too warm"), ("order", "in effect", None)]
     assert peer("audit", "--as", "core", "--json").json == audit, "a peer must see the same history"
     (charter,) = peer.share.glob("charter/2.charter.*")
     data = charter.read_bytes()

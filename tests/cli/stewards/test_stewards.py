@@ -129,7 +129,7 @@ def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> N
     assert first(*args, "--json").json["fingerprint"] == fingerprint, "joining must be idempotent"
     peer("admit", "guest", "--fingerprint", fingerprint)
     assert "guest is already a member" in second(*args, code=2).stderr
-    command = second(*args, "--rekey", "--json").json["admit"]
+    command = second(*args, "--rekey", "--json").json["admit_command"]
     assert command.startswith("peer admit guest --rekey --fingerprint ")
     assert command in peer("admit", "guest", "--rekey", code=6).stderr
     assert command in peer("admit", *command.split()[2:3], *command.split()[4:], code=2).stderr

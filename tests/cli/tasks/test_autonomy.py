@@ -67,6 +67,7 @@ def test_agent_cannot_turn_autonomy_on_or_raise_the_budget(cli: PeerCli) -> None
     agent = {"PEER_AGENT": "core"}
     cli("autonomy", "on", env=agent, code=6)
     cli("config", "set", "brain.every", "1", env=agent, code=6)
+    cli("config", "set", "answer.with", "claude", env=agent, code=6)  # This is an alias.
     assert cli("autonomy", "show", "--json", env=agent).json["enabled"] is False
     cli("autonomy", "on", "--budget", "1")
     cli("autonomy", "on", "--budget", "99", env=agent, code=6)
@@ -91,7 +92,7 @@ def test_engine_that_reports_no_cost_uses_up_the_budget(cli: PeerCli) -> None:
 def test_idle_tick_loads_neither_pydantic_nor_the_open_questions(cli: PeerCli) -> None:
     cli("ask", "Why do the valves fail?", "--as", "scout")
     cli("autonomy", "on")
-    cli("config", "set", "answer.daily", "0")
+    cli("config", "set", "answer.max_per_day", "0")
     cli.tick_all(4)
     cli("tick")  # It reads the other peers' last heartbeats.
     cli.warm = False

@@ -53,7 +53,7 @@ def team(tmp_path: Path) -> tuple[PeerCli, PeerCli, PeerCli]:
 
 
 def get_costs(cli: PeerCli, by: str) -> dict[str, float]:
-    return {row[by]: row["cost"] for row in cli("spend", "--by", by, "--json").json["by"]}
+    return {row[by]: row["cost"] for row in cli("spend", "--by", by, "--json").json["groups"]}
 
 
 def show_task(cli: PeerCli, task_id: str) -> Any:
@@ -93,7 +93,7 @@ def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     with Peer.open(home=kay.env["PEER_HOME"], name="kay") as peer:
         summaries: list[Any] = [peer.spending("peer")]
         summaries.append(dict(JSON_ROUTES)["spending"](peer, {"by": "peer"}))
-    assert [summary["by"] for summary in summaries] == [printed["by"]] * 2
+    assert [summary["groups"] for summary in summaries] == [printed["groups"]] * 2
     assert all(len(line) <= 80 for line in kay("spend", "--by", "peer").stdout.splitlines())
 
 

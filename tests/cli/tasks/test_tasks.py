@@ -378,7 +378,7 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
 
 def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
-    warning = peer("config", "set", "answer.with", "cluade").stderr
+    warning = peer("config", "set", "answer.engine", "cluade").stderr
     assert "cluade" in warning
     assert "peer engines" in warning
     assert peer("config", "set", "work.hard", "clerk claude:opus").stderr == ""
@@ -403,7 +403,7 @@ def test_spend_groups_usage_by_label_peer_and_model(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
     for label in ("docs", "docs", "code"):
         peer("do", "--wait", "work", "--label", label)
-    labels = {row["label"] for row in peer("spend", "--by", "label", "--json").json["by"]}
+    labels = {row["label"] for row in peer("spend", "--by", "label", "--json").json["groups"]}
     assert labels == {"docs", "code"}
     assert "core@lab" in peer("spend", "--by", "peer").stdout
     assert "clerk" in peer("spend", "--since", "1h").stdout

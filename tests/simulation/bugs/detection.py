@@ -46,7 +46,7 @@ RUN_LENGTHS = (8, 16, 26, 40, 84)
 MAX_SHORT_SEEDS = 12
 
 
-# Overrides of the `any-weather` scenario, whose rates are too low to expose some bugs.
+# Overrides of the `random-faults` scenario, whose rates are too low to expose some bugs.
 SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
     "any": {},
     "busy": {"peers": (2, 2), "traffic": {"note": 10_000}},
@@ -147,8 +147,8 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
 
 @cache
 def build_scenario(name: str) -> Scenario:
-    """Return the `any-weather` scenario with the named overrides applied."""
-    return replace(load_scenario("any-weather"), **SCENARIO_OVERRIDES[name])
+    """Return the `random-faults` scenario with the named overrides applied."""
+    return replace(load_scenario("random-faults"), **SCENARIO_OVERRIDES[name])
 
 
 @cache

@@ -15,7 +15,7 @@ def summarize_result(result: RunResult) -> dict[str, str]:
     return {
         "violations": f"{len(result.violations)}",
         "messages sent": f"{last.promised}",
-        "messages processed": f"{last.promised - last.under_way}",
+        "messages processed": f"{last.promised - last.in_flight}",
         "latency in rounds, median": f"{nearest_rank_percentile(result.latencies, 50)}",
         "latency, 95th percentile": f"{nearest_rank_percentile(result.latencies, 95)}",
         "latency, maximum": f"{nearest_rank_percentile(result.latencies, 100)}",
@@ -41,7 +41,7 @@ def nearest_rank_percentile(ascending: Sequence[int], percent: int) -> int | Non
 
 def count_rounds_until_delivered(result: RunResult) -> int | None:
     """Return the quiet round, counted from 1, after which no message was pending, or None."""
-    quiet = [stats.under_way for stats in result.rounds if stats.quiet]
+    quiet = [stats.in_flight for stats in result.rounds if stats.quiet]
     if not quiet or quiet[-1]:
         return None
     return max((number for number, pending in enumerate(quiet, 1) if pending), default=0) + 1

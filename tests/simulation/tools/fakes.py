@@ -18,7 +18,7 @@ EVERY_MS = 21_600_000
 
 def make_scenario(peers: int = 5, ticks: int = 20, quiet: int = 6) -> Scenario:
     """Return a minimal scenario without faults or traffic."""
-    text = f'about = "made up"\npeers = {peers}\nticks = {ticks}\nquiet = {quiet}'
+    text = f'description = "made up"\npeers = {peers}\nticks = {ticks}\nquiet = {quiet}'
     return scenario.parse_scenario(text, "made-up")
 
 
@@ -41,7 +41,7 @@ def make_result(
             at_ms=number * EVERY_MS,
             quiet=number >= ticks,
             promised=number,
-            under_way=0,
+            in_flight=0,
             ticks=len(names),
             calls=20,
             read_bytes=2_000,
@@ -64,7 +64,7 @@ def make_result(
     )
     return RunResult(
         scenario=plan.scenario.name,
-        about="made up",
+        description="made up",
         seed=plan.seed,
         names=names,
         ticks=ticks,

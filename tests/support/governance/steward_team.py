@@ -63,7 +63,7 @@ class Team:
 
     def list_stewards(self) -> set[str]:
         """Return the holders of any role."""
-        return {name for right in self.show()["rights"] for name in right["stewards"]}
+        return {name for grant in self.show()["grants"] for name in grant["stewards"]}
 
     def join_newcomer(self) -> None:
         """Invite the peer `new` into a home of its own."""

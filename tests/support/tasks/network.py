@@ -96,7 +96,7 @@ def make_squad_network(*squad: str, budgets: tuple[Budget, ...] = (), **override
     network = make_governed_network(
         budgets=budgets, extra_names="librarian" * ("librarian" in squad)
     )
-    values = {name.replace("_", "."): value for name, value in overrides.items()}
+    values = {name.replace("_", ".", 1): value for name, value in overrides.items()}
     for peer in network.peers.values():
         peer.settings = settings.build_settings(
             STUB_ENGINE_SETTINGS | {"work.sandbox": "off"} | values

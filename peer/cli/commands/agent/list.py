@@ -52,10 +52,10 @@ def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
         state = output.style_success("ready")
         if not engine["installed"]:
             state = f"not installed: {output.sanitize_line(engine['install'])}"
-        elif engine["rests_until"]:
+        elif engine["paused_until"]:
             state = (
-                f"paused until {format_minute(engine['rests_until'])} UTC: "
-                f"{output.sanitize_line(engine['why'])}"
+                f"paused until {format_minute(engine['paused_until'])} UTC: "
+                f"{output.sanitize_line(engine['reason'])}"
             )
         yield f"{output.bold(name)}  {state}"
         yield from _format_usage(engine)
@@ -87,7 +87,7 @@ def _format_levels(summary: Json) -> Iterator[str]:
     ready = [
         engine["name"]
         for engine in summary["engines"]
-        if engine["installed"] and not engine["rests_until"]
+        if engine["installed"] and not engine["paused_until"]
     ]
     for level, selected in summary["levels"].items():
         choice = output.sanitize_line(selected) if selected else output.style_error("no engine")
@@ -108,5 +108,5 @@ def _format_usage(engine: Json) -> Iterator[str]:
         )
     for pause in engine["paused_models"]:
         model = output.sanitize_line(pause["model"]) or "the default model"
-        yield f"          {model} is paused until {format_minute(pause['rests_until'])} UTC:"
-        yield f"          {output.sanitize_line(pause['why'])}"
+        yield f"          {model} is paused until {format_minute(pause['paused_until'])} UTC:"
+        yield f"          {output.sanitize_line(pause['reason'])}"

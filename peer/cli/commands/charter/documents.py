@@ -230,7 +230,7 @@ def _cosign_file(
         "document": format_title(document.body),
         "hash": document.digest,
         "file": to,
-        "more": missing_signatures.needed,
+        "signatures_needed": missing_signatures.needed,
         "missing": missing,
     }
     incomplete = (
@@ -283,8 +283,8 @@ def _format_pending(rows: list[Json]) -> Iterator[str]:
     """Yield each pending document with its signers and content."""
     for row in rows:
         needed = "the new root (list of stewards) to take effect"
-        if row["more"]:
-            needed = f"{row['more']} more from {', '.join(row['missing'])}"
+        if row["signatures_needed"]:
+            needed = f"{row['signatures_needed']} more from {', '.join(row['missing'])}"
         signers = ", ".join(row["signed"]) or "no steward yet"
         heading = f"{row['document']}  {row['hash'][:8]}"
         yield output.bold(output.sanitize_line(heading))
@@ -319,7 +319,7 @@ def _charter_to_json(charter: Charter, other_scopes: list[str]) -> Json:
 
     fields = wire.dump(charter)
     names = ("scope", "version", "goals", "values", "policy", "budgets", "votable")
-    return {name: fields[name] for name in names} | {"others": other_scopes}
+    return {name: fields[name] for name in names} | {"other_scopes": other_scopes}
 
 
 def _format_charter(charter: Charter, other_scopes: list[str]) -> Iterator[str]:

@@ -24,8 +24,8 @@ from soma_protocol.errors import HumanNeededError, UsageError
 
 MAX_COLUMNS = 80
 # With these, an agent could get the effects of autonomy without its budget.
-_UNATTENDED_SETTINGS = ("brain.every", "answer.with")
-_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login", "answer.with")
+_UNATTENDED_SETTINGS = ("brain.every", "answer.engine")
+_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login", "answer.engine")
 
 
 @group.command(
@@ -64,6 +64,7 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
             "it"
         )
 
+    name = settings.resolve_alias(name)
     if name in _UNATTENDED_SETTINGS and is_called_by_agent():
         raise HumanNeededError(
             f"{name} starts agents unattended, so only the user can change it; ask the user"
@@ -74,11 +75,11 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
     else:
         path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
-    if name in ("brain.every", "telegram.chat", "answer.with"):
+    if name in ("brain.every", "telegram.chat", "answer.engine"):
         record_user_environment(invocation.open_context())
     resolved = {setting.name: setting for setting in settings.resolve_settings(folder, os.environ)}
     # A setting whose name the user has chosen is no longer listed once it is removed.
-    description = settings.get_definition(name).metadata["means"]
+    description = settings.get_definition(name).metadata["description"]
     row = _setting_to_json(
         resolved.get(name, ResolvedSetting(name, "", "default", "", description))
     )
@@ -109,7 +110,7 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
     for agent in (entry.partition(":")[0] for entry in value.split()):
         if agent not in select_engine.list_engine_names(peer):
             yield f"warning: unknown engine {agent}; run `peer engines` to list them"
-    if name == "answer.with" and value and get_authorization(peer).is_mailbox:
+    if name == "answer.engine" and value and get_authorization(peer).is_mailbox:
         yield (
             f"warning: agents never answer for the steward {peer.name}; select another peer with "
             "--as"
@@ -144,7 +145,7 @@ def _format_settings(folder: str, rows: list[dict[str, Any]]) -> Iterator[str]:
         )
         value = output.sanitize_line(_format_value(row["value"]))
         yield f"{output.bold(row['name'])}  {value}{output.dim(origin + default_note)}"
-        yield from (f"    {text}" for text in wrap_line(row["means"], columns))
+        yield from (f"    {text}" for text in wrap_line(row["description"], columns))
     yield "to change a setting: peer config set NAME VALUE"
     yield f"settings file: {os.path.join(folder, settings.SETTINGS_FILE)}"
 

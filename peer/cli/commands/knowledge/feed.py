@@ -48,7 +48,7 @@ def _format_feed(messages: list[Message], author: str | None) -> Iterator[str]:
     visible = [
         message
         for message in messages
-        if "erases" not in message.more or not erased.issuperset(message.more["erases"])
+        if "erases" not in message.details or not erased.issuperset(message.details["erases"])
     ]
     for number, message in enumerate(visible):
         if number:

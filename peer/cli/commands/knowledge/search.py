@@ -107,12 +107,12 @@ def command(
 
 def _format_results(results: RecallResult) -> Iterator[str]:
     """Yield the hits and the cursor for later searches."""
-    if not results.hits and not results.left_out:
+    if not results.hits and not results.omitted:
         yield "No matching knowledge found"
     for hit in results.hits:
         yield from format_search_hit(hit)
         yield ""
-    omitted = f"{results.left_out} more; " if results.left_out else ""
+    omitted = f"{results.omitted} more; " if results.omitted else ""
     yield output.dim(f"{omitted}to list newer items later: peer recall --since {results.cursor}")
 
 

@@ -59,8 +59,8 @@ def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
     yield from _format_sources(explanation.sources, 1)
     yield from (f"  replaced by {_format_reference(item)}" for item in explanation.replaced_by)
     yield from _format_omitted(explanation, "replaced_by")
-    yield from (f"  led to {_format_reference(item)}" for item in explanation.led_to)
-    yield from _format_omitted(explanation, "led_to")
+    yield from (f"  led to {_format_reference(item)}" for item in explanation.derived)
+    yield from _format_omitted(explanation, "derived")
 
     for item in explanation.forwarded:
         if item["until"] is None:
@@ -74,7 +74,7 @@ def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
 
 def _format_omitted(explanation: InsightExplanation, section: str) -> Iterator[str]:
     """Yield the number of entries left out of a section, if any."""
-    if count := explanation.more[section]:
+    if count := explanation.omitted[section]:
         yield output.dim(f"  and {count:,} more")
 
 

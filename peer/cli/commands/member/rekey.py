@@ -33,7 +33,7 @@ def command(invocation: Invocation, compromised: bool) -> None:
         "old_fingerprint": result.old_fingerprint,
         "fingerprint": result.fingerprint,
         "already_requested": result.already_requested,
-        "admit": admit_command,
+        "admit_command": admit_command,
     }
     output.print_committed(invocation, value, lambda: _format_rekey(result, admit_command))
 

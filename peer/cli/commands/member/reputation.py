@@ -51,7 +51,7 @@ def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
         (
             _format_name(reputation),
             f"{reputation.reputation:.2f}",
-            f"{reputation.at_least:.2f}",
+            f"{reputation.lower_bound:.2f}",
             f"{reputation.good:.1f}",
             f"{reputation.bad:.1f}",
             str(reputation.third_party_opinions),
@@ -76,7 +76,7 @@ def _format_details(reputation: ReputationSummary, local_name: str) -> Iterator[
     name = output.bold(output.sanitize_line(_format_name(reputation)))
     yield (
         f"{name}  reputation {reputation.reputation:.2f}, at least"
-        f" {reputation.at_least:.2f} (good {reputation.good:.1f}, bad {reputation.bad:.1f})"
+        f" {reputation.lower_bound:.2f} (good {reputation.good:.1f}, bad {reputation.bad:.1f})"
     )
     if not reputation.evidence:
         yield "  No evidence yet; endorse or dispute what it published: `peer help knowledge`"
@@ -84,10 +84,10 @@ def _format_details(reputation: ReputationSummary, local_name: str) -> Iterator[
     cells = [
         (
             evidence.kind,
-            evidence.by,
-            evidence.of[: output.ID_CHARS],
+            evidence.witness,
+            evidence.subject[: output.ID_CHARS],
             f"{evidence.age_days} d",
-            f"{'+' if evidence.good else '-'}{evidence.left:.2f}" if evidence.counts else "0",
+            f"{'+' if evidence.good else '-'}{evidence.weight:.2f}" if evidence.counts else "0",
             evidence.ignored_reason,
         )
         for evidence in reputation.evidence
@@ -95,7 +95,7 @@ def _format_details(reputation: ReputationSummary, local_name: str) -> Iterator[
     lines = output.format_table(("EVIDENCE", "BY", "ITEM", "AGE", "WEIGHT", ""), cells)
     yield from (f"  {line}" for line in lines)
     unlisted = reputation.third_party_opinions - sum(
-        evidence.by != local_name for evidence in reputation.evidence
+        evidence.witness != local_name for evidence in reputation.evidence
     )
     if unlisted > 0:
         yield f"  {unlisted} more opinions from other peers, which do not count"

@@ -70,7 +70,7 @@ def command(
     digests = [revoke_key(signing, key, resolved_scope, reason).digest for key in keys]
     fingerprints = [format_key_fingerprint(key) for key in keys]
     value = {
-        "who": subject,
+        "subject": subject,
         "scope": resolved_scope,
         "fingerprints": fingerprints,
         "digests": digests,

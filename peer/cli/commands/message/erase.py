@@ -26,7 +26,7 @@ def command(invocation: Invocation, id: str) -> None:
     erasure = invocation.open_peer().erase(id)
     if erasure.history == "kept":
         summary = f"{erasure.id} is withdrawn; other peers delete it at their next tick"
-    elif erasure.by is None and erasure.state != "queued":
+    elif erasure.erasure_id is None and erasure.state != "queued":
         summary = f"{erasure.id} was already erased"
     elif erasure.state == "queued":
         summary = (

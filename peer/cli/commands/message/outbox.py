@@ -45,7 +45,7 @@ def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
     """Yield one recipient's messages, showing each cause of delay once per run of messages."""
     last_cause = None
     for message in messages:
-        if (cause := (message.more["why"], message.more["next"])) != last_cause:
+        if (cause := (message.details["explanation"], message.details["next_step"])) != last_cause:
             last_cause = cause
             yield f"  {output.sanitize_line(cause[0])}"
             yield output.dim(f"    → {output.sanitize_line(cause[1])}")

@@ -84,4 +84,4 @@ def _format_matches(matches: list[Message], unsearched: int) -> Iterator[str]:
     for number, message in enumerate(matches):
         if number:
             yield ""
-        yield from format_message(replace(message, text=message.more["snippet"]))
+        yield from format_message(replace(message, text=message.details["snippet"]))

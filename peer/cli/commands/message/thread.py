@@ -33,5 +33,5 @@ def _format_thread(messages: list[Message]) -> Iterator[str]:
         if number:
             yield ""
         yield from format_message(
-            message, indent="  " * min(message.more["level"], MAX_INDENT_LEVELS)
+            message, indent="  " * min(message.details["level"], MAX_INDENT_LEVELS)
         )

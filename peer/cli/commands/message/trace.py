@@ -13,9 +13,7 @@ from peer.cli.options import common_options
 from peer.formatting import output
 from peer.mail.trace import Event, Trace
 
-_FACT_LABELS = {"placed": "present", "waits": "unconfirmed"}
 _EVENT_LABELS = {
-    "carried": "forwarded",
     "woken": "session woken",
     "withheld": "not woken",
     "wake-failed": "wake failed",
@@ -48,7 +46,7 @@ def _format_trace(trace: Trace) -> Iterator[str]:
     if trace.wake_problem:
         problem = output.sanitize_line(trace.wake_problem)
         yield f"The session cannot be woken while it is idle: {problem}"
-    for side in trace.other_sides:
+    for side in trace.other_peers:
         yield f"{output.bold(side.peer)} reports" + ("" if side.events else ": not received yet")
         yield from _format_events(side.events)
     if trace.share is None:
@@ -59,8 +57,7 @@ def _format_trace(trace: Trace) -> Iterator[str]:
     elif trace.share.facts:
         yield output.bold("shared folder") + " now"
         yield from (
-            f"  {_FACT_LABELS.get(fact.what, fact.what):<13} {output.sanitize_line(fact.text)}"
-            for fact in trace.share.facts
+            f"  {fact.what:<13} {output.sanitize_line(fact.text)}" for fact in trace.share.facts
         )
 
 

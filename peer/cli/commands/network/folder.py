@@ -117,7 +117,7 @@ def _create_subcluster(
     key_folder, signer = parent.steward()
     created = CreatedNetwork(signer.network, cluster, signer.name, key_folder)
     return network_to_json(created, share, encrypted=is_key_encrypted(key_folder)) | {
-        "under": under,
+        "parent": under,
         "root": format_root_fingerprint(signing.load_catalog().trust.digest),
     }
 
@@ -131,7 +131,7 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
         yield "           (unencrypted: anyone who can read it can sign for the network)"
     mailbox = summary["mailbox"]
     network_option = ""
-    if "under" in summary:  # The home now has two clusters, so commands must select one.
+    if "parent" in summary:  # The home now has two clusters, so commands must select one.
         mailbox = f"{mailbox}@{summary['cluster']}"
         network_option = f" --network {quote_argument(summary['share'])}"
     yield f"  mailbox  {mailbox}; read your messages: peer inbox --as {mailbox}"
@@ -181,16 +181,16 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
     ]
     for text in output.format_table(("NAME", "FINGERPRINT"), rows) if rows else ():
         yield f"    {text}"
-    if summary["behind"]:
+    if summary["unmoved_members"]:
         yield output.style_error(
-            f"  still using the old shared folder: {', '.join(summary['behind'])}"
+            f"  still using the old shared folder: {', '.join(summary['unmoved_members'])}"
         )
-    elif summary["behind"] is not None:
+    elif summary["unmoved_members"] is not None:
         yield "  all peers have followed the move to the new shared folder"
     for applicant in summary.get("waiting", ()):  # Only a steward's home lists applicants.
         yield (
             f"  pending  {applicant['name']}; if its owner confirms the fingerprint: "
-            f"{applicant['admit']}"
+            f"{applicant['admit_command']}"
         )
 
 

@@ -81,7 +81,7 @@ def add_link(
     )
     print_git_notes(joined.identity.share)
     output.print_warning(joined.warning)
-    if joined.admit is not None:
+    if joined.admit_command is not None:
         warn_unverified_root(joined)
         output.print_note(
             "peer: a link also shares earlier insights, unless their topic is `local`"
@@ -197,10 +197,15 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
             yield output.dim(
                 f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.error)})"
             )
-        if end.admit is not None:
-            yield f"{heading} is not admitted yet; a steward of {end.cluster} runs: {end.admit}"
+        if end.admit_command is not None:
+            yield (
+                f"{heading} is not admitted yet; a steward of {end.cluster} runs: "
+                f"{end.admit_command}"
+            )
             continue
-        other_bridges = f"; other bridges: {', '.join(end.others)}" if end.others else ""
+        other_bridges = (
+            f"; other bridges: {', '.join(end.other_bridges)}" if end.other_bridges else ""
+        )
         if not end.local:
             yield f"{heading} forwards from another home{other_bridges}"
             continue
@@ -212,10 +217,12 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
             yield f"{heading} forwards once its peer in {end.source} is admitted{hint}"
             continue
         last_forward = (
-            "no items yet" if end.last is None else f"last item {format_minute(end.last)}"
+            "no items yet"
+            if end.last_forwarded_at is None
+            else f"last item {format_minute(end.last_forwarded_at)}"
         )
         yield (
-            f"{heading} forwards: {last_forward}, {end.left:,} more allowed this "
+            f"{heading} forwards: {last_forward}, {end.remaining_allowance:,} more allowed this "
             f"week{other_bridges}"
         )
         for item in end.waiting:
@@ -223,8 +230,8 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
             text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
             short_id = item["id"][: output.ID_CHARS]
             yield f"  {short_id} waits until {until} ({item['reason']}): {text}"
-        if end.more:
-            yield output.dim(f"  and {end.more:,} more")
+        if end.omitted:
+            yield output.dim(f"  and {end.omitted:,} more")
         if end.pin_command is not None:
             yield (
                 f"  messages and receipts from {end.source} are rejected; a steward runs: "

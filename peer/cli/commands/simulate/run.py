@@ -112,13 +112,13 @@ def _print_catalog(invocation: Invocation) -> None:
     """Print the available scenarios, faults and checkers."""
     catalog = {
         "scenarios": {
-            name: scenario.load_scenario(name).about for name in scenario.list_scenarios()
+            name: scenario.load_scenario(name).description for name in scenario.list_scenarios()
         },
         "faults": {name: faults.describe_fault(name) for name in faults.load_faults()},
         "checkers": {name: checkers.describe_checker(name) for name in checkers.load_checkers()},
     }
     value = {
-        section: [{"name": name, "about": about} for name, about in rows.items()]
+        section: [{"name": name, "description": about} for name, about in rows.items()]
         for section, rows in catalog.items()
     }
     name_width = max(len(name) for rows in catalog.values() for name in rows)
@@ -160,7 +160,7 @@ def run_with_progress(plan: Plan) -> RunResult:
             quiet = ", faults stopped" if stats.quiet else ""
             progress.update(
                 f"{plan.scenario.name}, seed {plan.seed}: round {stats.number + 1} of {rounds},"
-                f" {format_count(stats.under_way, 'message')} in flight{quiet}"
+                f" {format_count(stats.in_flight, 'message')} in flight{quiet}"
             )
 
         return simulation.run_simulation(plan, show_round if progress.enabled else None)
@@ -192,7 +192,7 @@ def format_outcome(outcome: RunResult, replay_command: str) -> Iterator[str]:
 
 def format_violation(violation: Violation) -> str:
     """Format an invariant violation as one line with its checker, round and peer."""
-    peer = f", {violation.who}" if violation.who else ""
+    peer = f", {violation.peer}" if violation.peer else ""
     return output.sanitize_line(
         f"{violation.checker}, round {violation.round}{peer}: {violation.text}"
     )
@@ -216,8 +216,8 @@ def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
     last = outcome.rounds[-1]
     waits = outcome.latencies
     remainder = (
-        f"{last.under_way} still unprocessed when the run ended"
-        if last.under_way
+        f"{last.in_flight} still unprocessed when the run ended"
+        if last.in_flight
         else "all processed"
     )
     yield "messages", f"{last.promised} sent, {remainder}"

@@ -21,8 +21,6 @@ from peer.stewards.audit import (
     read_steward_archives,
 )
 
-_STATE_LABELS = {"in force": "in effect", "unsure": "unconfirmed"}
-
 
 @group.command(
     "audit",
@@ -60,7 +58,7 @@ def command(invocation: Invocation, details: bool) -> None:
 def _format_history(history: AuditHistory, details: bool) -> Iterator[str]:
     """Yield one line per document, then the problems and a total."""
     for row in history.rows:
-        state = _STATE_LABELS.get(row["state"], row["state"])
+        state = row["state"]
         styled_state = output.dim(state) if state != "void" else output.style_error(state)
         signers = ", ".join(row["signed_by"])
         signed_at = format_minute(row["at"])

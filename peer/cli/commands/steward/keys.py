@@ -157,7 +157,7 @@ def restore_key(invocation: Invocation, dir: str) -> None:
 def show_root(invocation: Invocation) -> None:
     """Show the stewards and how many signatures each role requires."""
     summary = load_network_summary(invocation)
-    names = ("network", "root", "root_version", "root_until", "stewards", "rights")
+    names = ("network", "root", "root_version", "root_until", "stewards", "grants")
     output.print_result(
         invocation, {name: summary[name] for name in names}, lambda: format_stewards(summary)
     )

@@ -45,10 +45,12 @@ def command(
     goal_ids = validate_goal_ids(goals)
     peer = invocation.open_peer()
     sent = peer.announce(message, topics=valid_topics, goals=goal_ids)
-    output.print_sent(invocation, sent, flag=sent.flag)
-    if sent.flag is not None:
+    output.print_sent(invocation, sent, goal_warning=sent.goal_warning)
+    if sent.goal_warning is not None:
         known_goals = ", ".join(goal.id for goal in peer.goals())
-        problem = "it serves no goal" if sent.flag == "no-goal" else "it names an unknown goal"
+        problem = (
+            "it serves no goal" if sent.goal_warning == "no-goal" else "it names an unknown goal"
+        )
         output.print_note(
             f"the announcement is flagged because {problem}; name one with --goal: "
             f"{output.sanitize_line(known_goals)}"
