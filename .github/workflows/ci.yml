@@ -26,7 +26,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0  # The upgrade tests extract version 0.2.0 from the history.
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:

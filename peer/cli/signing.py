@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from io import FileIO
@@ -21,7 +20,6 @@ from peer.cli.invocation import Invocation
 from peer.cli.visitors import open_as_visitor
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.compatibility import describe_outdated
 from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.core.text import format_count
@@ -30,7 +28,6 @@ from peer.governance.goals import load_effective_charters
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import list_charters, read_charters
-from peer.stewards.confirmations import read_latest_heartbeats
 from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import is_warning
 from peer.stewards.first_seen import FirstSeenLog
@@ -38,17 +35,16 @@ from peer.stewards.halts import resolve_scope
 from peer.stewards.invitations import finalize_invitations
 from peer.stewards.keyring import KeyRing, adopt_next_key
 from peer.stewards.move_network import have_all_followed
-from peer.stewards.signing import SigningSession, load_current_roster
+from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import expand_user_path
 from soma_protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
-from soma_protocol.governance.documents import Charter, Root, Roster
+from soma_protocol.governance.documents import Charter
 from soma_protocol.names import check_scope
 
 MAX_PASSPHRASE_BYTES = 4_096
 _DESCRIPTOR_KEY = "peer.cli.passphrase"
 _ROOT_KEY_FOLDER_KEY = "peer.cli.root_key"
-_WARNED_KEY = "peer.cli.warned_about_old_peers"
 _MAX_DESCRIPTOR = 2**31 - 1  # The largest value of a C int.
 
 
@@ -250,7 +246,6 @@ def open_signing_with_ring(
             lambda: _settle_invitations_on_exit(signing, folder)
         )
         click.get_current_context().call_on_close(lambda: _warn_about_unreached_folders(signing))
-        click.get_current_context().call_on_close(lambda: _warn_about_new_root(signing))
     return signing
 
 
@@ -259,52 +254,6 @@ def _warn_about_history(signing: SigningSession) -> None:
     if signing.history_error is not None:
         reason = output.sanitize_line(str(signing.history_error))
         output.print_note(f"peer: could not compact the roster history: {reason}")
-
-
-def _warn_about_new_root(signing: SigningSession) -> None:
-    """Name the peers that cannot enforce a root which the command has put into effect."""
-    root = signing.signed_root.body if signing.signed_root else None
-    if isinstance(root, Root) and root.keep:
-        with suppress(SomaError):  # The command itself succeeded.
-            roster = load_current_roster(signing).body
-            assert isinstance(roster, Roster)
-            warn_about_old_peers(signing, [roster], name_unknown=False)
-
-
-def warn_about_old_peers(
-    signing: SigningSession, rosters: Iterable[Roster], *, name_unknown: bool = True
-) -> dict[str, list[str]]:
-    """Name the members that would ignore a root's list of valid documents, on stderr.
-
-    Args:
-        signing: The steward's session.
-        rosters: The members to check.
-        name_unknown: Also name the members whose version is unknown.
-
-    Returns:
-        Their addresses for `--json`, as `too_old` and `unknown_version`.
-    """
-    heartbeats = {
-        f"{name}@{roster.cluster}": heartbeat
-        for roster in rosters
-        for name, heartbeat in read_latest_heartbeats(signing, roster).items()
-    }
-    too_old = [address for address, latest in heartbeats.items() if latest and latest.is_outdated]
-    unknown = [address for address, latest in heartbeats.items() if latest is None]
-    # A reset warns before it is signed, and any other root afterwards.
-    context = click.get_current_context()
-    if too_old and not context.meta.get(_WARNED_KEY):
-        context.meta[_WARNED_KEY] = True
-        output.print_note(
-            f"peer: {describe_outdated(too_old)}, which ignores the root's list of valid "
-            "documents, so it may obey void ones or a lifted halt; upgrade soma-network there"
-        )
-    if unknown and name_unknown:
-        output.print_note(
-            "peer: these peers have no heartbeat, so their version is unknown: "
-            f"{', '.join(unknown)}; upgrade any that run version 0.2"
-        )
-    return {"too_old": too_old, "unknown_version": unknown}
 
 
 def _warn_about_unreached_folders(signing: SigningSession) -> None:

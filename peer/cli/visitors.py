@@ -45,7 +45,7 @@ def open_as_visitor(invocation: Invocation) -> VisitedFolder | None:
     document = catalog.get_effective(ROSTER, identity.cluster)
     roster = None
     if document is not None and isinstance(document.body, Roster):
-        roster = catalog.trust.resolve_location(document.body, document.keys)
+        roster = catalog.trust.resolve_location(document.body)
     if roster and roster.share and not identity.uses_share(roster.share):
         output.print_note(
             f"peer: the cluster has moved to {output.sanitize_line(roster.share)}, so this folder "

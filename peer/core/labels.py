@@ -1,8 +1,8 @@
 """Task labels, including the routing dimensions `pillar:NAME` and `department:NAME`.
 
-Labels are also topics, and a topic cannot contain a colon: version 0.2.0 would reject the whole
-heartbeat or item. A dimension is therefore stored and sent as `pillar/NAME`. `parse_label` converts
-user input to that form, and `format_label` converts it back for display.
+Labels are also topics, and a topic cannot contain a colon. A dimension is therefore stored and sent
+as `pillar/NAME`. `parse_label` converts user input to that form, and `format_label` converts it
+back for display.
 """
 
 from __future__ import annotations

@@ -7,16 +7,12 @@ from __future__ import annotations
 
 from peer.core.clock import Clock
 from peer.core.keys import RecoverySigner
-from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import Authorization
 from peer.storage.paths import Identity
 from soma_protocol import peer_documents
 from soma_protocol.peer_documents import Card, sign_succession
 from soma_protocol.signing import Signer
 from soma_registry import peer_folder
 from soma_registry.interface import Share
-
-CARD_VERSION = 1  # Stored once the published card has all current fields.
 
 
 def publish_card(
@@ -61,19 +57,3 @@ def build_card(
     if previous_signer is not None:
         card = sign_succession(card, previous_signer)
     return peer_documents.sign_peer_document(card, signer)
-
-
-def upgrade_card(peer: LocalPeer, authorization: Authorization) -> None:
-    """Republish the card, once, if the roster has no encryption key for the local peer.
-
-    The card is the signed file from which stewards copy a peer's public keys into the roster.
-    """
-    if authorization.member is None or peer.home.state.get_int("card") >= CARD_VERSION:
-        return
-    encryption_keys = {
-        key.encryption for key in authorization.member.keys if key.key == peer.signer.key
-    }
-    if encryption_keys == {None}:
-        publish_card(peer.identity, peer.share, peer.signer, peer.clock, peer.next_signer)
-    with peer.home.transaction(durable=False):
-        peer.home.state.put("card", CARD_VERSION)

@@ -166,8 +166,6 @@ def _verify_heartbeat(
         _quarantine_heartbeat(peer, member.name, data, error, report)
         return None
     if previous is not None and previous.epoch == heartbeat.epoch:
-        if not previous.digest and heartbeat.seq == previous.seq:
-            _complete_neighbour(peer, previous, heartbeat, data)
         return heartbeat if heartbeat.seq > previous.seq else None
     if heartbeat.epoch in remote_epochs.get_ended_epochs(peer, address):
         remote_epochs.record_ended_epoch_heartbeat(peer, heartbeat)
@@ -244,22 +242,11 @@ def _build_neighbour(
         has_mail,
         state,
         _encode_capacity(heartbeat),
-        int(heartbeat.is_outdated),
     )
 
 
 def _encode_capacity(heartbeat: Heartbeat) -> str:
     return "" if heartbeat.work is None else canonical.encode(wire.dump(heartbeat.work)).decode()
-
-
-def _complete_neighbour(peer: LocalPeer, row: Neighbour, heartbeat: Heartbeat, data: bytes) -> None:
-    """Store the fields of a known heartbeat that version 0.2 ignored. It is no new sign of life."""
-    completed = row._replace(
-        digest=content_digest(data),
-        work=_encode_capacity(heartbeat),
-        outdated=int(heartbeat.is_outdated),
-    )
-    peer.home.neighbours.put([completed])
 
 
 def _apply_feed_head(peer: LocalPeer, heartbeat: Heartbeat, data: bytes) -> None:

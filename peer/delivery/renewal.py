@@ -3,7 +3,7 @@
 Feed pages expire. Before one is removed, its lasting items (`peer.storage.mail.lasting`) are
 *renewed*: the same bytes are packed into new pages. They keep their ids, so members that have them
 ignore them. A newcomer, or a member that was offline, reads them like any other page. Erasure,
-repair and key rotation therefore need no second mechanism, and older versions benefit too.
+repair and key rotation therefore need no second mechanism.
 
 At most `MAX_LASTING_BYTES` are renewed. The user is warned when the limit is near, and nothing is
 dropped until `GRACE_DAYS` after a warning that it is exceeded.

@@ -1,7 +1,6 @@
 """One day of five peers, which produces the content of `sample_network/`.
 
-The sample is a compatibility fixture: its signed items, including their wording, are those that
-version 0.2 wrote. Do not change their texts, order or times.
+The sample is a test fixture for other implementations, so its texts, order and times are fixed.
 """
 
 from __future__ import annotations

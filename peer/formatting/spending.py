@@ -12,7 +12,6 @@ _MAX_NAME_CHARS = 32
 _MAX_LISTED_MEMBERS = 5
 _MEMBER_STATES = {
     "silent": "has never reported",
-    "outdated": "runs a version that does not report",
     "external": "is in another cluster",
 }
 

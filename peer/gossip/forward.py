@@ -153,8 +153,7 @@ def _queue_new_items(link: Link) -> None:
     knowledge = link.remote.home.knowledge
     cursor_key = f"link:{link.source}"
     newest = knowledge.get_newest_row_id()
-    # The suffix invalidates the cursors of version 0.2.0, which skipped the older items.
-    epoch = f"{link.remote.home.state.epoch} backfilled"
+    epoch = link.remote.home.state.epoch
     after = 0
     # A home restored from a backup reuses row ids, so the cursor is valid for one epoch only.
     if home.state.get_text(f"{cursor_key}:epoch") == epoch:

@@ -276,7 +276,7 @@ def find_reissue_candidates(
 ) -> tuple[list[StoredDocument], list[StoredDocument]]:
     """Find stored documents that would count again if an authorized steward re-signed them.
 
-    The steward commands of version 0.2 do that when the stewards change.
+    Copies of one document can have different signers, and a home stores only one of them.
 
     Returns:
         Two lists of metadata, without the document bytes. The first has the documents of each type
@@ -327,8 +327,7 @@ def _load_roster(home: Home, trust: Trust, cluster: str) -> Roster | None:
     stored = get_effective_document(home, trust.network, ROSTER, cluster)
     if stored is None:
         return None
-    signers = frozenset(stored.keys.split())
-    roster = trust.resolve_location(parse_stored_body(Roster, stored.data), signers)
+    roster = trust.resolve_location(parse_stored_body(Roster, stored.data))
     return apply_revocations(trust, roster) if trust.revoked else roster
 
 

@@ -246,8 +246,6 @@ def read_shared_documents(peer: LocalPeer, heads: Iterable[DocumentHead] = ()) -
     Returns:
         Descriptions of the problems found.
     """
-    # Version 0.2 may have stored a reset without enforcing it.
-    authorization.delete_void_documents(peer.home, peer.identity.network)
     known_paths = authorization.get_known_paths(peer.home)
     document_scan = scan.DocumentScan(peer, heads)
     paths = steward_documents.list_document_paths(
@@ -371,7 +369,7 @@ def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> Inge
 
 
 def _check_for_reissues(peer: LocalPeer, present: set[str]) -> None:
-    """Check whether a steward with version 0.2 has re-signed unauthorized documents (AUTH-25).
+    """Check whether unauthorized documents have a shared copy with valid signers (AUTH-25).
 
     Outranked documents are checked a few per tick, in rotation, because a thief whose key was
     revoked may have left many that will never be re-signed.

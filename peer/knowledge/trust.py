@@ -75,6 +75,4 @@ def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[
 def list_writers(insight: KnowledgeNode) -> list[str]:
     """Return an insight's author, and the peers that could have dictated it to its agent."""
     body = canonical.decode(insight.data).get("body", {}) if insight.kind == "insight" else {}
-    contributors = body.get("contributors")
-    # Older versions stored this field without validating it.
-    return [insight.author, *map(str, contributors if isinstance(contributors, list) else ())]
+    return [insight.author, *(body.get("contributors") or ())]

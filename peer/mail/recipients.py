@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from peer.core.compatibility import describe_outdated, is_outdated
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization
 from peer.governance.squads import list_squad_members
@@ -61,8 +60,7 @@ def resolve_recipients(
             it, unless another session is given.
 
     Raises:
-        UsageError: A name is malformed, the sender addresses itself, or the peer of a session
-            runs version 0.2.
+        UsageError: A name is malformed, or the sender addresses itself.
         NotFoundError: There is no such member, no link to its cluster, or no such local session.
     """
     recipients: dict[tuple[str, str | None], Recipient] = {}
@@ -124,11 +122,6 @@ def _resolve_text(
         if name == ALL:
             raise UsageError("a broadcast cannot name a session; use PEER/SESSION or `all`")
         session = _validate_session_name(session)
-        if is_outdated(peer, name):
-            raise UsageError(
-                f"{describe_outdated([name])}, which has no session addresses",
-                f"send the message to {name}, or upgrade soma-network there",
-            )
         if not is_own_address(peer, name):
             return Recipient(resolve_recipient(peer, authorization, name), session)
         _check_local_session(peer, session)

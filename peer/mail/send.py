@@ -181,7 +181,7 @@ def build_insight(
 
 
 def add_local_topic(topics: Iterable[str]) -> tuple[str, ...]:
-    """Return the topics of a squad's item. Bridges of version 0.2.0 obey only the topic `local`."""
+    """Return the topics of a squad's item with `local`, which bridges do not forward."""
     other_topics = [topic for topic in topics if topic != LOCAL_TOPIC]
     return (*other_topics[: limits.topics_max - 1], LOCAL_TOPIC)
 

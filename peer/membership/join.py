@@ -16,7 +16,7 @@ from peer.core.git_remote.access import require_private
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.delivery import key_state
-from peer.delivery.card import CARD_VERSION, publish_card
+from peer.delivery.card import publish_card
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.governance import authorization
 from peer.governance.authorization import get_authorization
@@ -458,7 +458,6 @@ def register_peer(
         home.documents.save(first_root, clock.wall_ms())
         home.state.put("marker", marker)
         home.state.delete("left")
-        home.state.put("card", CARD_VERSION)
         home.problems.resolve("relocation", clock.wall_ms())
     with get_batching(share).batch():
         peer_folder.ensure_peer_folders(share, identity.name)
@@ -551,7 +550,7 @@ def _load_verified_roster(
             "it; ask a steward"
         )
     assert isinstance(document.body, Roster)
-    roster = catalog.trust.resolve_location(document.body, document.keys)
+    roster = catalog.trust.resolve_location(document.body)
     return authorization.apply_revocations(catalog.trust, roster)
 
 

@@ -249,7 +249,7 @@ def build_catalog(
         for trust in list_former_trusts(documents, effective)
         if trust.root.generation == effective.trust.root.generation
     ]
-    # Valid copies go first, because version 0.2 re-signed documents.
+    # Valid copies go first, because copies of one document can have different signers.
     for file in [
         file
         for file in archived_files.values()

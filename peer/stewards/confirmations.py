@@ -9,12 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import partial
 
-from peer.core.shared_folder import call_with_timeout, open_share
-from peer.stewards.signing import SigningSession
 from soma_protocol import canonical, wire
-from soma_protocol.errors import RuleError, ShareError, UsageError
+from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     STEWARD_ROLE,
     DocumentHead,
@@ -95,23 +92,6 @@ def read_member_heads(
                 signed = canonical.encode_unchecked(head.get("signed"))
                 heads_by_name[name].append(wire.validate(DocumentHead, signed, "HB-2"))
     return heads_by_name
-
-
-def read_latest_heartbeats(signing: SigningSession, roster: Roster) -> dict[str, Heartbeat | None]:
-    """Return each active member's newest valid heartbeat in any of the cluster's folders."""
-    names = [member.name for member in roster.members if member.active]
-    heartbeats: list[tuple[str, Heartbeat]] = []
-
-    def read_heartbeats(share: Share) -> list[tuple[str, Heartbeat]]:
-        return list(_iter_heartbeats(share, roster, names))
-
-    for location, cluster in signing.list_locations().items():
-        if cluster == roster.cluster:
-            with suppress(ShareError, UsageError):
-                share = open_share(location, signing.identity.name, home=signing.home)
-                heartbeats += call_with_timeout(partial(read_heartbeats, share), share=share)
-    latest = dict(sorted(heartbeats, key=lambda entry: entry[1].at))
-    return {name: latest.get(name) for name in names}
 
 
 def _iter_heartbeats(

@@ -477,7 +477,9 @@ def _warn_about_unknown_terms(body: StewardBody) -> Iterator[str]:
     terms = [(rule.effect, {"*", "forward", RUN_EFFECT, *effects}) for rule in body.policy]
     # The kind of a `run` rule is a task method, and users can define their own methods.
     terms += [
-        (rule.kind, {"*", *BODY_TYPES_BY_KIND}) for rule in body.policy if rule.effect != RUN_EFFECT
+        (rule.kind, {"*", "step", *BODY_TYPES_BY_KIND})
+        for rule in body.policy
+        if rule.effect != RUN_EFFECT
     ]
     terms += [
         (budget.resource, {"tokens", "money", *CLUSTER_RESOURCES, *effects})

@@ -1,22 +1,19 @@
 """Move a cluster to another shared folder by signing a root with the new location.
 
-The roster repeats the location, for peers of version 0.2 and to show which peers have followed.
+The roster repeats the location to show which peers have followed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated
 from peer.core.git_remote.access import check_move_destination
-from peer.governance.authorization import apply_revocations
 from peer.platform.drives import is_inside
 from peer.stewards.admission import build_next_roster
-from peer.stewards.confirmations import read_latest_heartbeats, read_member_heads
+from peer.stewards.confirmations import read_member_heads
 from peer.stewards.create_network import prepare_new_location
 from peer.stewards.delegation import RootChange, draft_next_root
 from peer.stewards.signing import SigningSession, get_roster_and_draft, load_current_roster
-from peer.storage.paths import is_git_url
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.governance.documents import ROSTER, Root, Roster
 from soma_protocol.records import record
@@ -40,8 +37,8 @@ def move_network(signing: SigningSession, destination: str) -> MoveResult:
     """Prepare a new shared folder and sign a root that tells all peers to use it. Idempotent.
 
     Raises:
-        UsageError: The destination contains anything but this network, is inside the current
-            folder, or is a git remote while a member runs version 0.2.
+        UsageError: The destination contains anything but this network, or is inside the current
+            folder.
         HumanNeededError: This steward has no root key.
         WaitingError: Other stewards must also sign.
     """
@@ -57,8 +54,6 @@ def move_network(signing: SigningSession, destination: str) -> MoveResult:
             f"{destination} is inside {previous} and would be deleted with it; choose a folder "
             "outside it"
         )
-    if destination != previous and is_git_url(destination):
-        _require_git_support(signing)
     check_move_destination(destination, signing.identity, signing.home)
     prepare_new_location(signing, destination)
     _, changed = signing.retry_on_conflict(lambda: (None, _sign_new_location(signing, destination)))
@@ -67,23 +62,6 @@ def move_network(signing: SigningSession, destination: str) -> MoveResult:
     else:
         signing.announce_move(signing.load_catalog())
     return MoveResult(previous, destination, changed)
-
-
-def _require_git_support(signing: SigningSession) -> None:
-    """Raise UsageError if a move to a git remote would cut off members with version 0.2."""
-    roster = load_current_roster(signing).body
-    assert isinstance(roster, Roster)
-    roster = apply_revocations(signing.load_catalog().trust, roster)
-    names = [
-        name
-        for name, heartbeat in read_latest_heartbeats(signing, roster).items()
-        if heartbeat and heartbeat.is_outdated and heartbeat.lifecycle != "left"
-    ]
-    if names:
-        raise UsageError(
-            f"{describe_outdated(names)}, which cannot use a git remote",
-            f"{UPGRADE_REMEDY}, or remove a member with `peer revoke NAME`",
-        )
 
 
 def _sign_new_location(signing: SigningSession, destination: str) -> bool:

@@ -135,7 +135,7 @@ class ResetPlan:
         if since_ms is None:
             if signing.identity.key in stolen and not evidence.knows_own_documents():
                 raise HumanNeededError(
-                    "an earlier version did not record which documents this home signed",
+                    "this home has no record of which documents it signed",
                     "give the earliest possible time of the theft with --since",
                 )
             since_ms = evidence.find_first_use_ms(stolen) or self._now_ms + 1
@@ -174,10 +174,6 @@ class ResetPlan:
     def list_unread_clusters(self) -> list[str]:
         """Return the clusters whose own shared folder may hold documents unknown to this home."""
         return sorted(self._rosters.keys() - self.evidence.clusters)
-
-    def list_rosters(self, kept: Collection[str]) -> list[Roster]:
-        """Return the members of every cluster, given the ids of the kept changes."""
-        return [changes.apply(kept) for changes in self._rosters.values()]
 
     def select_documents(self, kept: Collection[str]) -> list[StoredDocument]:
         """Return the existing documents that survive, given the ids of the kept changes."""
@@ -404,14 +400,7 @@ class ResetPlan:
 
     def _get_location(self, state: EffectiveDocuments, cluster: str) -> str | None:
         """Return the folder to which a cluster had moved in a state, or None."""
-        digest = state.newest.get((ROSTER, cluster))
-        if digest is None:
-            return None
-        roster = self._load_roster(digest)
-        location = state.trust.resolve_location(roster, self.evidence.documents[digest].keys).share
-        # Version 0.2 also followed a delegate's roster.
-        was_followed = self._signing.list_locations().get(roster.share or "") == cluster
-        return location or (roster.share if was_followed else None)
+        return state.trust.root.get_location(cluster)
 
     def _get_restored_locations(self, kept: Collection[str]) -> dict[str, str]:
         """Return the folder at the cut of each cluster whose later move is dropped."""

@@ -144,7 +144,7 @@ class SigningSession:
         if newest is None:
             return False
         assert isinstance(newest.body, Roster)
-        roster = catalog.trust.resolve_location(newest.body, newest.keys)
+        roster = catalog.trust.resolve_location(newest.body)
         try:
             location = find_new_location(self.identity, roster, self.entropy, self.home)
         except ShareUnavailableError:
@@ -694,7 +694,7 @@ def get_roster_and_draft(
     assert isinstance(draft, Roster)
     if draft.version == current.number:
         # A location that a delegate wrote must not gain this steward's signature (PLACE-2).
-        draft = catalog.trust.resolve_location(draft, current.keys)
+        draft = catalog.trust.resolve_location(draft)
     return current, draft
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated
 from peer.core.text import format_duration
 from peer.governance.authorization import apply_revocations
 from peer.stewards.admission import add_role, change_roles, remove_role
@@ -151,13 +150,11 @@ def enrol_invited_member(
 
 
 def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str | None:
-    """Return a warning unless a peer is up to date and ticks at least every ten minutes."""
+    """Return a warning unless a peer ticks at least every ten minutes."""
     remedy = 'on its machine, run `peer schedule install --cron "*/5 * * * *"`'
     heartbeat = _read_heartbeat(signing, name)
     if heartbeat is None:
         return f"{name} has no valid heartbeat, so it may not be running; {remedy}"
-    if heartbeat.is_outdated:
-        return f"{describe_outdated([name])}, which cannot coordinate; {UPGRADE_REMEDY}"
     if heartbeat.next_tick_ms > _MAX_COORDINATOR_INTERVAL_MS:
         interval = format_duration(heartbeat.next_tick_ms / 1000)
         return f"{name} ticks only every {interval}, which delays every step of a task; {remedy}"

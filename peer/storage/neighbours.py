@@ -31,7 +31,6 @@ class Neighbour(NamedTuple):
         mail: 1 if its outbox has messages for the local peer.
         state: Its liveness, such as `alive`, `suspect` or `dead`.
         work: Its advertised task capacity as JSON, or "".
-        outdated: 1 if it runs version 0.2.
     """
 
     name: str
@@ -49,7 +48,6 @@ class Neighbour(NamedTuple):
     mail: int
     state: str
     work: str = ""
-    outdated: int = 0
 
 
 # Unlike REPLACE, which deletes and reinserts, an upsert updates the row in place.

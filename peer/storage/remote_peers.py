@@ -47,7 +47,7 @@ def load_remote_peer(state: KeyValueStore, address: str) -> RemotePeer | None:
     text = state.get_text(REMOTE_PEER_PREFIX + address)
     if text is None:
         return None
-    key, *_, network, encryption, bridge = text.split(" ")  # Older versions also stored a day.
+    key, network, encryption, bridge = text.split(" ")
     return RemotePeer(key, network, encryption, bridge)
 
 

@@ -298,9 +298,7 @@ CREATE TABLE neighbour (
     mail        INTEGER NOT NULL,
     state       TEXT NOT NULL,
     -- A neighbour's advertised task capacity as JSON (`soma_protocol.peer_documents.Capacity`), or ''.
-    work        TEXT NOT NULL DEFAULT '',
-    -- 1 if the neighbour's heartbeat shows version 0.2; see `peer.core.compatibility`.
-    outdated    INTEGER NOT NULL DEFAULT 0
+    work        TEXT NOT NULL DEFAULT ''
 ) WITHOUT ROWID;
 
 -- Liveness history. `letters` has one symbol per six hours (see `peer.storage.neighbours`), and

@@ -16,8 +16,6 @@ _COUNTER_PREFIX = "total:"
 _ANY_TASK = "SELECT 1 FROM task LIMIT 1"
 # The reason code in `agent_run.state` for a remote attempt whose worker stopped renewing its lease.
 LEASE_EXPIRED: Final = "lease-expired"
-# Earlier versions stored no code, only a reason that contains this text.
-_LEGACY_LEASE_EXPIRED_TEXT = "was not heard of"
 # The `summarize_knowledge` of the last tick that prepared for hooks, and whom it found discredited.
 PREPARED_KEY = "prepared_knowledge"
 DISCREDITED_KEY = "discredited"

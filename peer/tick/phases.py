@@ -21,7 +21,6 @@ from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
-from peer.delivery.card import upgrade_card
 from peer.delivery.history import TRUNCATION_DUE_KEY, truncate_history
 from peer.delivery.pending import deliver_pending
 from peer.delivery.progress import schedule_progress_receipts
@@ -276,7 +275,6 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
     key_state.detect_clone_in_feed(peer)
     audit_own_receipt(peer, (*authorization.other_members, *authorization.mailboxes))
     _queue_receipts_for_new_epoch(peer, authorization)
-    upgrade_card(peer, authorization)
     probe = canonical.encode_base32(peer.entropy.random_bytes(16)).encode()
     with get_batching(peer.share).batch():  # On a git remote, the write and the removal cancel out.
         is_intact = peer_folder.probe_write(peer.share, peer.name, probe)

@@ -37,7 +37,7 @@ class MemberUsage(NamedTuple):
     Attributes:
         address: The peer's full address.
         state: `current`; `stale` if its heartbeats are overdue; `left`; `silent` if none was ever
-            seen; `outdated` if its version sends no report; `external` for a worker in another
+            seen; `external` for a worker in another
             cluster; or `removed` if its key was revoked.
         reported_ms: The local time up to which the figures are complete, if there is one.
     """
@@ -107,8 +107,6 @@ def _read_neighbour(
         return MemberUsage(address, "removed", None, entries)
     if neighbour is None:
         return MemberUsage(address, "silent", None, entries)
-    if not has_report and neighbour.outdated:
-        return MemberUsage(address, "outdated", None, entries)
     reported_ms = min(neighbour.seen_wall, neighbour.at + spending.get_clock_shift_ms(peer, name))
     is_overdue = peer.clock.wall_ms() - reported_ms > 2 * neighbour.next_ms + 60_000
     state = "left" if neighbour.lifecycle == "left" else "stale" if is_overdue else "current"

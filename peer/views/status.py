@@ -245,7 +245,7 @@ def describe_shared_folder(identity: Identity, share: Share, catalog: DocumentCa
     """
     current = require_roster(catalog.get_effective(ROSTER, identity.cluster), identity.cluster)
     assert isinstance(current.body, Roster)
-    roster = catalog.trust.resolve_location(current.body, current.keys)
+    roster = catalog.trust.resolve_location(current.body)
     members = authorization.apply_revocations(catalog.trust, roster)
     halts = catalog.effective.halts
     scopes = {digest: halt.scope for digest, halt in halts.items()}

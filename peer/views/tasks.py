@@ -15,9 +15,9 @@ from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
 from peer.git.user_repository import name_integration_branch
 from peer.storage import statistics
-from peer.storage.tasks.rows import AgentRun, Task, TaskAttempt
+from peer.storage.tasks.rows import AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
-from peer.tasks.dispatch.engine_offers import MISSING_WORKER_REASONS
+from peer.tasks.dispatch.engine_offers import MISSING_ENGINE_REASON
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.updates import PACKED
@@ -153,7 +153,7 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
     if peer.home.tasks.is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
         return "waiting", task.reason or f"has not started: {name} held it for an approval"
-    if task.state == "open" and task.reason.startswith(MISSING_WORKER_REASONS):
+    if task.state == "open" and task.reason.startswith(MISSING_ENGINE_REASON):
         return "waiting", task.reason
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
@@ -263,12 +263,7 @@ def _is_delegated(task: Task) -> bool:
 
 def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
     runs = peer.home.tasks.list_runs(task)
-    # The attempts of a task from an older version are known only by their runs.
-    attempts = {
-        run.attempt: TaskAttempt(run.attempt, run.engine if "@" in run.engine else "", None)
-        for run in runs
-    }
-    attempts |= {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
+    attempts = {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
     choices = peer.home.tasks.get_choices(task)
     return [
         {"attempt": number, "worker": _name_peer(peer, worker), "outcome": outcome}

@@ -23,7 +23,6 @@ _HOST_KEY = "web_host"
 _ADDRESS_KEY = "web_address"
 _A2A_URL_KEY = "a2a_url"
 _LOGIN_PREFIX = "web_link:"
-# Earlier versions also gave A2A clients sessions, under "web_session:". Those must stay invalid.
 _SESSION_PREFIX = "dashboard_session:"
 _A2A_TOKEN_PREFIX = "a2a_token:"
 

@@ -31,7 +31,6 @@ from peer.platform.deletion import delete_tree
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import BLOCKED_PREFIX, Task
-from peer.tasks.adoption import adopt_task, lacks_merge_queue
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging.diff import affects_check
@@ -50,7 +49,7 @@ from peer.tasks.workspace.worktree import delete_workspace
 from peer.worker.attempt import MAX_LOG_BYTES, find_work_blocker
 from peer.worker.methods import reload_settings
 from soma_protocol import canonical
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError
 
 _CANNOT_RUN_STATUSES = (126, 127)  # A shell's: the program is not executable, or not found.
 _POLL_INTERVAL_MS = 250
@@ -196,13 +195,6 @@ class _Step:
         """Import what other peers have sent for the task, and return whether it can continue."""
         peer = self._peer
         task = self.task
-        if lacks_merge_queue(task):
-            try:
-                adopt_task(peer, task)
-            except UsageError as error:
-                with peer.home.transaction():
-                    merge_state.fail_task(peer, task, str(error))
-            return False  # The task now belongs under its queue's lock.
         if task.code.queue is not None:
             self._queue = artifacts.unpack_queue(peer, peer.home.merge_queues.get(task.code.queue))
         try:

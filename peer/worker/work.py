@@ -16,7 +16,6 @@ from peer.core.text import one_line
 from peer.git.read_only import ChangeRefusedError, format_paths
 from peer.git.saved_work import describe_changes, limit_file_list, summarize_changes
 from peer.storage.paths import make_private_folder, write_private
-from peer.tasks.adoption import adopt_task, lacks_merge_queue
 from peer.tasks.lifecycle.merge_state import encode_metadata
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -24,7 +23,7 @@ from peer.tasks.lifecycle.updates import PACKED, truncate_for_message
 from peer.tasks.merging.diff import read_commit_patch
 from peer.tasks.transfer import artifacts, attempt_logs
 from peer.tasks.workspace import worktree
-from peer.tasks.workspace.repositories import open_mirror
+from peer.tasks.workspace.repositories import join_merge_queue, lacks_merge_queue, open_mirror
 from peer.tasks.workspace.setup import list_modified_paths
 from peer.terminal.state import is_attached
 from peer.worker.attempt import Attempt
@@ -48,7 +47,7 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
             attempt.folder, attempt_logs.name_attempt(attempt.task.term, attempt.task.attempt)
         )
         if lacks_merge_queue(task):
-            task = adopt_task(peer, task)
+            task = join_merge_queue(peer, task)
         attempt.task = attempt.task._replace(code=task.code)
         if (interruption := attempt.check_interrupt()) is not None:
             return interruption

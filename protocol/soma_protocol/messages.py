@@ -347,7 +347,6 @@ class TaskRequest:
     Attributes:
         task: The task's id.
         check: The commands that will run with it, such as its setup and its check.
-        attempt: Set only by version 0.2, which sends this kind on its own to assign a task.
     """
 
     kind: ClassVar[str] = "task"
@@ -355,18 +354,6 @@ class TaskRequest:
     method: Line
     text: Text
     check: Text = ""
-    attempt: Count | None = None
-
-
-@record(kw_only=True)
-class TaskStep:
-    """A report on a task in the format of version 0.2, used only to refuse that version's tasks."""
-
-    kind: ClassVar[str] = "step"
-    task: ItemId
-    attempt: Count
-    step: Word
-    text: Text = ""
 
 
 @record(kw_only=True)
@@ -417,7 +404,6 @@ Body = (
     | Mentoring
     | Relay
     | TaskRequest
-    | TaskStep
     | TaskSubmission
     | TaskState
     | TaskEvent
@@ -447,7 +433,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Mentoring,
         Relay,
         TaskRequest,
-        TaskStep,
         TaskSubmission,
         TaskState,
         TaskEvent,

@@ -19,7 +19,6 @@ from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import GOVERNANCE_VERSION
 from soma_protocol.records import record
 from soma_protocol.signing import (
     Signer,
@@ -28,7 +27,6 @@ from soma_protocol.signing import (
     sign_envelope,
     verify_signature,
 )
-from soma_protocol.tasks import WORK_VERSION
 from soma_protocol.wire import (
     AddressText,
     AtMost,
@@ -406,12 +404,6 @@ class Heartbeat:
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
     spending: Spending | None = None
     summaries: BundleHead | None = None
-
-    @property
-    def is_outdated(self) -> bool:
-        """Whether the author follows the rules of version 0.2 for steward documents or tasks."""
-        has_old_tasks = self.work is not None and self.work.version < WORK_VERSION
-        return has_old_tasks or (self.governance or 1) < GOVERNANCE_VERSION
 
 
 @memoized

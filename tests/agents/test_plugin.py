@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import subprocess
 from pathlib import Path
@@ -13,12 +12,10 @@ import pytest
 from tests.agents.model import ModelRequest, ModelResponse, serve_model
 from tests.agents.programs.account import AgentAccount
 from tests.agents.programs.codex import open_codex
-from tests.agents.support import for_each_agent, open_core_peer, run_task, shell_call
+from tests.agents.support import for_each_agent, open_core_peer, run_task
 from tests.support.agents.config_files import (
-    FILES_BEFORE_LEGACY_CONNECTION,
     read_files,
     write_file,
-    write_legacy_connection,
 )
 
 for_each_plugin_system = pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
@@ -153,31 +150,6 @@ def test_codex_hook_trust_is_a_manual_step_until_the_user_grants_it(account: Age
     assert len(connect(account, "codex", "--as", "core")["steps"]) == 1, "the hooks have changed"
     connect(account, "codex", "--remove")
     assert "peer@soma" not in Path(account.env["HOME"], ".codex/config.toml").read_text()
-
-
-@for_each_agent
-def test_installation_of_an_older_release_is_upgraded_without_duplicates(
-    account: AgentAccount, agent: str
-) -> None:
-    """AGENT-8, AGENT-9."""
-    write_legacy_connection(account)
-    assert connect(account, agent)["plugin"]
-
-    def script(request: ModelRequest) -> ModelResponse:
-        return "Done." if request.tool_results else shell_call(agent, "echo I am $PEER_AGENT")
-
-    allow_shell = ["--allowedTools=Bash"] if agent == "claude" else []
-    request = account.run_turn(agent, "Work.", script, *allow_shell).requests[-1]
-    assert sum(tool.endswith("read_inbox") for tool in request.tools) == 1
-    assert (request.system + request.user).count(SKILL_MARKERS[agent]) == 1
-    assert "I am core@lab" in request.tool_results[0]
-    home = Path(account.env["HOME"])
-    settings = [home / ".claude/settings.json", home / ".codex/hooks.json"][agent == "codex"]
-    assert not settings.exists() or "hooks" not in json.loads(settings.read_text())
-    account("connect", "--remove")
-    assert (home / ".codex/AGENTS.md").read_bytes() == FILES_BEFORE_LEGACY_CONNECTION[
-        ".codex/AGENTS.md"
-    ]
 
 
 @for_each_agent

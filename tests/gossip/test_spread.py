@@ -288,15 +288,3 @@ def test_question_pulls_a_few_valid_insights_over_two_full_links(small_budget: i
     assert len(pulled) == MAX_PULLED_PER_ORIGIN
     assert [node.id for node in homes.list_nodes(lab.peers["core"], "question")] == [asked]
     assert_nothing_leaked(region)
-
-
-def test_link_of_version_0_2_backfills_after_the_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
-    """LINK-23."""
-    lab, region = networks = make_linked_clusters("lab", "eu")
-    with monkeypatch.context() as patch:
-        patch.setattr("peer.gossip.forward._is_forwardable", lambda *_: False)
-        insight = share(lab, "the valve sticks")
-        run_all_rounds(networks, 3)
-    homes.set_value(region.peers["to-lab"], "link:lab:epoch", homes.get_epoch(lab.peers["to-eu"]))
-    run_all_rounds(networks, 2)
-    assert list_insight_ids(region) == {insight}

@@ -12,10 +12,8 @@ import pytest
 from peer.agents.connect.catalog import AGENTS
 from peer.cli.commands.hook import command as hook_command
 from tests.support.agents.config_files import (
-    FILES_BEFORE_LEGACY_CONNECTION,
     read_files,
     write_file,
-    write_legacy_connection,
 )
 from tests.support.agents.fake_claude import install_fake_claude
 from tests.support.peer_cli import PeerCli, make_network
@@ -154,26 +152,6 @@ def test_only_one_form_is_installed_as_the_program_comes_and_goes(
         assert (account / ".claude.json").exists() is not has_plugin
     program.unlink()
     assert_removal_restores_settings(cli, account)
-
-
-@pytest.mark.parametrize("is_upgraded", [False, True])
-def test_installation_of_an_older_release_is_upgraded_and_removed_without_leftovers(
-    cli: PeerCli, account: Path, is_upgraded: bool
-) -> None:
-    """AGENT-9."""
-    write_legacy_connection(cli)
-    if is_upgraded:
-        assert [result["peer"] for result in cli("connect", "--json").json] == ["core"] * 4
-        files = read_files(account)
-        assert "hooks" not in load_settings(account)
-        assert files[".codex/hooks.json"].count(b" hook PreToolUse ") == 1
-        assert files[".gemini/settings.json"].count(b" hook BeforeTool ") == 1
-        assert files[".codex/AGENTS.md"] == b"# Mine\n"
-        assert files.keys().isdisjoint(
-            {".claude.json", ".claude/skills/peer/SKILL.md", "config/opencode/AGENTS.md"}
-        )
-    cli("connect", "--remove")
-    assert read_files(account) == FILES_BEFORE_LEGACY_CONNECTION
 
 
 def test_users_restrictions_of_tools_also_apply_to_the_plugin(cli: PeerCli, account: Path) -> None:

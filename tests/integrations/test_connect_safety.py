@@ -16,7 +16,6 @@ from typing import Any
 import pytest
 
 from peer.core.config.toml_editor import parse_toml
-from peer.core.version import PACKAGE_ROOT
 from peer.sessions import BEFORE_TOOL_EVENTS
 from tests.support import homes
 from tests.support.agents.config_files import read_files, write_file
@@ -51,27 +50,6 @@ command = "docs"
 
 [projects."/src/shop"]
 trust_level = "trusted"
-"""
-LEGACY_CODEX_CONFIG = """model = "some"
-
-# peer connect: begin
-[mcp_servers.peer]
-command = "/bin/peer"
-args = ["mcp"]
-default_tools_approval_mode = "approve"
-
-[mcp_servers.peer.env]
-PEER_AGENT = "core@lab"
-PEER_HOME = "{home}"
-
-[shell_environment_policy.set]
-PEER_AGENT = "core@lab"
-PEER_HOME = "{home}"
-EDITOR = "vi"
-
-[sandbox_workspace_write]
-writable_roots = ["{folder}", "{share}", "/src/cache"]
-{user_tables}# peer connect: end
 """
 RECONNECT_OR_REMOVE = pytest.mark.parametrize("options", [(), ("--remove",)])
 
@@ -144,55 +122,6 @@ def test_connect_keeps_stricter_opencode_rules(
     write_file(path, json.dumps({"permission": permission}))
     cli("connect", "opencode")
     assert load_config(path)["permission"] == permission
-
-
-@RECONNECT_OR_REMOVE
-@pytest.mark.parametrize("server_rules", [["mcp__peer"], []])
-def test_claude_permissions_granted_by_an_older_release_are_reported_and_withdrawn(
-    cli: PeerCli, account: Path, options: tuple[str, ...], server_rules: list[str]
-) -> None:
-    """AGENT-6."""
-    user_rules = ["Bash(peer inbox:*)", "Bash(ls:*)"]
-    legacy_rules = ["Bash(peer inbox:*)", "Bash(peer send:*)", *server_rules]
-    command = f"/bin/peer hook Stop --home {cli.home} --as core@lab 2>/dev/null || true"
-    settings = {
-        "env": {"PEER_AGENT": "core@lab", "PEER_HOME": str(cli.home)},
-        "permissions": {"allow": user_rules + legacy_rules},
-        "hooks": {"Stop": [{"hooks": [{"type": "command", "command": command}]}]},
-    }
-    write_file(account / CLAUDE_SETTINGS, json.dumps(settings))
-    assert list_failed_checks(cli) == ["connect claude"]
-
-    cli("connect", "claude", *options)
-
-    rules = load_config(account / CLAUDE_SETTINGS)["permissions"]["allow"]
-    assert [rule for rule in rules if not rule.startswith("mcp__peer__")] == user_rules
-    assert "|| true" not in (account / CLAUDE_SETTINGS).read_text()
-    assert list_failed_checks(cli) == []
-
-
-@RECONNECT_OR_REMOVE
-@pytest.mark.parametrize("dropped_comment", ["", "# peer connect: begin\n"])
-def test_codex_config_from_an_older_release_loses_its_grants_but_keeps_user_content(
-    cli: PeerCli, account: Path, options: tuple[str, ...], dropped_comment: str
-) -> None:
-    """AGENT-4, AGENT-6."""
-    path = account / CODEX_CONFIG
-    text = LEGACY_CODEX_CONFIG.format(
-        home=cli.home, folder=cli.get_peer_dir("core"), share=cli.share, user_tables=USER_TABLES
-    )
-    write_file(path, text.replace(dropped_comment, ""))
-    assert list_failed_checks(cli) == ["connect codex"]
-
-    cli("connect", "codex", *options)
-
-    config = load_config(path)
-    assert USER_TABLES in path.read_text()
-    assert config["sandbox_workspace_write"] == {"writable_roots": ["/src/cache"]}
-    assert config["shell_environment_policy"]["set"]["EDITOR"] == "vi"
-    assert ("peer" in config["mcp_servers"]) == (not options)
-    assert "default_tools_approval_mode" not in path.read_text()
-    assert list_failed_checks(cli) == []
 
 
 @pytest.mark.parametrize(
@@ -268,24 +197,8 @@ def test_user_lines_in_instruction_block_survive_reconnect_and_removal(
         assert path.read_text().count("You are a peer") == (0 if options else 1)
 
 
-def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: Path) -> None:
-    cli("connect", "claude")
+def test_skill_that_the_user_wrote_is_kept(cli: PeerCli, account: Path) -> None:
     path = account / SKILL
-    current = path.read_text()
-    legacy = Path(PACKAGE_ROOT, "peer/agents/connect/instructions-0.2.md").read_text()
-    legacy_header = (
-        "---\nname: peer\ndescription: Write to other agents and people of your network, read and "
-        "answer their messages, ask what they know, share what you learned. Use it when somebody "
-        "else may know, wait for or need something.\n---\n\n"
-    )
-    write_file(path, legacy_header + legacy)
-    cli("connect", "claude")
-    assert path.read_text() == current
-
-    write_file(path, legacy_header + legacy)
-    cli("connect", "claude", "--remove")
-    assert not path.exists()
-
     write_file(path, "How to do a peer review.\n")
     for options in ((), ("--remove",)):
         cli("connect", "claude", *options)

@@ -8,7 +8,6 @@ import pytest
 
 from peer.core import keys
 from peer.core.decryption import decrypt_for_peer
-from peer.delivery.card import CARD_VERSION
 from peer.mail import encryption
 from peer.mail.attachments import AttachmentSource
 from peer.mail.mailbox import Mailbox
@@ -187,22 +186,6 @@ class TestKeys:
         )
         assert roster.version == 3
         network.close()
-
-    def test_peer_republishes_its_encryption_key_once_if_the_roster_lacks_it(self) -> None:
-        """SEAL-9."""
-        network = make_network()
-        network.encryption.clear()
-        network.sign_roster(network.members())
-        homes.set_value(network.peers["scout"], "card", None)
-        network.memory.remove("peers/scout/card.json")
-        network.tick("scout")
-        data = network.read_file("peers/scout/card.json")
-        card = verify_card(data, network.network, "scout", network.cluster)
-        assert card.encryption == derive_decryption_key(network.peers["scout"].signer).key
-        assert homes.get_int(network.peers["scout"], "card") == CARD_VERSION
-        network.memory.remove("peers/scout/card.json")
-        network.tick("scout")
-        assert "card.json" not in network.memory.list_names("peers/scout", 99)
 
     def test_readmitting_a_member_adds_its_newly_published_encryption_key_to_the_roster(
         self, tmp_path: Path

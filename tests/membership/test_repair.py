@@ -9,7 +9,6 @@ import os
 import random
 import shutil
 import sqlite3
-from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,7 +21,7 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.mailbox import Mailbox
 from peer.mail.save_attachments import save_attachments
 from peer.mail.send import send_items
-from peer.membership.repair import _TABLES, repair_home
+from peer.membership.repair import repair_home
 from peer.simulation.faulty_share import Fault, FaultyShare
 from peer.storage import create_home, paths
 from soma_protocol import canonical
@@ -1057,14 +1056,6 @@ def test_repair_fails_while_tick_holds_the_lock(tmp_path: Path) -> None:
             repair_home(network.folder("core"), core.identity, network.clock, core.entropy)
     assert homes.get_epoch(core) == epoch
     network.close()
-
-
-def test_database_recovery_lists_every_table_in_the_schema(tmp_path: Path) -> None:
-    """EPOCH-4."""
-    with closing(create_home(str(tmp_path / "home.db"), os.urandom)) as home:
-        tables = homes.dump_tables(home).keys()
-    # SQLite rebuilds its own table from the rows.
-    assert tables - {"sqlite_sequence"} == set(_TABLES)
 
 
 def test_encrypted_messages_and_attachments_survive_database_rebuild(tmp_path: Path) -> None:

@@ -65,7 +65,7 @@ def admit_members(signing: SigningSession, number: int) -> None:
 
 
 def write_unpacked_rosters(stewards: Stewards, number: int, signer: str = "kay") -> None:
-    """Publish rosters without compacting them, as version 0.2.0 does."""
+    """Publish rosters without compacting them."""
     for _ in range(number):
         stewards.sign(stewards.roster(), signer)
 

@@ -83,11 +83,10 @@ def test_count_queries_do_not_scan_the_whole_item_table(network: Network, count:
     ("reason", "has_code", "is_listed"),
     [
         ("any wording", True, True),
-        ("scout was not heard of for 30 minutes", False, True),  # As earlier versions stored it.
         ("the agent failed", False, False),
     ],
 )
-def test_statistics_list_expired_task_leases_recorded_in_current_or_legacy_format(
+def test_statistics_list_expired_task_leases_by_their_code(
     network: Network, reason: str, has_code: bool, is_listed: bool
 ) -> None:
     home = network.peers["core"].home

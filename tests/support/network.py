@@ -25,7 +25,6 @@ from peer.core import keys
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.core.tick_report import TickReport
-from peer.delivery.card import CARD_VERSION
 from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.governance.verify_documents import verify_network_marker
 from peer.mail.send import Sent, send_items
@@ -273,7 +272,6 @@ class Network:
         entropy = SeededEntropy(name, self.seed, len(self.peers), self.holders.get(name, 0))
         signer = Signer(entropy.random_bytes(32))
         home = homes.make_home(entropy.random_bytes, self.root, self.marker, self.clock.wall_ms())
-        homes.set_value(home, "card", CARD_VERSION)
         peer_folder.ensure_peer_folders(self.memory, name)
         self.encryption[signer.key] = derive_decryption_key(signer).key
         card = Card(

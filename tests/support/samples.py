@@ -55,7 +55,6 @@ from soma_protocol.messages import (
     Retraction,
     TaskCommits,
     TaskRequest,
-    TaskStep,
     Vote,
     build_item,
 )
@@ -160,7 +159,6 @@ BODIES: tuple[Body, ...] = (
     Mentoring(step="offer", text="read this first", topics=("nfs",), insights=("a" * 26,)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
     TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
-    TaskStep(task=SALT, attempt=1, step="refused", text="upgrade"),
     TaskSubmission(task=TASK_RECORD, batch=SALT),
     TaskState(
         task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease_ms=1, context_files={"a": "b"})

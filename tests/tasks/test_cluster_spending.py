@@ -131,22 +131,6 @@ def test_newcomer_gets_the_report_of_an_offline_member_with_its_true_age() -> No
     assert not is_exhausted(newcomer)
 
 
-def test_older_version_is_marked_and_only_own_tasks_there_are_counted() -> None:
-    network = make_team()
-    core = network.peers["core"]
-    dispatch_task(network, "port it", on="scout")
-    exchange(network)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(spending, "build_own_report", lambda *_: None)
-        run_agents(network.peers["scout"])
-        exchange(network)
-        patch.setattr("peer.tasks.dispatch.assignee.WORK_VERSION", 2)
-        network.tick("scout")
-    network.tick("core")
-    assert get_member_states(core)["scout"] == "outdated"
-    assert get_costs(core) == {"scout@lab.eu": 1}
-
-
 def test_private_and_unannounced_tasks_disclose_their_cost_but_no_names() -> None:
     """SPEND-2."""
     network = make_team()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from peer.core.compatibility import is_outdated
 from peer.core.local_peer import LocalPeer
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
@@ -386,19 +385,6 @@ def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: N
     night.tick("librarian", "scout", rounds=2)
     night.tick("core")
     assert night.get(task).state == "done"
-
-
-def test_peer_with_the_earlier_protocol_gets_no_task(night: Night) -> None:
-    """TEAM-79."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("peer.tasks.dispatch.assignee.WORK_VERSION", 1)
-        night.tick("librarian")
-    night.tick("core", "scout")
-    assert is_outdated(night["core"], "librarian")
-    with pytest.raises(UsageError):
-        night.submit("paint it", options=TaskOptions(on="librarian"))
-    night.submit("paint it")
-    assert night.work("scout", rounds=2) == ["paint it"]
 
 
 def replace_invitation_key(night: Night, name: str) -> None:

@@ -15,7 +15,6 @@ from peer.core.local_peer import LocalPeer, open_peer
 from peer.storage import paths
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import list_peer_engines
 from peer.tasks.dispatch.select_engine import EngineChoice, predict_engine, select_engine
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -27,7 +26,7 @@ from peer.tick.phases import run_tick
 from peer.views.tasks import summarize_task
 from peer.worker.loop import run_slot
 from soma_protocol import wire
-from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.errors import RuleError
 from soma_protocol.task_messages import SharedOptions
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
@@ -237,22 +236,6 @@ def test_squad_task_waits_with_a_reason_until_a_member_offers_its_engine() -> No
     network.peers["scout"].settings = settings.build_settings({"engines.gemini": "true"})
     network.run_rounds(3)
     assert run_selection(network.peers["scout"]) == ["gemini"]
-
-
-@pytest.mark.usefixtures("programs")
-def test_peer_with_the_earlier_protocol_neither_runs_nor_coordinates_a_named_engine() -> None:
-    """CHOICE-1."""
-    network = make_team()
-    core = network.peers["core"]
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("peer.tasks.dispatch.assignee.WORK_VERSION", 2)
-        network.run_rounds(2)
-        with pytest.raises(UsageError):
-            submit.add_task(core, "count", options=TaskOptions(on="scout", engine="codex"))
-        task = submit.add_task(core, "count", options=TaskOptions(squad="dev", model="opus"))
-        assert assign.select_assignee(core, task) == "core"
-        with pytest.raises(UsageError):
-            takeover.move_tasks(core, "core", "scout")
 
 
 @pytest.mark.usefixtures("programs")

@@ -76,7 +76,6 @@ _SECRET_NAME = re.compile(
     re.VERBOSE,
 )
 _RECORD_KEY = "user-environment"
-_OLD_PATH_KEY = "path"  # Versions before 0.3 recorded only PATH.
 _MAX_SEEN_VALUES = 500
 # A fingerprint tells a user's few keys apart, but is too short to confirm a guessed one.
 _FINGERPRINT_DIGITS = 6
@@ -272,8 +271,7 @@ def _encode_account(account: Account) -> str:
 def _load_record(peer: LocalPeer) -> _Record:
     stored = peer.home.state.get_text(_RECORD_KEY)
     if stored is None:
-        path = peer.home.state.get_text(_OLD_PATH_KEY)
-        return _Record({"PATH": path} if path else {})
+        return _Record({})
     general, account, seen, from_terminal = json.loads(stored)
     return _Record(general, account, tuple(seen), from_terminal)
 

@@ -16,7 +16,6 @@ from __future__ import annotations
 from peer.agents.connect.config_files import (
     ConfigEntry,
     GeneratedFile,
-    InstructionsBlock,
     ServerEntry,
     SkillFile,
     VariablesEntry,
@@ -28,8 +27,6 @@ from peer.agents.connect.permissions import (
     ClaudeApprovals,
     ClaudePluginRestrictions,
     CodexApprovals,
-    LegacyClaudeGrants,
-    LegacyCodexGrants,
     OpencodePrompts,
 )
 from peer.agents.connect.plugin_systems import (
@@ -71,7 +68,6 @@ class AgentProgram:
         settings: The further entries that are needed with and without the plugin.
         plugin_settings: The entries that are needed only with the plugin.
         standalone_settings: The entries that are needed only without the plugin.
-        obsolete: The entries of earlier versions, which are removed.
         notes: Caveats to show to the user after connecting.
     """
 
@@ -87,7 +83,6 @@ class AgentProgram:
     settings: tuple[ConfigEntry, ...] = ()
     plugin_settings: tuple[ConfigEntry, ...] = ()
     standalone_settings: tuple[ConfigEntry, ...] = ()
-    obsolete: tuple[ConfigEntry, ...] = ()
     notes: tuple[str, ...] = ()
 
     def get_installation_id(self) -> str:
@@ -125,10 +120,7 @@ AGENTS = (
         hooks=_build_hooks(_CLAUDE_SETTINGS, *_COMMON_EVENTS, "StopFailure"),
         skill=SkillFile("~/.claude/skills/peer/SKILL.md"),
         plugins=CLAUDE_PLUGINS,
-        settings=(
-            LegacyClaudeGrants(_CLAUDE_SETTINGS),
-            VariablesEntry(_CLAUDE_SETTINGS, ("env",), IDENTITY_VARIABLES),
-        ),
+        settings=(VariablesEntry(_CLAUDE_SETTINGS, ("env",), IDENTITY_VARIABLES),),
         plugin_settings=(
             ClaudeApprovals(_CLAUDE_SETTINGS, in_plugin=True),
             ClaudePluginRestrictions(_CLAUDE_SETTINGS),
@@ -153,11 +145,9 @@ AGENTS = (
         skill=SkillFile("~/.codex/skills/peer/SKILL.md"),
         plugins=CODEX_PLUGINS,
         settings=(
-            LegacyCodexGrants(_CODEX_CONFIG),
             VariablesEntry(_CODEX_CONFIG, ("shell_environment_policy", "set"), IDENTITY_VARIABLES),
         ),
         standalone_settings=(CodexApprovals(_CODEX_CONFIG),),
-        obsolete=(InstructionsBlock("~/.codex/AGENTS.md"),),
     ),
     AgentProgram(
         name="gemini",
@@ -178,7 +168,6 @@ AGENTS = (
         skill=SkillFile("~/.gemini/skills/peer/SKILL.md"),
         plugins=GEMINI_EXTENSIONS,
         settings=(GeneratedFile("~/.gemini/policies/peer.toml", "#", build_gemini_policy),),
-        obsolete=(InstructionsBlock("~/.gemini/GEMINI.md"),),
         notes=(
             "an idle Gemini CLI cannot be woken; messages arrive at the end of a turn",
             "Gemini CLI offers the tools only in folders that you have trusted",
@@ -216,8 +205,6 @@ AGENTS = (
         skill=SkillFile("~/.config/opencode/skills/peer/SKILL.md"),
         script=GeneratedFile("~/.config/opencode/plugins/peer.js", "//", build_opencode_plugin),
         standalone_settings=(OpencodePrompts(_OPENCODE_CONFIG),),
-        # While this file exists, opencode ignores the user's ~/.claude/CLAUDE.md.
-        obsolete=(InstructionsBlock("~/.config/opencode/AGENTS.md"),),
         notes=(
             (
                 "by default, opencode runs commands and edits files without asking, also when a"

@@ -29,8 +29,7 @@ from peer.sessions import BEFORE_TOOL_EVENTS
 from soma_protocol.records import record
 
 _OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """
-_LEGACY_SUFFIX = r"2>/dev/null \|\| true"
-_ANY_SUFFIX = rf"(?:{_LEGACY_SUFFIX}|\|\| \{{ printf |if \(\$LASTEXITCODE )"
+_ANY_SUFFIX = r"(?:\|\| \{ printf |if \(\$LASTEXITCODE )"
 
 
 @record
@@ -83,11 +82,6 @@ class HookEntry:
                         del events[self.event]
 
         return edit_object(text, self.file, ("hooks",), remove_hook)
-
-
-def has_legacy_hook(text: str) -> bool:
-    """Return whether a settings file has a hook of version 0.2, which ignores its own failure."""
-    return re.search(_OUR_COMMAND + _LEGACY_SUFFIX, text) is not None
 
 
 def is_our_hook(hook: object) -> bool:

@@ -9,14 +9,10 @@ Each class edits one settings file and implements `config_files.ConfigEntry`. `p
 `add_to` and `peer connect --remove` calls `remove_from`; both receive the file's text and return
 the new text. `placeholders` holds the values of this connection by name, such as the peer's `home`
 and its shared folder, `share`. `notes` collects messages for the user.
-
-Version 0.2 granted all of the abilities above. The `Legacy` classes add nothing to a file: both of
-their methods delete those old grants.
 """
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
@@ -24,18 +20,12 @@ from fnmatch import fnmatchcase
 from peer.agents.connect.config_documents import (
     Json,
     invalid_file_error,
-    is_same_value,
-    parse_config,
 )
 from peer.agents.connect.config_files import (
     Placeholders,
     edit_object,
-    is_our_server,
     remove_elements,
 )
-from peer.agents.connect.hook_settings import has_legacy_hook
-from peer.storage.paths import read_identity
-from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 
 PRE_APPROVED_TOOLS = (
@@ -56,13 +46,6 @@ PROMPTED_TOOLS = ("add_task", "take_task", "finish_task", "propose", "vote")
 
 _CLAUDE_SERVER = "mcp__peer"
 _CLAUDE_PLUGIN_SERVER = "mcp__plugin_peer_peer"
-_LEGACY_COMMANDS = (
-    "alert announce ask attention feed inbox outbox peers read recall reply search send share"
-    " status thread trace verify why"
-)
-_LEGACY_SHELL_RULES = [f"Bash(peer {command}:*)" for command in _LEGACY_COMMANDS.split()]
-_LEGACY_TOML_MARKER = re.compile(r"(?m)^# peer connect: (?:begin|end)(?:\r?\n|\Z)")
-_PEER_DIRECTORY = re.compile(r"[/\\]peers[/\\][^/\\.]+\.[^/\\.]+\.[0-9a-f]{8}\Z")
 
 
 @record
@@ -210,104 +193,3 @@ class OpencodePrompts:
                 del config["permission"]
 
         return edit_object(text, self.file, (), remove_rules)
-
-
-@record
-class LegacyClaudeGrants:
-    """The overly broad Claude Code permissions that version 0.2 added and that are now removed.
-
-    They allowed the whole MCP server and 19 shell commands.
-    """
-
-    file: str
-    is_withdrawal = True
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text without version 0.2's allow rules, and note their removal."""
-        updated = self.remove_from(text, placeholders)
-        if updated != text:
-            notes.append("withdrew the rules that pre-approved add_task and `peer` shell commands")
-        return updated
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the allow rules that version 0.2 added.
-
-        A copy that the user had written before connecting stays.
-        """
-
-        def remove_rules(permissions: Json) -> None:
-            rules = permissions.get("allow")
-            if isinstance(rules, list) and (_CLAUDE_SERVER in rules or has_legacy_hook(text)):
-                server_rules = [rule for rule in rules if rule == _CLAUDE_SERVER]
-                remove_elements(permissions, "allow", [*_LEGACY_SHELL_RULES, *server_rules])
-
-        return edit_object(text, self.file, ("permissions",), remove_rules)
-
-
-@record
-class LegacyCodexGrants:
-    """The overly broad Codex permissions that version 0.2 added and that are now removed.
-
-    They consist of a server-wide approval, writable directories and marker comments.
-    """
-
-    file: str
-    is_withdrawal = True
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text without version 0.2's grants, and add a note if any existed."""
-        updated = self.remove_from(text, placeholders)
-        if updated != text:
-            notes.append(
-                "withdrew the approval of add_task, and write access to the peer's files and the"
-                " shared folder"
-            )
-        return updated
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the permissions that version 0.2 added.
-
-        They are found wherever they are now, because Codex moves and drops comments.
-        """
-
-        def withdraw_approval(server: Json) -> None:
-            if is_our_server(server) and server.get("default_tools_approval_mode") == "approve":
-                del server["default_tools_approval_mode"]
-
-        def withdraw_roots(sandbox: Json) -> None:
-            roots = sandbox.get("writable_roots")
-            if isinstance(roots, list):
-                granted = _find_legacy_roots(roots)
-                if updated != text:
-                    granted += [root for root in roots if root == placeholders.get("share")]
-                remove_elements(sandbox, "writable_roots", granted)
-
-        updated = edit_object(text, self.file, ("mcp_servers", "peer"), withdraw_approval)
-        updated = edit_object(updated, self.file, ("sandbox_workspace_write",), withdraw_roots)
-        return _remove_legacy_markers(updated, self.file)
-
-
-def _remove_legacy_markers(text: str, file: str) -> str:
-    unmarked = _LEGACY_TOML_MARKER.sub("", text)
-    # The same line inside a multi-line string is not a comment.
-    is_equivalent = is_same_value(parse_config(unmarked, file), parse_config(text, file))
-    return unmarked if is_equivalent else text
-
-
-def _find_legacy_roots(roots: list[object]) -> list[str]:
-    """Return the writable roots that are a peer's directory or that peer's shared folder."""
-    paths = [root for root in roots if isinstance(root, str)]
-    granted = []
-    for index, path in enumerate(paths):
-        if not _PEER_DIRECTORY.search(path):
-            continue
-        granted.append(path)
-        try:
-            identity = read_identity(path)
-        except HomeError:
-            # The peer is gone. Version 0.2 wrote its shared folder directly after its directory.
-            next_paths = paths[index + 1 : index + 2]
-            granted += [root for root in next_paths if os.path.exists(f"{root}/NETWORK.json")]
-        else:
-            granted += [root for root in paths if identity.uses_share(root)]
-    return granted

@@ -16,7 +16,6 @@ from contextlib import closing, suppress
 
 from peer.core import keys, lock
 from peer.core.clock import Clock
-from peer.core.compatibility import describe_upgrade_need, list_outdated_members
 from peer.core.config import settings
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.delivery.key_state import describe_pause_fix
@@ -106,7 +105,6 @@ def run_diagnostics(
         findings += _check_database(folder, identity, clock)
         findings += _check_home_drive(home, identity)
         findings += _check_share(identity, clock, folder)
-    findings += _check_versions(home, local_peers)
     members = [*local_peers, *list_identities(home, "stewards", errors=[])]
     for identity in {identity.share: identity for _, identity in members}.values():
         findings += check_share_permissions(identity)
@@ -261,19 +259,6 @@ def _check_root_key(home: str, steward: Identity) -> Findings:
             "a thief could take over the network for good",
             "move it to a removable drive with `peer steward offline DIR`",
         )
-
-
-def _check_versions(home: str, local_peers: Sequence[tuple[str, Identity]]) -> Findings:
-    """Name the members in other homes that ran version 0.2 at a local peer's last tick."""
-    addresses = set[str]()
-    for folder, identity in local_peers:
-        with suppress(HomeError), closing(open_home_in(folder)) as database:
-            roster = load_effective_roster(database, identity.network, identity.cluster)
-            names = list_outdated_members(database, roster)
-            addresses.update(f"{name}@{identity.cluster}" for name in names)
-    addresses -= {identity.address for _, identity in list_identities(home, "peers", errors=[])}
-    if addresses:
-        yield finding_warn("versions", *describe_upgrade_need(sorted(addresses)))
 
 
 def _check_key(folder: str, identity: Identity) -> Findings:

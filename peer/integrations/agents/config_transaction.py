@@ -6,7 +6,7 @@ they are undone. If the process is killed, the next transaction undoes them firs
 A committed transaction leaves a record of each file's text before and after. `restore_files` writes
 the earlier text back if the file has not changed since. Otherwise it removes only our entries and
 brings back the values that they replaced. Connecting again first moves the user's changes into the
-recorded earlier text, so they survive too. Without a record, as after version 0.2, entries are
+recorded earlier text, so they survive too. Without a record, entries are
 recognised by their content.
 """
 

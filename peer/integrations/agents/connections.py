@@ -1,7 +1,7 @@
 """Find the installed agent programs, and read which peer each is connected as.
 
-The programs' own configuration is the only source, so a connection is also found if it was made by
-an earlier version or from another home.
+The programs' own configuration is the only source, so a connection is also found if it was made
+from another home.
 """
 
 from __future__ import annotations

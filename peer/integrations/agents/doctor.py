@@ -13,8 +13,6 @@ from peer.agents.codex.daemon import describe_protocol_problem
 from peer.agents.connect.catalog import AGENTS, AgentProgram
 from peer.agents.connect.config_documents import ConfigFileError
 from peer.agents.connect.config_files import ConfigEntry, Placeholders, read_config_file
-from peer.agents.connect.hook_settings import has_legacy_hook
-from peer.agents.connect.permissions import LegacyClaudeGrants, LegacyCodexGrants
 from peer.agents.connect.plugin_status import query_plugin
 from peer.agents.connect.plugin_systems import PluginSystem
 from peer.health.doctor.findings import (
@@ -71,13 +69,6 @@ def _check_agent(agent: AgentProgram, home: str, identities: Sequence[Identity])
     if not matches or not is_same_path(connection.home or home, home):
         return
     placeholders = install.build_placeholders(agent.name, home, matches[0])
-    if legacy_paths := _find_legacy_files(agent):
-        yield _report_broken(
-            agent,
-            f"{agent.title} has overly broad permissions or hooks that ignore failures, in"
-            f" {', '.join(legacy_paths)}",
-        )
-        return
     if agent.plugins is not None and plugin_folder is not None:
         yield _check_plugin(agent, agent.plugins, placeholders)
     elif agent.script is not None and find_standalone_server(agent) is None:
@@ -134,21 +125,6 @@ def _check_entries(
         if any(entry.add_to(text, values, []) != text for entry in entries):
             return _report_outdated(agent)
     return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']}")
-
-
-def _find_legacy_files(agent: AgentProgram) -> list[str]:
-    """Return the files of a program that still hold unsafe grants or hooks of version 0.2."""
-    paths = []
-    for path, entries in install.group_by_path(agent, (*agent.settings, *agent.hooks)).items():
-        text = read_config_file(path)
-        has_grants = any(
-            entry.remove_from(text, {}) != text
-            for entry in entries
-            if isinstance(entry, LegacyClaudeGrants | LegacyCodexGrants)
-        )
-        if has_grants or has_legacy_hook(text):
-            paths.append(path)
-    return paths
 
 
 def _report_broken(agent: AgentProgram, text: str) -> Finding:

@@ -276,9 +276,9 @@ class _Installer:
         self._add_entries(with_plugin=False)
 
     def uninstall(self) -> None:
-        """Remove the connection in either form, as well as the entries of earlier versions."""
+        """Remove the connection in either form."""
         agent = self._agent
-        leftovers = list(agent.obsolete)
+        leftovers: list[ConfigEntry] = []
         if agent.plugins is not None and self._installed_folder is not None:
             self._run_uninstall_commands(agent.plugins, self._installed_folder)
             # The program may be gone, and Codex keeps its record of the trusted hooks.
@@ -313,7 +313,6 @@ class _Installer:
 
     def _add_entries(self, *, with_plugin: bool) -> None:
         agent = self._agent
-        self._remove_entries(agent.obsolete)
         groups = group_by_path(agent, agent.list_entries(with_plugin=with_plugin))
         for path, entries in groups.items():
             self._transaction.add_entries(

@@ -28,7 +28,6 @@ from soma_protocol.tasks import THINK
 
 MAX_TITLE_CHARS = 200
 _MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
-_UPGRADE_KEY = "unannounced_until"  # The time of the last task that an older version added.
 _BRAIN_LABEL = "brain"
 _TALLY_DAYS = 30
 _MAX_TALLY_LABELS = 5  # This bounds the size of a heartbeat.
@@ -70,8 +69,6 @@ def _is_announceable(peer: LocalPeer, task: Task) -> bool:
     Commands, answers, reviews and brain cycles are not work that another peer could duplicate.
     """
     if task.options.private or task.origin.question_id or task.origin.review_of:
-        return False
-    if task.added_at <= peer.home.state.get_int(_UPGRADE_KEY):
         return False
     if task.method == THINK or not uses_agent(peer, task.method):
         return False

@@ -15,7 +15,6 @@ from collections.abc import Sequence
 
 from peer.agents.selection.status import list_engine_programs
 from peer.core.clock import read_clock
-from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
 from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
 from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
@@ -53,13 +52,11 @@ _CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "returned", "land
 
 
 def _check_pinned_worker(peer: LocalPeer, options: TaskOptions) -> None:
-    """Raise UsageError if the peer of `on` is outside the task's squad or has an older version."""
+    """Raise UsageError if the peer of `on` is outside the task's squad."""
     if options.squad and peer.short_name(options.on) not in list_squad_members(peer, options.squad):
         raise UsageError(
             f"{options.on} is not in squad {options.squad}; name a member, or remove the squad"
         )
-    if is_outdated(peer, options.on):
-        raise UsageError(f"{describe_outdated([options.on])}, which gets no tasks", UPGRADE_REMEDY)
 
 
 def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
@@ -192,13 +189,12 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
 
 
 def _explain_missing_workers(peer: LocalPeer) -> None:
-    """Set or clear the reason of each pending task that waits for an upgrade or an engine."""
+    """Set or clear the reason of each pending task that waits for an engine."""
     for task in _list_pending_tasks(peer):
-        reason = engine_offers.describe_outdated_workers(peer, task.options, task.submitter)
-        reason = reason or engine_offers.describe_missing_engine(
+        reason = engine_offers.describe_missing_engine(
             peer, task.options, task.origin, task.submitter
         )
-        was_missing = task.reason.startswith(engine_offers.MISSING_WORKER_REASONS)
+        was_missing = task.reason.startswith(engine_offers.MISSING_ENGINE_REASON)
         if reason != task.reason and (reason or was_missing):
             with peer.home.transaction():
                 if peer.home.tasks.get_by_row_id(task.row_id) == task:
@@ -238,7 +234,7 @@ def can_assign_to(peer: LocalPeer, to: str) -> bool:
         else evaluate_policy(peer, [TaskSubmission.kind], peer.full_address(to)).verdict
     )
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
-    return is_member and verdict in ("allowed", "notice") and not is_outdated(peer, to)
+    return is_member and verdict in ("allowed", "notice")
 
 
 def select_assignee(peer: LocalPeer, task: Task) -> str | None:

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 
 from peer.agents.selection import ranking
 from peer.agents.selection.status import list_engine_programs, list_installed_engines
-from peer.core.compatibility import describe_outdated, is_outdated
 from peer.core.config.providers import list_providers
 from peer.core.local_peer import LocalPeer
 from peer.governance.home_peers import open_home_peer
@@ -21,9 +20,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import WORK_VERSION
 
-_MISSING_ENGINE_REASON = "no eligible peer offers"
-_UPGRADE_REASON = "waiting for an upgrade"
-MISSING_WORKER_REASONS = (_MISSING_ENGINE_REASON, _UPGRADE_REASON)  # Prefixes of `Task.reason`.
+MISSING_ENGINE_REASON = "no eligible peer offers"
 
 
 def list_peer_engines(peer: LocalPeer, name: str, *, is_own_task: bool = False) -> list[str] | None:
@@ -113,15 +110,7 @@ def describe_missing_engine(
         return ""
     offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
     need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"
-    return f"{_MISSING_ENGINE_REASON} {need} now ({'; '.join(offers) or 'there is none'})"
-
-
-def describe_outdated_workers(peer: LocalPeer, options: TaskOptions, submitter: str) -> str:
-    """Explain that every possible worker of a remote task runs version 0.2, or return ""."""
-    names = _list_eligible_workers(peer, options, submitter)
-    if names and all(is_outdated(peer, name) for name in names):
-        return f"{_UPGRADE_REASON}: {describe_outdated(names)}"
-    return ""
+    return f"{MISSING_ENGINE_REASON} {need} now ({'; '.join(offers) or 'there is none'})"
 
 
 def _list_eligible_workers(peer: LocalPeer, options: TaskOptions, submitter: str) -> list[str]:

@@ -20,7 +20,6 @@ from peer.git.command import Git, GitError, split_paths
 from peer.git.merge_trees import merge_trees
 from peer.git.mirror import TaskMirror
 from peer.storage.tasks.rows import Task
-from peer.tasks.adoption import describe_old_branch
 from peer.tasks.merging.unmerged import (
     ReplayConflictError,
     TaskCommit,
@@ -124,8 +123,7 @@ def read_task_diff(
     short_id = task.id[:8]
     if task.code.queue is None:
         raise NotFoundError(
-            describe_old_branch(task)
-            or f"task {short_id} has no repository; see its result with `peer task show {short_id}`"
+            f"task {short_id} has no repository; see its result with `peer task show {short_id}`"
         )
     task = unpack_received(peer, task)
     code = task.code

@@ -31,7 +31,6 @@ from peer.git.user_repository import name_integration_branch
 from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.adoption import describe_old_branch
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.merging.pull_requests import open_pull_request
@@ -200,8 +199,7 @@ def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[
     for task in requested:
         if task.submitter or task.code.queue is None:
             raise UsageError(
-                describe_old_branch(task)
-                or f"task {task.id[:8]} did not work in a repository of yours; see its result with "
+                f"task {task.id[:8]} did not work in a repository of yours; see its result with "
                 f"`peer task show {task.id[:8]}`"
             )
     candidates = requested or [

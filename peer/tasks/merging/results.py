@@ -13,7 +13,6 @@ from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import JsonModel
 from peer.git.user_repository import UserRepository, name_branch
 from peer.storage.paths import expand_user_path
-from peer.tasks.adoption import describe_old_branch
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol import canonical
@@ -62,8 +61,6 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
     commit = task.code.saved or next(reversed(task.code.landed), None)
     if commit is None and not names and "changed" not in metadata:
         raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
-    if not names and (old_branch := describe_old_branch(task)):
-        raise NotFoundError(old_branch)
     if not names and (commit is None or metadata.get("changed") == []):
         raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
     copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)

@@ -14,7 +14,6 @@ from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.git.mirror import list_mirrors
 from peer.platform.deletion import delete_tree
 from peer.storage.tasks.rows import Task
-from peer.tasks.adoption import check_old_folder, lacks_merge_queue
 from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.workspace import worktree
@@ -93,9 +92,6 @@ def _delete_task_files(peer: LocalPeer, task: Task) -> str:
 
 def _check_working_directory(peer: LocalPeer, task: Task) -> None:
     """Raise SomaError if a task's working directory has files that exist nowhere else."""
-    if lacks_merge_queue(task):
-        check_old_folder(peer, task)
-        return
     folder = get_task_dir(peer, task.id)
     directory = os.path.join(folder, WORKSPACE)
     state = worktree.load_state(folder)

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from peer.core.compatibility import describe_outdated
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assignee, claims
-from peer.tasks.lifecycle import updates
 from peer.tasks.policy import stolen_keys
 from peer.tasks.replication import coordinator, replica, takeover
 from peer.tasks.submission import commands
 from peer.tasks.transfer import allowances, artifacts, commit_transfer, usage
-from soma_protocol.messages import Item, TaskCommits, TaskRequest, TaskStep
+from soma_protocol.messages import Item, TaskCommits, TaskRequest
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 
 
@@ -36,17 +34,7 @@ def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
     if isinstance(body, TaskEvent):
         return _receive_event(peer, item, body)
     assert isinstance(body, TaskRequest)
-    return _refuse_outdated_task(peer, item.head.author, body)
-
-
-def _refuse_outdated_task(peer: LocalPeer, author: str, request: TaskRequest) -> str:
-    """Tell a peer with version 0.2 why its task will not run here, and return the reason."""
-    name = peer.short_name(author)
-    if request.attempt is not None:
-        text = f"{peer.name} takes no tasks from version 0.2; upgrade soma-network for {name}"
-        refusal = TaskStep(task=request.task, attempt=request.attempt, step="refused", text=text)
-        updates.send_update(peer, author, refusal)
-    return f"{describe_outdated([name])}, whose tasks are not accepted"
+    return "this kind is valid only inside an approval request"
 
 
 def _check_signer(peer: LocalPeer, item: Item) -> str | None:

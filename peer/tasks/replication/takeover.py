@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from peer.core.compatibility import UPGRADE_REMEDY, describe_outdated, is_outdated
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
@@ -63,8 +62,6 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         resolve_recipient(peer, get_authorization(peer), destination)
     if old == new:
         raise UsageError("--from and --to name the same peer; choose another coordinator")
-    if is_outdated(peer, new):
-        raise UsageError(f"{describe_outdated([destination])}, which gets no tasks", UPGRADE_REMEDY)
     if new != peer.address and not assign.can_assign_to(peer, new):
         raise UsageError(f"{destination} cannot be sent tasks; check the charter")
     check_own_epoch(peer)
@@ -245,7 +242,7 @@ def _list_informed_peers(peer: LocalPeer, task: Task) -> set[str]:
 
 def _send_announcement(peer: LocalPeer, to: str, task: Task, new: str, term: int) -> None:
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(to)
-    if is_member and not is_outdated(peer, to):
+    if is_member:
         event = TaskEvent(task=task.id, term=term, action="move", data={"coordinator": new})
         # The highest priority lets it precede the new coordinator's first assignment.
         updates.send_update(peer, to, event, priority=0)
@@ -338,9 +335,7 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
     reports = []
     renewals = {}
     for address, tasks in by_coordinator.items():
-        if is_outdated(peer, address):
-            reports += _take_over_from_outdated(peer, address, tasks)
-        elif report := _resubmit_if_lost(peer, address, tasks):
+        if report := _resubmit_if_lost(peer, address, tasks):
             reports.append(report)
         elif any(_needs_coordinator(task) and task.options.squad for task in tasks):
             neighbour = neighbours.get(peer.short_name(address))
@@ -359,15 +354,6 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
         with peer.home.transaction(durable=False):
             peer.home.state.delete(_SILENCE_KEY)
     return reports
-
-
-def _take_over_from_outdated(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> list[str]:
-    """Take back the tasks that were sent before their coordinator's version was known (TEAM-79)."""
-    if not (movable := _select_movable(peer, tasks)):
-        return []
-    with peer.home.transaction():
-        hand_over(peer, movable, peer.address)
-    return [f"{describe_outdated([peer.short_name(address)])}; this peer took over your tasks"]
 
 
 def _needs_coordinator(task: Task) -> bool:

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from functools import cache, partial
 
 from peer.agents.selection import billing
-from peer.core.compatibility import describe_outdated, is_outdated
 from peer.core.local_peer import LocalPeer
 from peer.governance.coordinators import find_squad_coordinator
 from peer.governance.home_peers import open_home_peer
@@ -172,10 +171,6 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     for squad in sorted({task.options.squad for task in remote} - {""}):
         if not find_squad_coordinator(peer, squad):
             notes.append(f"to let it sleep next time: `peer squad coordinator {squad} NAME`")
-        if outdated := [
-            name for name in list_squad_members(peer, squad) if is_outdated(peer, name)
-        ]:
-            notes.append(f"{describe_outdated(outdated)}, which gets no tasks until it is upgraded")
     return notes
 
 

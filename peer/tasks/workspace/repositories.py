@@ -17,10 +17,12 @@ from peer.git.user_repository import UserRepository
 from peer.sessions.repository import identify_repository
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import merge_state
 from peer.tasks.workspace.copies import list_copied_files
 from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
 
 
@@ -127,3 +129,30 @@ def _fill_mirror(mirror: TaskMirror, repository: UserRepository, state: MergeQue
 
 def _hash_names(*names: str) -> str:
     return canonical.encode_base32(hashlib.sha256(os.fsencode("\0".join(names))).digest()[:16])
+
+
+def lacks_merge_queue(task: Task) -> bool:
+    """Return whether a task has a repository but no merge queue, like a new recurring task."""
+    return bool(task.options.repo) and task.code.queue is None
+
+
+def join_merge_queue(peer: LocalPeer, task: Task) -> Task:
+    """Add an occurrence of a recurring task to the merge queue of the user's current branch.
+
+    Returns:
+        The updated task.
+
+    Raises:
+        UsageError: The repository is unusable, or the task is not a local one.
+        SomaError: Git failed.
+    """
+    if task.submitter or task.coordinator:  # Another peer must never choose a local path.
+        raise UsageError("the task has no merge queue; its submitter must submit it again")
+    state = prepare_submission(peer, task.options.repo, "")
+    with peer.home.transaction():
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        if lacks_merge_queue(current):
+            merge_state.accept_submission(peer, "", state, task.options.repo)
+            peer.home.tasks.set_code(task, replace(current.code, queue=state.id, saved=None))
+            merge_state.fix_base(peer, peer.home.tasks.get_by_row_id(task.row_id))
+    return peer.home.tasks.get_by_row_id(task.row_id)

@@ -58,7 +58,7 @@ T = TypeVar("T")
 # These types determine the validity of the others, so they are read first, in this order.
 TRUST_DOCUMENT_TYPES: Final = (ROOT, DELEGATION, REVOCATION)
 
-# Charters name the kinds `task` and `step`. Their rules cover the kinds that have replaced those.
+# In a charter, `task` stands for giving out a task, and `step` for every later message about it.
 _RULE_KINDS = {
     "task-submit": "task",
     "task-state": "step",

@@ -152,14 +152,9 @@ class Trust:
             and find_authorization_error(body, get_document_scope(body), keys, self) is None
         )
 
-    def resolve_location(self, roster: Roster, keys: frozenset[str]) -> Roster:
-        """Return a roster signed by `keys` with the shared folder that the root role chose.
-
-        Version 0.2 recorded a move only in the roster, which counts if the root role signed it.
-        """
+    def resolve_location(self, roster: Roster) -> Roster:
+        """Return a roster with the shared folder that the root names for its cluster (PLACE-2)."""
         share = self.root.get_location(roster.cluster)
-        if share is None and roster.share and self.find_grant("root", "*", keys):
-            share = roster.share
         return roster if share == roster.share else replace(roster, share=share)
 
     def find_grant(self, action: str, scope: str, keys: frozenset[str]) -> Grant | None:

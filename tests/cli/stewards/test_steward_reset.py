@@ -10,8 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer
-from peer.delivery import write_heartbeat
 from tests.support.governance.steward_cli import run_in_terminal
 from tests.support.governance.steward_team import Team
 
@@ -92,22 +90,6 @@ def test_repeated_commands_report_that_the_first_run_took_effect(team: Team) -> 
     assert "earlier reset" not in team.run("kay", "steward reset kay --root-key", stick).stderr
     repeated = team.run("kay", "steward reset kay --keep bob --root-key", stick, code=2)
     assert "earlier reset" in repeated.stderr
-
-
-def test_reset_names_peers_that_cannot_enforce_it(
-    team: Team, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """AUTH-30."""
-    team.delegate_to_ann()
-    team.run("kay", "tick --as kay")
-    monkeypatch.setattr(write_heartbeat, "GOVERNANCE_VERSION", None)
-    with Peer.open(name="core", home=str(team.base / "kay")) as core:
-        core.tick()
-    team.admit("kay", "silent")
-    reset = team.run("kay", "steward reset ann --json")
-    assert reset.stderr.count("core@lab") == 1
-    result = reset.json
-    assert (result["too_old"], result["unknown_version"]) == (["core@lab"], ["silent@lab"])
 
 
 def test_reset_restores_roster_that_thief_pruned_and_deleted(team: Team) -> None:

@@ -3,19 +3,8 @@
 from __future__ import annotations
 
 import json
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
-
-from peer.core.version import PACKAGE_ROOT
-from tests.support.peer_cli import PeerCli
-
-# The user's files before release 0.2.0 connected the programs.
-FILES_BEFORE_LEGACY_CONNECTION = {
-    ".claude/settings.json": b'{\n  "model": "opus"\n}\n',
-    ".codex/AGENTS.md": b"# Mine\n",
-    ".codex/config.toml": b'model = "m"\n',
-}
 
 
 def read_files(folder: Path) -> dict[str, bytes]:
@@ -44,24 +33,6 @@ def snapshot_tree(folder: Path) -> dict[str, object]:
         else:
             snapshot[name] = (path.stat().st_mode, path.stat().st_nlink, path.read_bytes())
     return snapshot
-
-
-def write_legacy_connection(cli: PeerCli) -> None:
-    """Write the files with which release 0.2.0 connected four programs as the peer core."""
-    instructions = Path(PACKAGE_ROOT, "peer/agents/connect/instructions-0.2.md")
-    values = {
-        "@FOLDER@": str(cli.get_peer_dir("core")),
-        "@HOME@": str(cli.home),
-        "@SHARE@": str(cli.share),
-        "@INSTRUCTIONS@": instructions.read_text(),
-    }
-    templates = Path(__file__).with_name("connected-0.2.0.toml").read_text()
-    for name, template in tomllib.loads(templates).items():
-        text = template
-        for placeholder, value in values.items():
-            text = text.replace(placeholder, value)
-        path = name.replace(".config/", f"{cli.env['XDG_CONFIG_HOME']}/")
-        write_file(Path(cli.env["HOME"], path), text)
 
 
 def write_files(directory: Path, files: Mapping[str, object]) -> None:

@@ -20,7 +20,6 @@ from peer.cli.signing import (
     passphrase_option,
     print_signing_preview,
     root_key_option,
-    warn_about_old_peers,
 )
 from peer.core.clock import SystemClock
 from peer.core.text import format_count, format_timestamp
@@ -206,7 +205,6 @@ def _report_plan(
             for change in plan.changes
         ],
         "unread_clusters": plan.list_unread_clusters(),
-        **warn_about_old_peers(signing, plan.list_rosters(kept)),
     }
 
 
