@@ -68,6 +68,7 @@ class Locator:
         """
         home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
         paths.check_owner(home)
+        paths.refuse_old_home(home)
         return home
 
     def identity(self) -> tuple[str, Identity]:

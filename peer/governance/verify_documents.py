@@ -12,6 +12,7 @@ from typing import Any
 from peer.governance.authorization import parse_stored_body
 from peer.governance.quotas import UNVERSIONED_TYPES
 from peer.storage.governance.documents import StoredDocument
+from peer.storage.paths import START_AGAIN_REMEDY
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, WrongShareError
 from soma_protocol.governance import verify
@@ -20,6 +21,15 @@ from soma_protocol.governance.trust import BODY_TYPES, Trust, build_root_trust
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.signing import parse_envelope
 from soma_registry import layout
+
+
+def refuse_old_marker(data: bytes) -> None:
+    """Raise `WrongShareError` if `NETWORK.json` has the format of version 0.3 or older."""
+    if b'"of":"soma/root/1"' in data:
+        raise WrongShareError(
+            "the shared folder is from version 0.3 or older, and was left unchanged",
+            START_AGAIN_REMEDY,
+        )
 
 
 def verify_network_marker(
@@ -35,6 +45,8 @@ def verify_network_marker(
     Raises:
         WrongShareError: The marker is invalid or belongs to another network or cluster.
     """
+    if network is None:  # A forged marker must not tell a member to give up its network.
+        refuse_old_marker(data)
     try:
         marker = verify.verify_marker(data, network)
         if cluster not in (None, marker[0]):

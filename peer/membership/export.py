@@ -25,6 +25,8 @@ from peer.storage.paths import (
     DATABASE_FILE,
     Identity,
     archive_database,
+    decode_identity,
+    encode_identity,
     get_identity_dir,
     make_private_folder,
     make_write_error,
@@ -33,7 +35,6 @@ from peer.storage.paths import (
     save_identity,
     write_private,
 )
-from soma_protocol import canonical, names, wire
 from soma_protocol.errors import HomeError, RuleError, UsageError
 
 REQUIRED_ENTRIES = ("identity.json", "key", DATABASE_FILE)
@@ -93,9 +94,8 @@ def import_peer(home: str, path: str, share: str | None) -> tuple[str, Identity]
     """
     entries = _read_archive(path)
     try:
-        identity = wire.trusted(Identity, canonical.decode(entries["identity.json"]))
-        names.Address.parse(identity.address)  # Both values become part of a directory name.
-        bytes.fromhex(identity.network)
+        identity = decode_identity(entries["identity.json"], path)
+        bytes.fromhex(identity.network)  # It becomes part of a directory name.
     except (RuleError, ValueError, TypeError) as error:
         raise _make_invalid_export_error(path, f"invalid identity.json: {error}") from error
     folder = get_identity_dir(home, "peers", identity.address, identity.network)
@@ -123,7 +123,7 @@ def import_peer(home: str, path: str, share: str | None) -> tuple[str, Identity]
 def _collect_entries(folder: str, identity: Identity) -> dict[str, bytes]:
     """Return the identity, the database and all keys, including former ones, by file name."""
     entries = {
-        "identity.json": canonical.encode(wire.dump(identity)),
+        "identity.json": encode_identity(identity),
         DATABASE_FILE: _snapshot_database(folder),
     }
     for name in keys.list_key_files(folder):

@@ -13,7 +13,7 @@ from pathlib import Path
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import create_share, fetch_marker, open_share
-from peer.governance.verify_documents import verify_network_marker
+from peer.governance.verify_documents import refuse_old_marker, verify_network_marker
 from peer.platform.shell import quote_argument
 from peer.stewards.history import copy_packs, iter_former_versions
 from peer.stewards.signing import SigningSession
@@ -184,7 +184,7 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
             steward_documents.fetch_marker(share), steward.network, steward.cluster
         )
     except ShareError:
-        if _has_marker(path):
+        if _find_marker(path) is not None:
             raise UsageError(
                 f"{path} belongs to another network or cluster; choose a new folder"
             ) from None
@@ -254,7 +254,8 @@ def _store_peer_key(home: str, address: str, network: str, seed: bytes) -> None:
 
 def check_not_a_network(path: str) -> None:
     """Raise UsageError, with instructions for joining, if a folder already holds a network."""
-    if _has_marker(path):
+    if (marker := _find_marker(path)) is not None:
+        refuse_old_marker(marker)
         raise UsageError(
             f"{path} is already a network; join it with "
             f"`peer join {quote_argument(path)} --code CODE`, "
@@ -263,13 +264,13 @@ def check_not_a_network(path: str) -> None:
         )
 
 
-def _has_marker(path: str) -> bool:
-    """Return whether a folder, NATS stream or git ref has a NETWORK.json marker."""
-    if not is_url(path):
-        return os.path.exists(os.path.join(path, layout.MARKER))
+def _find_marker(path: str) -> bytes | None:
+    """Return the NETWORK.json of a folder, NATS stream or git ref; it is empty if unreadable."""
+    if not is_url(path) and not os.path.exists(os.path.join(path, layout.MARKER)):
+        return None
     with suppress(ShareError):  # The stream or ref may not exist yet.
-        return bool(fetch_marker(path))
-    return False
+        return fetch_marker(path)
+    return None if is_url(path) else b""
 
 
 def build_first_root(steward: str, signer: Signer, now_ms: int) -> Root:

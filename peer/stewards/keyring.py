@@ -34,6 +34,7 @@ from peer.storage.paths import (
     normalize_share_path,
     read_identity,
     read_private,
+    refuse_old_identity,
     save_identity,
     write_private,
 )
@@ -177,6 +178,7 @@ def restore_steward(home: str, source: str, share: str | None) -> Identity:
             f"{source} holds {'several backups' if copies else 'no backup'} of a steward's key",
             "name the folder that `peer steward backup` printed",
         )
+    refuse_old_identity(str(copies[0].parent), f"the backup {source}")
     make_private_folder(home)
     with open_temporary_directory("restore-", home) as staging:
         copy = os.path.join(staging, "steward")

@@ -16,7 +16,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import lru_cache
 from typing import Any, TypeVar
 
-from peer.storage.paths import diagnose_unwritable_disk, make_private_file
+from peer.storage.paths import OldHomeError, diagnose_unwritable_disk, make_private_file
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
@@ -391,7 +391,9 @@ class Database:
         return _classify_error(self.path, str(error), code)
 
     def _ensure_schema(self, version: int) -> None:
-        """Create the tables of a new database."""
+        """Create the tables of a new database, and refuse one of another version."""
+        if 0 < version < SCHEMA_VERSION:
+            raise OldHomeError(self.path)
         if version > SCHEMA_VERSION:
             raise HomeError(
                 f"{self.path} was written by a newer version",

@@ -195,9 +195,24 @@ def diagnose_unwritable_disk(path: str) -> str | None:
 
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
+IDENTITY_FORMAT = 1  # Of `identity.json`. Versions 0.1 to 0.3 stated none.
+START_AGAIN_REMEDY = (
+    "to keep its insights, run `peer knowledge export DIR` with version 0.3, then `peer connect "
+    "--remove` and `peer schedule remove --all`; move the old home away, and with this version run "
+    "`peer init NEW_FOLDER` and `peer knowledge import DIR`"
+)
 MAX_FORMER_PATHS = 8
 SANDBOX_FOLDER_PREFIX = "peer-box-"  # Of the temporary directories that tasks can write.
 DOCUMENTS_FOLDER = "documents"  # A steward's copies of the documents that it signed.
+
+
+class OldHomeError(HomeError):
+    """A home, an export or a backup has the format of version 0.3 or older."""
+
+    def __init__(self, subject: str) -> None:
+        super().__init__(
+            f"{subject} is from version 0.3 or older, and was left unchanged", START_AGAIN_REMEDY
+        )
 
 
 @record(kw_only=True)
@@ -298,6 +313,23 @@ def check_owner(home: str) -> None:
             )
 
 
+def refuse_old_home(home: str) -> None:
+    """Raise `OldHomeError` if version 0.3 or older wrote a home. No database is opened."""
+    for role in ("peers", "stewards"):
+        with suppress(OSError):
+            for name in os.listdir(os.path.join(home, role)):
+                refuse_old_identity(os.path.join(home, role, name), f"the home {home}")
+
+
+def refuse_old_identity(folder: str, source: str) -> None:
+    """Raise `OldHomeError`, naming `source`, for an old identity. Other problems are ignored."""
+    with (
+        suppress(OSError, RuleError, TypeError),
+        open(os.path.join(folder, "identity.json"), "rb") as file,
+    ):
+        decode_identity(file.read(), source)
+
+
 def get_identity_dir_name(address: str, network: str) -> str:
     """Return `<name>.<cluster>.<network8>`, which names an identity's directory and schedules.
 
@@ -333,9 +365,32 @@ def save_identity(home: str, role: IdentityRole, identity: Identity) -> str:
     """
     folder = get_identity_dir(home, role, identity.address, identity.network)
     make_private_folder(folder)
-    fields = {name: getattr(identity, name) for name in field_names(identity)}
-    write_private(os.path.join(folder, "identity.json"), canonical.encode(fields))
+    write_private(os.path.join(folder, "identity.json"), encode_identity(identity))
     return folder
+
+
+def encode_identity(identity: Identity) -> bytes:
+    """Return the content of `identity.json`, whose nesting older versions cannot read."""
+    fields = {name: getattr(identity, name) for name in field_names(identity)}
+    return canonical.encode({"format": IDENTITY_FORMAT, "identity": fields})
+
+
+def decode_identity(data: bytes, source: str) -> Identity:
+    """Parse the content of an `identity.json`; `source` names it in an error.
+
+    Raises:
+        OldHomeError: Version 0.3 or older wrote it.
+        RuleError: It is not canonical JSON, or the address is invalid.
+        TypeError: A field is missing or has the wrong type.
+    """
+    document = canonical.decode(data)
+    if "format" not in document and "network" in document:
+        raise OldHomeError(source)
+    fields = {"former": (), **document.get("identity", {})}
+    fields["former"] = tuple(fields["former"])
+    identity = Identity(**{name: fields[name] for name in field_names(Identity) if name in fields})
+    names.Address.parse(identity.address)
+    return identity
 
 
 def list_identities(
@@ -380,19 +435,13 @@ def read_identity(folder: str) -> Identity:
     """Read the `identity.json` in a directory, or raise `HomeError` if it is damaged."""
     path = os.path.join(folder, "identity.json")
     try:
-        fields = canonical.decode(read_private(path))
-        fields["former"] = tuple(fields.get("former", ()))
-        identity = Identity(
-            **{name: fields[name] for name in field_names(Identity) if name in fields}
-        )
-        names.Address.parse(identity.address)
+        return decode_identity(read_private(path), path)
     except (RuleError, TypeError) as error:
         raise HomeError(
             f"{path} is damaged ({error})",
             "restore the file, or join again with the same name, which keeps the existing key "
             "and database",
         ) from error
-    return identity
 
 
 def find_local_steward_documents(folder: str | None, network: str) -> dict[str, str]:

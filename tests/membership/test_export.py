@@ -166,7 +166,7 @@ def test_import_rejects_malformed_or_malicious_archive(peer: PeerCli, tmp_path: 
     for name, network in (("../../escaped", "ab" * 32), ("core", "../" * 20)):
         identity = {"name": name, "cluster": "lab", "network": network, "share": "/", "key": "x"}
         with zipfile.ZipFile(file, "w") as archive:
-            archive.writestr("identity.json", canonical.encode(identity))
+            archive.writestr("identity.json", canonical.encode({"format": 1, "identity": identity}))
             archive.writestr("key", b"{}")
             archive.writestr("home.db", b"")
         assert "peer export" in peer("import", str(file), "--home", new_home, code=2).stderr
