@@ -152,7 +152,7 @@ def _compare_claims(rounds: int) -> None:
             ]
             with peer.home.transaction():
                 for number in range(count):
-                    peer.home.tasks.add(
+                    peer.home.tasks.insert_task(
                         f"{number}", "", "noop", TaskOptions(), 0, priority=number % 5
                     )
             trials[name] = _make_claim_trial(peer)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from peer.api.runtime import RuntimeApi
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
-from soma_protocol.tasks import SETTLED_STATES, infer_method
+from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from peer.storage.tasks.options import TaskOptions, TaskOrigin
     from peer.tasks.merging.results import FetchResult
     from peer.tasks.submission.plan_file import Plan
+    from peer.tasks.submission.prepare import PreparedTasks
     from peer.views.models import Task
 
 _POLL_INTERVAL_MS = 250
@@ -39,6 +40,7 @@ class TasksApi(RuntimeApi):
         after: Sequence[str] = (),
         attach: Sequence[str] = (),
         wait: float | None = None,
+        on_warning: Callable[[str], object] = lambda warning: None,
     ) -> Task:
         """Submit a task for an agent or a built-in method to run in the background.
 
@@ -54,6 +56,7 @@ class TasksApi(RuntimeApi):
             after: The ids of tasks that must finish first.
             attach: Paths of files to give to the task.
             wait: Block for at most this many seconds, as `wait_for` does.
+            on_warning: Called with each warning that `peer do` would print.
 
         Returns:
             The task, which may be waiting for a steward's approval.
@@ -64,40 +67,30 @@ class TasksApi(RuntimeApi):
             HumanNeededError: The caller is not permitted to submit this task.
             TimedOutError: The task did not finish within `wait` seconds. It keeps running.
         """
-        from peer.agents.base.accounts import add_account, record_user_environment
-        from peer.sessions.inbox import record_submitted_task
-        from peer.storage.tasks.options import USER_ORIGIN
-        from peer.tasks.policy import permissions
-        from peer.tasks.submission import submit
+        from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN
+        from peer.tasks.submission.prepare import prepare_tasks
+        from peer.tasks.submission.request import NewTask
 
-        peer = self.context
-        parent = permissions.get_calling_task(self.context)
-        if not (origin and origin.by_agent):  # A server's environment may be long out of date.
-            record_user_environment(peer)
-        is_new = key is None or self.home.tasks.get_by_key(key) is None
-        task = submit.add_task(
-            peer,
-            text,
-            method=method,
-            options=options,
-            origin=add_account(peer, origin or USER_ORIGIN, method or infer_method(text)),
-            key=key,
-            priority=priority,
-            after=after,
-            files=attach,
-            parent=parent,
-        )
-        if is_new:
-            record_submitted_task(peer, task.id)
-        submitted = self._start_worker_for(task)
+        options = options or DEFAULT_TASK_OPTIONS
+        request = NewTask(text, method, options, priority, tuple(after), tuple(attach))
+        origin = origin or USER_ORIGIN
+        prepared = prepare_tasks(self.context, request, "script", key=key, origin=origin)
+        [submitted], _ = self.submit_prepared(prepared, on_warning)
         return submitted if wait is None else self.wait_for(submitted, wait)
 
-    def submit_plan(self, plan: Plan, *, key: str = "") -> tuple[list[Task], bool]:
+    def submit_plan(
+        self,
+        plan: Plan,
+        *,
+        key: str = "",
+        on_warning: Callable[[str], object] = lambda warning: None,
+    ) -> tuple[list[Task], bool]:
         """Submit all tasks of a plan, or none.
 
         Args:
             plan: The result of `peer.tasks.submission.plan_file.read_plan`.
             key: Distinguishes this submission from others of the same plan on the same commit.
+            on_warning: Called with each warning that `peer do` would print.
 
         Returns:
             The tasks in the order of the file, and False if they had been submitted before.
@@ -107,15 +100,27 @@ class TasksApi(RuntimeApi):
             NotFoundError: A target peer or squad does not exist.
             HumanNeededError: The caller is not permitted to submit one of the tasks.
         """
-        from peer.agents.base.accounts import record_user_environment
-        from peer.sessions.inbox import record_submitted_task
-        from peer.tasks.submission import plans
+        from peer.tasks.submission.prepare import prepare_tasks
 
-        record_user_environment(self.context)
-        tasks, is_new = plans.submit_plan(self.context, plan, key)
-        for task in tasks if is_new else ():
-            record_submitted_task(self.context, task.id)
-        return self._start_worker_for_all(tasks), is_new
+        prepared = prepare_tasks(self.context, plan, "script", key=key)
+        return self.submit_prepared(prepared, on_warning)
+
+    def submit_prepared(
+        self, prepared: PreparedTasks, on_warning: Callable[[str], object] = lambda warning: None
+    ) -> tuple[list[Task], bool]:
+        """Submit a request and start a worker. Returns and raises the same as `submit_plan`.
+
+        Args:
+            prepared: The result of `peer.tasks.submission.prepare.prepare_tasks`.
+            on_warning: Called with each warning that `peer do` would print.
+        """
+        from peer.tasks.submission.submit import submit_tasks
+
+        submitted = submit_tasks(self.context, prepared)
+        tasks = self._start_worker_for_all(submitted.tasks)
+        for warning in submitted.warnings:
+            on_warning(warning)
+        return tasks, submitted.is_new
 
     def wait_for_plan(self, tasks: Sequence[Task], seconds: float) -> list[Task]:
         """Block until no task of a plan can continue without a human, and return the new states.

@@ -80,7 +80,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
         task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
         needs_approval = run_decision.verdict == "approve"
         options = TaskOptions(engine=settings.engine, labels=(_LABEL,))
-        peer.home.tasks.add(
+        peer.home.tasks.insert_task(
             task_id,
             text,
             AGENT,

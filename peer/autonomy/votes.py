@@ -26,6 +26,8 @@ from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
+from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.request import NewTask
 from peer.voting.proposals import ProposalStatus, cast_vote, list_proposals
 from soma_protocol import DAY_MS
 from soma_protocol.errors import SomaError
@@ -116,11 +118,13 @@ def _add_vote_task(peer: LocalPeer, proposal: ProposalStatus) -> bool:
     options = TaskOptions(labels=(LABEL,), private=True)
     origin = TaskOrigin(proposal_id=proposal.id, autonomous=True)
     earlier_id = peer.home.state.get_text(_TASK_ID_PREFIX + proposal.id)
-    prepared = submit.prepare_task(peer, text, AGENT, options, 1, (), None, origin)
-    with peer.home.transaction():
-        if peer.home.state.get_text(_TASK_ID_PREFIX + proposal.id) == earlier_id:
-            submit.insert_task(peer, prepared, (), (), key=key_prefix + prepared.id)
-            peer.home.state.put(_TASK_ID_PREFIX + proposal.id, prepared.id)
+    key = f"{key_prefix}{proposal.id}:{earlier_id or ''}"  # Concurrent calls add only one task.
+    request = NewTask(text, AGENT, options, priority=1)
+    submit.submit_tasks(
+        peer,
+        prepare_tasks(peer, request, "internal", key=key, origin=origin),
+        in_transaction=lambda task: peer.home.state.put(_TASK_ID_PREFIX + proposal.id, task.id),
+    )
     return True
 
 

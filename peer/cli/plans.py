@@ -7,41 +7,24 @@ from collections.abc import Iterator
 import click
 from click.core import ParameterSource
 
-from peer.agents.base.accounts import record_user_environment
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
-from peer.cli.overlap import confirm_overlaps
 from peer.cli.progress import Progress
+from peer.cli.submission import confirm_and_submit
 from peer.cli.task_start import Waiting, report_start
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state
-from peer.governance.refresh import read_local_documents
 from peer.storage.tasks.options import TaskOptions
-from peer.tasks.submission.current_repository import describe_uncommitted_files
-from peer.tasks.submission.plan_file import read_plan
-from peer.tasks.submission.preflight import (
-    describe_limits,
-    describe_unconfirmed_start,
-    prepare_plan,
+from peer.tasks.submission.plan_file import TASK_KEYS, read_plan
+from peer.tasks.submission.prepare import (
+    prepare_tasks,
 )
 from peer.views.models import Task
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES
 
-_TASK_OPTIONS = [
-    "--method",
-    "--engine",
-    "--model",
-    "--level",
-    "--priority",
-    "--after",
-    "--attach",
-    "--review",
-    "--reviewer",
-    "--label",
-    "--budget",
-]
+_PLAN_DEFAULTS = ("on", "squad", "check")
 
 
 def reject_task_options(text: str | None) -> None:
@@ -57,7 +40,7 @@ def reject_task_options(text: str | None) -> None:
             raise UsageError("a plan cannot recur; remove --every")
         if option == "--terminal":
             raise UsageError("the tasks of a plan run in the background; remove --terminal")
-        if option in _TASK_OPTIONS:
+        if parameter.name in TASK_KEYS.difference(_PLAN_DEFAULTS, ["text", "name"]):
             raise UsageError(f"{option} cannot be combined with --plan; set it in the plan file")
 
 
@@ -86,22 +69,12 @@ def run_plan(
     """
     plan = read_plan(path, options)
     peer = invocation.open_peer()
-    read_local_documents(peer.context)  # A squad or a halt may be newer than the last tick.
-    record_user_environment(peer.context)  # The prediction of the engines depends on it.
-    plan, warnings = prepare_plan(peer.context, plan, no_repo=no_repo)
-    confirm_overlaps(invocation, peer.context, plan.tasks)
-    tasks, is_new = peer.submit_plan(plan, key=key)
-    if is_new:
-        for repo in {task.options.repo for task in plan.tasks.values()} - {""}:
-            warnings.append(describe_uncommitted_files(repo, plan_path=path))
-    else:
-        warnings = ["this plan was already submitted; to run it again, add --key NEW_NAME"]
-    stored = [peer.home.tasks.get(task.id) for task in tasks]
-    warnings += describe_limits(peer.context, stored)
-    if not (waiting.for_start or waiting.for_result):
-        warnings.append(describe_unconfirmed_start(stored))
-    for warning in filter(None, warnings):
-        output.print_note(warning)
+    prepared = prepare_tasks(
+        peer.context, plan, "interactive", key=key, use_current_repository=not no_repo
+    )
+    tasks, is_new = confirm_and_submit(invocation, peer, prepared, waiting)
+    if not is_new:
+        output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")
     if waiting.for_result:
         tasks = _wait_with_progress(peer, tasks, waiting.timeout_s)
     elif waiting.for_start:

@@ -26,6 +26,8 @@ from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge, unmerged
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
+from peer.tasks.submission.prepare import PreparedTasks
+from peer.tasks.submission.request import NewTask
 from peer.tasks.workspace.repositories import name_queue
 from peer.worker.attempt import find_work_blocker
 from soma_protocol import wire
@@ -101,27 +103,32 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     earlier = rng.sample(earlier, min(len(earlier), rng.randrange(2)))
     size = 2 + rng.randrange(MAX_PLAN_TASKS - 1)
     is_large = world.round == EVENING_ROUND and rng.roll_permille(LARGE_PLAN_PERMILLE)
-    added: list[Task] = []
-    with peer.home.transaction():
-        for number in range(LARGE_PLAN_TASKS if is_large else size):
-            options = TaskOptions(
-                squad=SQUAD,
-                on=rng.choice(workers) if rng.roll_permille(PINNED_PERMILLE) else "",
-                repo=_PATH,
-                review=rng.roll_permille(REVIEW_PERMILLE),
-            )
-            candidates = [*earlier, *added]
-            after = rng.sample(
-                candidates, min(len(candidates), rng.randrange(2 if is_large else 3))
-            )
-            text = f"task {number} of round {world.round}"
-            task = submit.prepare_task(peer, text, AGENT, options, 2, (), None)
-            task = submit.choose_coordinator(peer, task, after)
-            task = task._replace(queue=_describe_head(world, peer, task.coordinator))
-            added.append(submit.insert_task(peer, task, after, ()))
-            world.ledger.predecessors[task.id] = tuple(other.id for other in after)
-    world.totals["tasks"] += len(added)
-    submit.send_new_tasks(peer, added)
+    requests: dict[str, NewTask] = {}
+    for number in range(LARGE_PLAN_TASKS if is_large else size):
+        options = TaskOptions(
+            squad=SQUAD,
+            on=rng.choice(workers) if rng.roll_permille(PINNED_PERMILLE) else "",
+            repo=_PATH,
+            review=rng.roll_permille(REVIEW_PERMILLE),
+        )
+        candidates = [*(task.id for task in earlier), *requests]
+        after = rng.sample(candidates, min(len(candidates), rng.randrange(2 if is_large else 3)))
+        text = f"task {number} of round {world.round}"
+        requests[text] = NewTask(text, AGENT, options, after=tuple(after))
+    ids: dict[str, str] = {}
+
+    def record_task(task: Task) -> None:
+        ids[task.text] = task.id
+        names = requests[task.text].after
+        world.ledger.predecessors[task.id] = tuple(ids.get(name, name) for name in names)
+        world.totals["tasks"] += 1
+
+    submit.submit_tasks(
+        peer,
+        PreparedTasks(requests, "internal"),
+        in_transaction=record_task,
+        prepare_queue=lambda path, coordinator: _describe_head(world, peer, coordinator),
+    )
 
 
 def _list_tasks(peer: LocalPeer) -> list[Task]:

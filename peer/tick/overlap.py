@@ -6,22 +6,22 @@ If the shared folder is unavailable, the stored announcements are used and the t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.knowledge.visibility import is_external
 from peer.sessions.repository import identify_repository
-from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.announcements import record_announcements
 from peer.tasks.dispatch.team_work import AnnouncedWork, find_overlapping_work
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy.readers import list_readers
+from peer.tasks.submission.prepare import PreparedTasks
 from peer.tasks.workspace.repositories import identify_task_repository
 from peer.tick.presence import fetch_presence, publish_presence
-from soma_protocol.tasks import THINK, infer_method
+from soma_protocol.tasks import THINK
 
 _STATE_PHRASES = {
     "queued": "has queued a similar task",
@@ -39,28 +39,21 @@ def publish_announcements(peer: LocalPeer) -> None:
 
 
 def find_overlaps_before_submission(
-    peer: LocalPeer,
-    requests: Mapping[str, tuple[str, str, TaskOptions]],
-    parent: Task | None = None,
+    peer: LocalPeer, prepared: PreparedTasks
 ) -> dict[str, list[AnnouncedWork]]:
-    """Return the overlapping work for each new agent task that has any.
+    """Return the overlapping work for each new agent task that has any, by the task's name.
 
     That includes the tasks that were completed within the last day.
-
-    Args:
-        peer: The submitting peer.
-        requests: Each task's text, method ("" to infer it) and options, under any key.
-        parent: The task whose agent submits them, if any.
     """
     agent_requests = {
-        name: (text, options)
-        for name, (text, method, options) in requests.items()
-        if uses_agent(peer, method or infer_method(text))
-        and not options.every
+        name: (task.text, task.options)
+        for name, task in prepared.tasks.items()
+        if uses_agent(peer, task.method)
+        and not task.options.every
         # A task with an unknown method is about to be refused.
-        and (not method or options.is_remote or method in list_methods(peer))
+        and (task.options.is_remote or task.method in list_methods(peer))
     }
-    if not agent_requests or not _has_other_members(peer):
+    if not agent_requests or not _has_other_members(peer) or prepared.list_existing(peer):
         return {}
     fetch_presence(peer)
     overlaps = {}
@@ -71,8 +64,8 @@ def find_overlaps_before_submission(
             matches = find_overlapping_work(
                 peer, text, repository=repository, include_finished=True
             )
-        if parent is not None:
-            matches = _select_for_agent(peer, parent, matches)
+        if prepared.parent is not None:
+            matches = _select_for_agent(peer, prepared.parent, matches)
         if matches:
             overlaps[name] = matches
     return overlaps

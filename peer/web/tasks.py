@@ -12,10 +12,9 @@ from peer.formatting.spending import describe_budget, describe_member, format_co
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
 from peer.storage.tasks.options import TaskOptions
-from peer.tasks.dispatch import select_engine
 from peer.tasks.dispatch.assignee import holds_attempt
-from peer.tasks.lifecycle.methods import uses_agent
-from peer.tasks.submission.eligibility import describe_blocker
+from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
+from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.tick.overlap import find_overlaps_before_submission
 from peer.views import spending
@@ -25,7 +24,7 @@ from peer.web.models import Form, FormResult, Page, PageRequest, require_form_te
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
-from soma_protocol.tasks import SETTLED_STATES, Level, infer_method
+from soma_protocol.tasks import SETTLED_STATES, Level
 
 MAX_LISTED_TASKS = 60
 MAX_LOG_BYTES = 40_000
@@ -231,7 +230,9 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         every=form.get("every", ""),
         review="review" in form,
     )
-    runner = "This machine"
+    key = f"web:{form['form']}" if "form" in form else None
+    prepared = prepare_tasks(context, NewTask(text, options=options), "interactive", key=key)
+    runner = prepared.runners[""] or "This machine"
     command = "peer do TEXT"
     if options.on:
         runner = options.on
@@ -239,22 +240,25 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     elif options.squad:
         runner = f"A member of squad {options.squad}"
         command = f"peer do --squad {options.squad} TEXT"
-    elif uses_agent(context, infer_method(text)):
-        runner = select_engine.predict_engine(context, options)
-    key = f"web:{form['form']}" if "form" in form else None
-    if "allow_overlap" not in form and (key is None or peer.home.tasks.get_by_key(key) is None):
-        _refuse_overlap(peer, text, options)
-    task = peer.do(text, options=options, key=key)
-    blocker = "; ".join((describe_blocker(context, task.method, options) or "").splitlines())
-    message = f"The task was added, but {blocker}." if blocker else f"{runner} will run the task."
+    if "allow_overlap" not in form:
+        _refuse_overlap(peer, prepared)
+    warnings: list[str] = []
+    [task], _ = peer.submit_prepared(prepared, warnings.append)
+    message = (
+        "The task was added, but has to wait."
+        if prepared.blockers
+        else f"{runner} will run the task."
+    )
+    if warnings:
+        notes = "; ".join("\n".join(warnings).splitlines())
+        message += f" Note: {notes}."
     return FormResult(f"/tasks/{task.id}", message, command)
 
 
-def _refuse_overlap(peer: Peer, text: str, options: TaskOptions) -> None:
+def _refuse_overlap(peer: Peer, prepared: PreparedTasks) -> None:
     """Raise UsageError if a new task resembles another peer's work."""
-    overlaps = find_overlaps_before_submission(peer.context, {text: (text, "", options)})
-    if overlaps:
-        work = overlaps[text][0]
+    if overlaps := find_overlaps_before_submission(peer.context, prepared):
+        work = overlaps[""][0]
         raise UsageError(
             f"this task may overlap the work of {work.peer} ({work.id[:8]}, {work.state}): "
             f'{work.text!r}; to submit it anyway, go back and select "Allow overlap" under Options'

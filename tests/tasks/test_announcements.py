@@ -12,6 +12,8 @@ from peer.mail.send import build_announcement, send_items
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch.team_work import find_overlapping_work, list_active_work
 from peer.tasks.submission import commands, submit
+from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.request import NewTask
 from peer.tick.overlap import find_overlaps_before_submission, publish_announcements
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder
@@ -188,7 +190,9 @@ def test_submitter_is_told_of_work_that_was_just_completed(
     task_id = scout("do", "--no-repo", "--wait", "--json", text).json["id"]
     scout("tick")
     with open_peer_context(scout, "core") as core:
-        overlaps = find_overlaps_before_submission(core, {"": (text, "", TaskOptions())})
+        overlaps = find_overlaps_before_submission(
+            core, prepare_tasks(core, NewTask(text), "script")
+        )
     assert [(work.id, work.state) for work in overlaps[""]] == [(task_id, "done")]
 
 

@@ -14,7 +14,6 @@ from peer.tasks.budgets import limits as budgets
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
 from peer.tasks.submission import plans, submit
-from peer.tasks.submission.plan_file import read_plan
 from peer.tasks.transfer import allowances, records
 from peer.worker.loop import run_slot
 from soma_protocol import canonical, limits
@@ -25,7 +24,12 @@ from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks import commands
-from tests.support.tasks.network import get_outcome, make_squad_network, run_ready_tasks
+from tests.support.tasks.network import (
+    get_outcome,
+    make_squad_network,
+    run_ready_tasks,
+    submit_plan_file,
+)
 
 CHARTER_AMOUNT = 6_000
 SHARE = 1_000  # Three peers with two slots each.
@@ -76,7 +80,7 @@ def submit_plan(network: Network, header: str, *tables: str) -> list[Task]:
         for index, table in enumerate(tables)
     )
     Path("plan.toml").write_text(source)
-    return plans.submit_plan(network.peers["core"], read_plan("plan.toml"))[0]
+    return submit_plan_file(network.peers["core"], "plan.toml")
 
 
 def list_attempts(peer: LocalPeer) -> list[Task]:

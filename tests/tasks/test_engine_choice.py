@@ -19,9 +19,8 @@ from peer.tasks.dispatch.engine_offers import list_peer_engines
 from peer.tasks.dispatch.select_engine import EngineChoice, predict_engine, select_engine
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
-from peer.tasks.submission import plans, submit
+from peer.tasks.submission import submit
 from peer.tasks.submission.eligibility import describe_blocker
-from peer.tasks.submission.plan_file import read_plan
 from peer.tick.phases import run_tick
 from peer.views.tasks import summarize_task
 from peer.worker.loop import run_slot
@@ -34,7 +33,12 @@ from tests.support.agents.stub_programs import install_programs, list_calls, wai
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import open_peer_context
-from tests.support.tasks.network import dispatch_task, get_outcome, make_squad_network
+from tests.support.tasks.network import (
+    dispatch_task,
+    get_outcome,
+    make_squad_network,
+    submit_plan_file,
+)
 from tests.support.web_client import WebClient
 
 
@@ -319,7 +323,7 @@ def test_remote_plan_gives_each_task_its_engine_and_model(tmp_path: Path) -> Non
         '[[task]]\nname = "a"\ntext = "count"\nengine = "codex"\nmodel = "gpt-x"\n'
         '[[task]]\nname = "b"\ntext = "add"\nengine = "claude:haiku"\n'
     )
-    plans.submit_plan(network.peers["core"], read_plan(str(tmp_path / "plan.toml")), "")
+    submit_plan_file(network.peers["core"], str(tmp_path / "plan.toml"), "")
     network.run_rounds(2)
     assert sorted(run_selection(network.peers["scout"])) == ["claude haiku", "codex gpt-x"]
 

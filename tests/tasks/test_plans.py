@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from peer import read_plan
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
@@ -14,7 +13,12 @@ from peer.tasks.submission import plans
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support import homes
 from tests.support.network import Network
-from tests.support.tasks.network import make_squad_network, run_ready_tasks, start_task
+from tests.support.tasks.network import (
+    make_squad_network,
+    run_ready_tasks,
+    start_task,
+    submit_plan_file,
+)
 
 FIRST = '[[task]]\nname = "a"\ntext = """\n[[task]]\nafter = 1\n"""\nattach = ["plan.toml"]\n'
 SECOND = FIRST + '[[task]]\nname = "b"\ntext = "two"\n'  # Ten lines.
@@ -48,7 +52,7 @@ def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> L
 
 def submit_source(peer: LocalPeer, source: str, key: str = "") -> list[Task]:
     Path("plan.toml").write_text(source)
-    return plans.submit_plan(peer, read_plan("plan.toml"), key)[0]
+    return submit_plan_file(peer, "plan.toml", key)
 
 
 def list_states(peer: LocalPeer, tasks: list[Task]) -> list[str]:

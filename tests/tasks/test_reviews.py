@@ -18,9 +18,7 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
-from peer.tasks.submission.plan_file import read_plan
-from peer.tasks.submission.plans import submit_plan
-from peer.tasks.submission.preflight import describe_limits
+from peer.tasks.submission.prepare import describe_limits
 from peer.tasks.transfer import records
 from peer.views.tasks import list_task_items
 from peer.worker.loop import run_slot
@@ -35,7 +33,7 @@ from tests.support.polling import wait_until
 from tests.support.tasks import commands as task_commands
 from tests.support.tasks.cli import open_peer_context
 from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
-from tests.support.tasks.network import make_squad_network
+from tests.support.tasks.network import make_squad_network, submit_plan_file
 
 __all__ = ["repo", "shop"]
 
@@ -247,7 +245,7 @@ def test_review_spends_the_budget_of_its_task(
     lines = ['squad = "dev"', "[[task]]", 'name = "a"', 'text = "write"', 'reviewer = "librarian"']
     lines.insert(0 if is_plan_budget else len(lines), "budget = 0.0001")
     (tmp_path / "plan.toml").write_text("\n".join(lines))
-    [task], _ = submit_plan(core, read_plan(str(tmp_path / "plan.toml")))
+    [task] = submit_plan_file(core, str(tmp_path / "plan.toml"))
     network.run_rounds(2, hours=0)
     run_agent(network, "scout", WORK, 30)
     run_agent(network, "librarian", AttemptOutcome(result="no idea"), 50)

@@ -2,41 +2,32 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
-from peer.agents.base.accounts import record_user_environment
 from peer.api.peer import Peer
 from peer.cli.arguments import TextCommand, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.overlap import confirm_overlaps
 from peer.cli.plans import reject_task_options, run_plan
 from peer.cli.progress import Progress
+from peer.cli.submission import confirm_and_submit
 from peer.cli.task_start import Waiting, report_start, require_baseline
 from peer.core.validation import validate_timeout
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
-from peer.governance.refresh import read_local_documents
 from peer.storage.paths import expand_user_path
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
-from peer.tasks.lifecycle.methods import uses_agent
-from peer.tasks.submission.current_repository import describe_uncommitted_files
-from peer.tasks.submission.eligibility import describe_blocker
-from peer.tasks.submission.plan_file import PlannedTask
-from peer.tasks.submission.preflight import (
-    collect_warnings,
-    describe_limits,
-    describe_unconfirmed_start,
-    is_shared,
-    predict_assignee,
-    select_current_repository,
+from peer.tasks.submission.prepare import (
+    prepare_tasks,
 )
+from peer.tasks.submission.request import NewTask
 from peer.views.models import Task
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.records import replace
-from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_method
+from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
 
 
 @click.command(
@@ -97,7 +88,6 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
 @click.option("--key", metavar="KEY", help="Unique key; repeating it adds no second task")
 @click.option(
     "--attach",
-    "paths",
     multiple=True,
     metavar="FILE",
     type=expand_user_path,
@@ -151,27 +141,13 @@ def command(
     wait_start: bool,
     timeout: float,
     method: str,
-    engine: str,
-    model: str,
-    level: Level,
     priority: int,
     after: str,
-    every: str,
     key: str | None,
-    paths: tuple[str, ...],
-    repo: str,
+    attach: tuple[str, ...],
     no_repo: bool,
-    check: str,
-    review: bool,
-    reviewer: str,
-    labels: tuple[str, ...],
-    private: bool,
     budget: float,
-    on: str,
-    squad: str,
-    no_sandbox: bool,
-    send_copies: bool,
-    terminal: bool,
+    **fields: Any,
 ) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
 
@@ -187,26 +163,10 @@ def command(
     The first line of an agent's task is announced to your cluster, unless you add --private.
     """
     timeout_s = validate_timeout(timeout)
-    if repo and no_repo:
+    # Each remaining option is named after the field that it sets.
+    options = TaskOptions(budget=to_micro_usd(budget), **fields)
+    if options.repo and no_repo:
         raise UsageError("--repo and --no-repo contradict each other; remove one")
-    options = TaskOptions(
-        engine=engine,
-        model=model,
-        level=level,
-        repo=repo,
-        check=check,
-        review=review,
-        reviewer=reviewer,
-        labels=labels,
-        private=private,
-        budget=to_micro_usd(budget),
-        every=every,
-        on=on,
-        squad=squad,
-        no_sandbox=no_sandbox,
-        send_copies=send_copies,
-        terminal=terminal,
-    )
     waiting = Waiting(timeout_s, for_start=wait_start, for_result=wait)
     if plan_path is not None:
         reject_task_options(text)
@@ -214,16 +174,16 @@ def command(
         return
     if text is None and method not in TEXTLESS_METHODS:
         raise UsageError("no task text given; pass it as an argument or use --file F")
-    if wait and every:
+    if wait and options.every:
         raise UsageError("a recurring task never finishes; remove --wait")
     dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
-    request = PlannedTask(text or "", method, options, priority, dependencies, paths)
+    request = NewTask(text or "", method, options, priority, dependencies, attach)
     _run_task(invocation, request, key, waiting, no_repo=no_repo)
 
 
 def _run_task(
     invocation: Invocation,
-    request: PlannedTask,
+    request: NewTask,
     key: str | None,
     waiting: Waiting,
     *,
@@ -231,52 +191,20 @@ def _run_task(
 ) -> None:
     """Submit one task, print its warnings, and wait for it if asked to."""
     peer = invocation.open_peer()
-    # Pick up a squad or a halt that was signed since the last tick.
-    read_local_documents(peer.context)
-    record_user_environment(peer.context)  # The prediction of the engine depends on it.
-    options = request.options
-    method = request.method or infer_method(request.text)
-    repository_note = ""
-    if not options.repo and not no_repo and uses_agent(peer.context, method):
-        repo, repository_note = select_current_repository(
-            peer.context, is_shared(peer.context, options)
-        )
-        options = replace(options, repo=repo)
-    assignee = predict_assignee(peer.context, request.text, method, options, key)
-    blocker = describe_blocker(peer.context, method, options)
-    warnings = collect_warnings(peer.context, method, options, assignee)
-    if key is None or peer.home.tasks.get_by_key(key) is None:
-        confirm_overlaps(invocation, peer.context, {"": request._replace(options=options)})
-    task = peer.do(
-        request.text,
-        method=request.method,
-        options=options,
-        key=key,
-        priority=request.priority,
-        after=request.after,
-        attach=request.files,
+    prepared = prepare_tasks(
+        peer.context, request, "interactive", key=key, use_current_repository=not no_repo
     )
-    stored = peer.home.tasks.get(task.id)
-    if stored.options.repo == options.repo:  # A repeated --key can return another kind of task.
-        warnings.append(repository_note)
-    warnings += describe_limits(peer.context, [stored])
-    if not (waiting.for_start or waiting.for_result):
-        warnings.append(describe_unconfirmed_start([stored]))
-    if options.repo and not invocation.json:
-        warnings.append(describe_uncommitted_files(options.repo))
-    if blocker and task.state not in FINISHED_STATES:
-        warnings.append(blocker)
-    for warning in filter(None, warnings):
-        output.print_note(warning)
+    [task], _ = confirm_and_submit(invocation, peer, prepared, waiting)
+    assignee = prepared.runners[""]
     if waiting.for_result:
         task = _wait_with_progress(peer, task, assignee, waiting.timeout_s)
-        _report_remote_sandbox(peer, task, options)
+        _report_remote_sandbox(peer, task, request.options)
         _print_result(invocation, peer, task)
     elif waiting.for_start:
         with report_start(peer, [task], waiting.timeout_s) as (task,):
             output.print_committed(invocation, task, lambda: [task.id])
     else:
-        _print_submission(invocation, task, assignee, is_blocked=bool(blocker))
+        _print_submission(invocation, task, assignee, is_blocked=bool(prepared.blockers))
 
 
 def _print_submission(

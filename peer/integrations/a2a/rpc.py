@@ -18,9 +18,11 @@ from peer.integrations.a2a.ledger import Entry
 from peer.integrations.a2a.requests import ErrorCode, RpcError, Submission, get_field
 from peer.integrations.a2a.tasks import STATE_PREFIX, TERMINAL_STATES, build_task, get_state
 from peer.mail.send import build_message_body, send_items
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch import assign
 from peer.tasks.submission import commands
+from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.request import NewTask
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.tasks import AGENT
 
@@ -130,16 +132,15 @@ def _send_task(peer: Peer, member: str, submission: Submission, earlier: Sequenc
             f"{MAX_OPEN_TASKS} tasks are unfinished; wait for one, or cancel one",
         )
     stored = [home.tasks.get(task_id) for task_id in earlier if home.tasks.exists(task_id)]
-    task = peer.do(
+    request = NewTask(
         submission.text,
-        method=AGENT,
-        # `by_agent` overrides `work.sandbox off` and `work.trusted_squads`. `private` publishes no
-        # lesson.
-        options=TaskOptions(on=member, private=True),
-        origin=TaskOrigin(by_agent=True),
-        key=f"a2a:{submission.digest}",
-        after=[other.id for other in stored if other.state == "done"][-1:],
+        AGENT,
+        TaskOptions(on=member, private=True),  # A private task publishes no lesson.
+        after=tuple(other.id for other in stored if other.state == "done")[-1:],
     )
+    # An agent's task ignores `work.sandbox off` and `work.trusted_squads`.
+    prepared = prepare_tasks(peer.context, request, "agent", key=f"a2a:{submission.digest}")
+    [task], _ = peer.submit_prepared(prepared)  # The warnings are not for a remote client.
     with home.transaction():
         _record_request(peer, task.id, member, submission)
     return task.id

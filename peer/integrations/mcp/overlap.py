@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.tasks.submission.prepare import PreparedTasks
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
 
 
@@ -15,26 +14,12 @@ class OverlapGuard:
     def __init__(self) -> None:
         self._warned_texts: set[str] = set()
 
-    def warn_once(
-        self,
-        peer: LocalPeer,
-        text: str,
-        method: str,
-        options: TaskOptions,
-        parent: Task | None = None,
-    ) -> list[str]:
-        """Return the tool's output if a task must not be added yet, or else an empty list.
-
-        Args:
-            peer: The submitting peer.
-            text: The task description.
-            method: Its method, or "" to infer it.
-            options: Its options.
-            parent: The task whose agent adds it, if any.
-        """
+    def warn_once(self, peer: LocalPeer, prepared: PreparedTasks) -> list[str]:
+        """Return the tool's output if a task must not be added yet, or else an empty list."""
+        text = prepared.tasks[""].text
         if text in self._warned_texts:
             return []
-        overlaps = find_overlaps_before_submission(peer, {text: (text, method, options)}, parent)
+        overlaps = find_overlaps_before_submission(peer, prepared)
         if not overlaps:
             return []
         self._warned_texts.add(text)
@@ -42,5 +27,5 @@ class OverlapGuard:
             "No task was added, because it may overlap other work. To add it anyway, repeat this"
             " call.",
             UNTRUSTED_NOTICE,
-            *describe_overlaps(overlaps[text]),
+            *describe_overlaps(overlaps[""]),
         ]

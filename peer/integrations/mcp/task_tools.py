@@ -25,7 +25,7 @@ from peer.core.task_paths import get_task_dir
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
-from peer.formatting.output import ID_CHARS
+from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.integrations.mcp import server
 from peer.integrations.mcp.insight_tools import rate_insight
 from peer.integrations.mcp.mail_tools import send_message
@@ -44,7 +44,6 @@ from peer.locator import Locator
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.engine_offers import check_tool_choice
 from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.lifecycle.methods import find_skill, list_automatic_skills, list_skill_problems
@@ -54,6 +53,8 @@ from peer.tasks.policy.permissions import get_access_level
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
+from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.result_files import collect_result_files
 from peer.tasks.workspace.repositories import identify_task_repository
 from peer.terminal.state import take_pending_prompt
@@ -264,22 +265,14 @@ class AttemptTools:
         options = TaskOptions(on=on, squad=squad, engine=engine, model=model)
         if model and not engine and not options.is_remote:
             options = replace(options, engine=parent.options.engine.partition(":")[0])
-        check_tool_choice(peer.context, options)
-        if peer.home.tasks.get_by_key(key) is None and (
-            warning := self._overlap_guard.warn_once(peer.context, text, method, options, parent)
-        ):
+        request = NewTask(text, method, options, after=tuple(after.split()))
+        prepared = prepare_tasks(peer.context, request, "agent", key=key, parent=parent)
+        if warning := self._overlap_guard.warn_once(peer.context, prepared):
             yield from warning
             return
-        task = submit.add_task(
-            peer.context,
-            text,
-            method=method,
-            after=after.split(),
-            parent=parent,
-            key=key,
-            options=options,
-        )
+        [task], _, warnings = submit.submit_tasks(peer.context, prepared)
         yield f"{task.id[:ID_CHARS]}  {task.state}; call `read_notes` for its result"
+        yield from map(sanitize_line, "\n".join(warnings).splitlines())
 
     def tell_task(self, peer: Peer, id: str, text: str) -> Iterator[str]:
         """Send a note to the agent of a task that you added, or of the task that added yours."""

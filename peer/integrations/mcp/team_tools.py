@@ -29,10 +29,10 @@ from peer.integrations.mcp.overlap import OverlapGuard
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.tasks.dispatch.engine_offers import check_tool_choice
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import list_shared_squads
-from peer.tasks.submission.eligibility import describe_blocker
+from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.request import NewTask
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, infer_method
@@ -76,8 +76,6 @@ class TaskSubmitter:
         read_local_documents(context)  # A squad or a halt may be newer than the last tick.
         method = infer_method(text)
         options = TaskOptions(on=on, squad=squad, check=check, engine=engine, model=model)
-        origin = TaskOrigin(by_agent=True)
-        check_tool_choice(context, options, origin)
         dependencies = [self.resolve_own_task(peer, id) for id in after.replace(",", " ").split()]
         if check:
             _require_sandboxed_shell(context, options)
@@ -90,13 +88,12 @@ class TaskSubmitter:
                 options = replace(options, repo=self._resolve_repository(context, os.curdir))
             except UsageError as error:
                 notes.append(str(error))
-        if method == AGENT and not options.is_remote:
-            notes.append(confinement.describe_missing_confinement(context, options, origin) or "")
-        notes += (describe_blocker(context, method, options, origin) or "").splitlines()
-        if warning := self._overlap_guard.warn_once(context, text, method, options):
+        request = NewTask(text, options=options, after=tuple(dependencies))
+        prepared = prepare_tasks(context, request, "agent")
+        if warning := self._overlap_guard.warn_once(context, prepared):
             yield from warning
             return
-        task = peer.do(text, options=options, origin=origin, after=dependencies)
+        [task], _ = peer.submit_prepared(prepared, notes.append)
         self._added_ids.add(task.id)
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
         if options.repo:
@@ -106,7 +103,7 @@ class TaskSubmitter:
             )
         elif method == AGENT:
             yield "it has no repository and sees only your text and its dependencies' results"
-        yield from map(sanitize_line, filter(None, notes))
+        yield from map(sanitize_line, "\n".join(notes).splitlines())
         if peer.caller.session_id:
             yield "its outcome will appear in read_inbox; call read_result to wait for it now"
         else:

@@ -32,6 +32,8 @@ from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
+from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.request import NewTask
 from peer.views.tasks import describe_agent
 from soma_protocol.errors import SomaError
 
@@ -220,17 +222,13 @@ def _handle_text(peer: LocalPeer, entry: _Input) -> str:
                 return _format_task(peer, peer.home.tasks.get(task_id))
             case [word, *_] if word.startswith("/"):
                 return _HELP
-        task = submit.add_task(
-            peer,
-            entry.text,
-            key=f"{LABEL}:{entry.first_id}",
-            options=TaskOptions(labels=(LABEL,), private=True),
-        )
+        request = NewTask(entry.text, options=TaskOptions(labels=(LABEL,), private=True))
+        prepared = prepare_tasks(peer, request, "chat", key=f"{LABEL}:{entry.first_id}")
+        [task], _, warnings = submit.submit_tasks(peer, prepared)
     except SomaError as error:
         return str(error)
-    return f"task {task.id[:8]} " + (
-        "is waiting for a steward's approval" if task.awaiting_approval else "is queued"
-    )
+    state = "is waiting for a steward's approval" if task.awaiting_approval else "is queued"
+    return "\n".join([f"task {task.id[:8]} {state}", *warnings])
 
 
 def build_channel(peer: LocalPeer) -> Channel:

@@ -60,7 +60,7 @@ class TaskStore(TaskHistory):
     Writes require a transaction.
     """
 
-    def add(
+    def insert_task(
         self,
         task_id: str,
         text: str,

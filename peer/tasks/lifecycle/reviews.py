@@ -154,7 +154,7 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
         send_copies=task.options.send_copies,
     )
     review_id = canonical.encode_base32(peer.entropy.random_bytes(16))
-    review = store.add(
+    review = store.insert_task(
         review_id,
         _build_text(task),
         AGENT,

@@ -21,8 +21,9 @@ from peer.core.config.toml_source import decode_source, find_line, parse_toml
 from peer.core.validation import validate_text, validate_topics
 from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
+from peer.tasks.submission.request import NewTask
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.records import replace
+from soma_protocol.records import field_names, replace
 from soma_protocol.tasks import Level
 from soma_protocol.wire import AtMost, Between, Matches
 
@@ -41,7 +42,10 @@ _EXPLANATIONS = {
 
 @dataclass(frozen=True, kw_only=True)
 class _SharedKeys:
-    """The keys that are valid both at the top level and in a task."""
+    """The keys that are valid both at the top level and in a task.
+
+    A key that is named like a field of `TaskOptions` sets that field.
+    """
 
     __pydantic_config__: ClassVar = {"extra": "forbid", "allow_inf_nan": False}
 
@@ -72,15 +76,7 @@ class _Document(_SharedKeys):
     task: Annotated[tuple[_TaskTable, ...], AtMost(MAX_PLAN_TASKS)] = ()
 
 
-class PlannedTask(NamedTuple):
-    """The arguments of `submit.add_task` for one task. In a plan, `after` may also hold names."""
-
-    text: str
-    method: str
-    options: TaskOptions
-    priority: int
-    after: tuple[str, ...]
-    files: tuple[str, ...]
+TASK_KEYS = frozenset(field.name for field in fields(_TaskTable))
 
 
 class Plan(NamedTuple):
@@ -94,7 +90,7 @@ class Plan(NamedTuple):
 
     path: str
     source: str
-    tasks: dict[str, PlannedTask]
+    tasks: dict[str, NewTask]
 
     @contextmanager
     def locate_errors(self, name: str, key: str = "") -> Iterator[None]:
@@ -195,24 +191,13 @@ def _validate_document(path: str, source: str, values: dict[str, Any]) -> _Docum
         raise UsageError(f"{path}, line {find_line(source, location)}: {reason}") from error
 
 
-def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> PlannedTask:
-    options = replace(
-        options,
-        on=table.on,
-        squad=table.squad,
-        engine=table.engine,
-        model=table.model,
-        check=table.check,
-        review=table.review,
-        reviewer=table.reviewer,
-        level=table.level,
-        labels=table.labels,
-        budget=to_micro_usd(table.budget),
-    )
+def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> NewTask:
+    values = {name: getattr(table, name) for name in TASK_KEYS.intersection(field_names(options))}
+    options = replace(options, **values | {"budget": to_micro_usd(table.budget)})
     files = tuple(
         os.path.abspath(os.path.join(directory, os.path.expanduser(path))) for path in table.attach
     )
-    return PlannedTask(table.text, table.method, options, table.priority, table.after, files)
+    return NewTask(table.text, table.method, options, table.priority, table.after, files)
 
 
 def _check_values(plan: Plan, name: str) -> None:

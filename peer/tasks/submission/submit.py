@@ -1,5 +1,8 @@
 """Validate new tasks and add them to the queue, including the occurrences of recurring tasks.
 
+Every interface calls `prepare_tasks` and then `submit_tasks`, for one task or for a whole plan.
+Policy is applied in the second step, because the user may be asked for confirmation in between.
+
 A task is committed to the database before the caller learns its ID. Input files are copied first,
 and are deleted again if the task is not added.
 """
@@ -8,20 +11,22 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from typing import NamedTuple
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import cache, partial
+from typing import Any, NamedTuple
 
-from peer.agents.selection.ranking import list_candidates
+from peer.agents.base.accounts import add_account
 from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import FILES, get_task_dir
-from peer.core.validation import check_utf8, validate_text, validate_topics
+from peer.core.validation import validate_text, validate_topics
 from peer.delivery.key_state import require_not_exported
 from peer.governance.policy import PolicyDecision
+from peer.sessions.inbox import record_submitted_task
 from peer.storage.paths import make_private_folder
-from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.dispatch.announcements import may_announce_new_task
@@ -33,20 +38,34 @@ from peer.tasks.lifecycle.methods import find_skill, list_methods, uses_agent
 from peer.tasks.lifecycle.transitions import check_dependencies, next_occurrence_ms
 from peer.tasks.lifecycle.updates import flush_outbox
 from peer.tasks.policy import permissions
+from peer.tasks.submission.plan_file import unknown_dependency_error
+from peer.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks
+from peer.tasks.submission.request import SHELL_CHANNELS, NewTask
 from peer.tasks.transfer import submissions
 from peer.tasks.workspace import repositories
-from peer.terminal.state import TERMINAL_ENGINES
-from peer.terminal.tmux import require_tmux
 from soma_protocol import canonical, tasks
-from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, TaskCode
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
 
-QueueCache = dict[tuple[str, str], MergeQueueState]  # By path and coordinator.
+
+class SubmittedTasks(NamedTuple):
+    """The result of `submit_tasks`.
+
+    Attributes:
+        tasks: The tasks in the order of the request. They may be waiting for a steward's approval.
+        is_new: False if the same key or plan had been submitted before.
+        warnings: Messages for the submitter. They describe this machine, so they must not be passed
+            on to another peer or a remote client.
+    """
+
+    tasks: list[Task]
+    is_new: bool
+    warnings: list[str]
 
 
-class PreparedTask(NamedTuple):
+class _AuthorizedTask(NamedTuple):
     """A valid task that is not stored yet, with the policy's decision about it."""
 
     id: str
@@ -61,64 +80,136 @@ class PreparedTask(NamedTuple):
     queue: MergeQueueState | None = None
 
 
+def submit_tasks(
+    peer: LocalPeer,
+    prepared: PreparedTasks,
+    *,
+    in_transaction: Callable[[Task], object] = lambda task: None,
+    prepare_queue: Callable[[str, str], MergeQueueState] | None = None,
+) -> SubmittedTasks:
+    """Validate and authorize the tasks of a request, and add all of them or none.
+
+    Args:
+        peer: The local peer.
+        prepared: The result of `prepare_tasks`.
+        in_transaction: Called with each new task in the transaction that adds it.
+        prepare_queue: Returns the merge queue for a repository's path and a coordinator. The
+            default runs git.
+
+    Raises:
+        UsageError: A task is invalid, or tasks cannot run in its repository.
+        NotFoundError: A dependency, the target peer or the squad does not exist.
+        HumanNeededError: Policy forbids a task.
+    """
+    with peer.home.db.pin_data_version():
+        require_not_exported(peer)
+    if existing := prepared.list_existing(peer):
+        return _build_result(peer, prepared, existing, is_new=False)
+    prepare_queue = prepare_queue or partial(repositories.prepare_submission, peer)
+    authorized = _authorize_tasks(peer, prepared, cache(prepare_queue))
+    added: dict[str, Task] = {}
+    with ExitStack() as stack:
+        for name, task in authorized.items():
+            with prepared.locate_errors(name, "attach"):
+                files = stack.enter_context(stage_input_files(peer, task.id, task.options.files))
+            if files:
+                authorized[name] = task._replace(options=replace(task.options, files=files))
+        stack.enter_context(peer.home.transaction())
+        existing = prepared.list_existing(peer)  # Another process may have added them by now.
+        for name, task in () if existing else authorized.items():
+            with prepared.locate_errors(name, "after"):
+                after = [
+                    added.get(other) or _get_dependency(peer, prepared, other)
+                    for other in prepared.tasks[name].after
+                ]
+                if task.parent is not None:
+                    permissions.check_predecessors(peer, task.parent, after)
+                check_dependencies(task.method, after)
+            with prepared.locate_errors(name):
+                added[name] = _insert_task(peer, task, after, prepared, name)
+            in_transaction(added[name])
+    stored = existing or _send_new_tasks(peer, [added[name] for name in prepared.tasks])
+    if prepared.channel != "internal":
+        for new_task in added.values():
+            record_submitted_task(peer, new_task.id)
+    return _build_result(peer, prepared, stored, is_new=not existing)
+
+
 def add_task(
     peer: LocalPeer,
     text: str,
     *,
-    method: str = "",
-    options: TaskOptions | None = None,
-    origin: TaskOrigin = USER_ORIGIN,
     key: str | None = None,
-    priority: int = 2,
-    after: Sequence[str] = (),
-    files: Sequence[str] = (),
+    origin: TaskOrigin = USER_ORIGIN,
     parent: Task | None = None,
+    **fields: Any,
 ) -> Task:
-    """Validate a task and add it to the queue.
-
-    Args:
-        peer: The local peer.
-        text: The task description, or the command of a shell task.
-        method: The method that runs the task. By default it is inferred from the text, with `agent`
-            as the fallback.
-        options: Further options, such as the repository or the peer to run on.
-        origin: The facts about the task's creation.
-        key: An idempotency key. If a task with this key exists, it is returned instead.
-        priority: From 0 (most urgent) to 4.
-        after: ID prefixes of the tasks that must finish first.
-        files: Paths of input files, which are copied.
-        parent: The task whose agent submits this one. By default it is the task, if any, that
-            started this process.
-
-    Returns:
-        The stored task, which may be waiting for a steward's approval.
-
-    Raises:
-        UsageError: The task or its options are invalid.
-        NotFoundError: A dependency, the target peer or the squad does not exist.
-        HumanNeededError: Policy forbids the task.
-    """
-    options = options or DEFAULT_TASK_OPTIONS
-    parent = parent or permissions.get_calling_task(peer)
-    with peer.home.db.pin_data_version():
-        require_not_exported(peer)
-    if key is not None:
-        check_utf8(key, "the key")
-        if (existing := peer.home.tasks.get_by_key(key)) is not None:
-            return existing
-    if after and options.every:
-        raise UsageError("a recurring task cannot depend on other tasks; remove --after")
-    prepared = prepare_task(peer, text, method, options, priority, files, parent, origin)
-    dependencies = [peer.home.tasks.get(prefix) for prefix in after]
-    prepared = prepare_repository(peer, choose_coordinator(peer, prepared, dependencies), {})
-    with stage_input_files(peer, prepared.id, files) as names, peer.home.transaction():
-        if key is not None and (existing := peer.home.tasks.get_by_key(key)) is not None:
-            return existing  # Another process added it first.
-        added = insert_task(peer, prepared, dependencies, names, key=key)
-    return send_new_tasks(peer, [added])[0]
+    """Prepare and submit one task on the internal channel; `fields` are those of `NewTask`."""
+    request = NewTask(text, **fields)
+    prepared = prepare_tasks(peer, request, "internal", key=key, origin=origin, parent=parent)
+    return submit_tasks(peer, prepared).tasks[0]
 
 
-def send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
+def _build_result(
+    peer: LocalPeer, prepared: PreparedTasks, stored: list[Task], *, is_new: bool
+) -> SubmittedTasks:
+    warnings = []
+    if prepared.may_warn:
+        warnings = [*prepared.warnings, *describe_limits(peer, stored)]
+        if not all(task.is_finished for task in stored):
+            warnings += prepared.blockers
+    return SubmittedTasks(stored, is_new, list(dict.fromkeys(warnings)))
+
+
+def _authorize_tasks(
+    peer: LocalPeer, prepared: PreparedTasks, prepare_queue: Callable[[str, str], MergeQueueState]
+) -> dict[str, _AuthorizedTask]:
+    """Return the tasks in the order of their dependencies, with coordinators and merge queues."""
+    authorized = {}
+    for name in prepared.plan.sort_by_dependencies() if prepared.plan else prepared.tasks:
+        with prepared.locate_errors(name):
+            authorized[name] = _authorize_task(peer, prepared.tasks[name], prepared)
+    placed = _choose_coordinators(peer, prepared, authorized, stays_here=False)
+    has_budget = any(task.options.plan_budget for task in placed.values())
+    if has_budget and len({task.coordinator for task in placed.values()}) > 1:
+        # One peer must count the cost.
+        placed = _choose_coordinators(peer, prepared, authorized, stays_here=True)
+    for name, task in placed.items():
+        if task.options.repo:
+            with prepared.locate_errors(name):
+                queue = prepare_queue(task.options.repo, task.coordinator)
+            placed[name] = task._replace(queue=queue)
+    return placed
+
+
+def _choose_coordinators(
+    peer: LocalPeer,
+    prepared: PreparedTasks,
+    authorized: Mapping[str, _AuthorizedTask],
+    *,
+    stays_here: bool,
+) -> dict[str, _AuthorizedTask]:
+    placed: dict[str, _AuthorizedTask] = {}
+    for name, task in authorized.items():
+        with prepared.locate_errors(name, "after"):
+            after = [
+                placed.get(other) or _get_dependency(peer, prepared, other)
+                for other in prepared.tasks[name].after
+            ]
+            placed[name] = _choose_coordinator(peer, task, after, stays_here=stays_here)
+    return placed
+
+
+def _get_dependency(peer: LocalPeer, prepared: PreparedTasks, prefix: str) -> Task:
+    try:
+        return peer.home.tasks.get(prefix)
+    except NotFoundError as error:
+        if prepared.plan:  # It may be a misspelt name.
+            raise unknown_dependency_error(prefix) from error
+        raise
+
+
+def _send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
     """Write new tasks to the shared folder if other peers coordinate them, and return the tasks.
 
     Raises:
@@ -137,20 +228,14 @@ def send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
     return current
 
 
-def choose_coordinator(
+def _choose_coordinator(
     peer: LocalPeer,
-    task: PreparedTask,
-    predecessors: Sequence[Task | PreparedTask],
+    task: _AuthorizedTask,
+    predecessors: Sequence[Task | _AuthorizedTask],
     *,
-    stays_here: bool = False,
-) -> PreparedTask:
+    stays_here: bool,
+) -> _AuthorizedTask:
     """Return a task with its coordinator. It stays here if its predecessors have another one.
-
-    Args:
-        peer: The local peer.
-        task: The result of `prepare_task`.
-        predecessors: The tasks that must finish first.
-        stays_here: Whether the local peer must coordinate the task.
 
     Raises:
         UsageError: It has a repository, and a predecessor's commits would be missing there.
@@ -164,7 +249,11 @@ def choose_coordinator(
     if not task.options.repo:
         return task._replace(coordinator="" if others else coordinator)
     for other in others:
-        if isinstance(other, PreparedTask) or other.state != "done" or has_unmerged_commits(other):
+        if (
+            isinstance(other, _AuthorizedTask)
+            or other.state != "done"
+            or has_unmerged_commits(other)
+        ):
             name = peer.short_name(other.coordinator or peer.address)
             raise UsageError(
                 f"the task depends on one that {name} coordinates, and would not get its commits; "
@@ -173,33 +262,12 @@ def choose_coordinator(
     return task._replace(coordinator=coordinator)
 
 
-def prepare_task(
-    peer: LocalPeer,
-    text: str,
-    method: str,
-    options: TaskOptions,
-    priority: int,
-    files: Sequence[str],
-    parent: Task | None,
-    origin: TaskOrigin = USER_ORIGIN,
-) -> PreparedTask:
-    """Validate and authorize a task without storing it. The caller checks its repository.
-
-    Args:
-        peer: The local peer.
-        text: The task description.
-        method: The method that runs the task, or "" to infer it from the text.
-        options: The task options.
-        priority: From 0 (most urgent) to 4.
-        files: Paths of input files.
-        parent: The task whose agent submits this one, if any.
-        origin: The facts about the task's creation.
-
-    Raises:
-        UsageError: The task or its options are invalid.
-        NotFoundError: The target peer or the squad does not exist.
-        HumanNeededError: Policy forbids the task.
-    """
+def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> _AuthorizedTask:
+    """Validate a task, complete its options and origin, and apply the policy to it."""
+    method, options, priority = task.method, task.options, task.priority
+    origin, parent = prepared.origin, prepared.parent
+    if prepared.channel in SHELL_CHANNELS:
+        origin = add_account(peer, origin, method)
     if parent is not None or is_called_by_agent():
         origin = replace(origin, by_agent=True)
     if options.labels:
@@ -209,13 +277,10 @@ def prepare_task(
         origin = replace(origin, autonomous=is_autonomous_task, account=parent.origin.account)
     if options.is_remote and options.engine:
         options = split_engine_option(options)
-    text, method = _validate_task(peer, text, method, options, origin, priority)
+    text = _validate_task(peer, task, options, origin)
     if parent is not None and parent.method == THINK and options.squad:
         # A peer that plans work is awake, and may be the best member for it.
         options = replace(options, on_submitter=True)
-    if parent and not (options.engine or options.is_remote) and uses_agent(peer, method):
-        # Another engine could have more permissions than the parent's.
-        options = replace(options, engine=parent.options.engine)
     if options.private or (parent is not None and parent.origin.no_lesson):
         origin = replace(origin, no_lesson=True)
     if uses_agent(peer, method) and not may_announce_new_task(peer, parent):
@@ -224,81 +289,42 @@ def prepare_task(
         options = replace(options, repo=os.path.abspath(options.repo))
     if options.reviewer:
         options = replace(options, reviewer=peer.full_address(options.reviewer))
-    if files or options.files:
-        options = replace(options, files=tuple(files))
+    if task.files or options.files:
+        options = replace(options, files=task.files)
     decision = permissions.authorize_task(peer, method, text, parent, options, origin)
     if parent is not None:  # A subtask is more urgent than its parent, which may be waiting for it.
         priority = min(priority, max(parent.priority - 1, 0))
     task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
-    return PreparedTask(task_id, text, method, options, origin, priority, parent, decision)
+    return _AuthorizedTask(task_id, text, method, options, origin, priority, parent, decision)
 
 
-def prepare_repository(peer: LocalPeer, task: PreparedTask, queues: QueueCache) -> PreparedTask:
-    """Return a task with the merge queue of its repository, if it has one. This runs git.
-
-    Args:
-        peer: The local peer.
-        task: The result of `prepare_task`.
-        queues: The queues that were prepared for other tasks of the same submission.
-
-    Raises:
-        UsageError: Tasks cannot run in the repository.
-    """
-    if not task.options.repo:
-        return task
-    key = (task.options.repo, task.coordinator)
-    if key not in queues:
-        queues[key] = repositories.prepare_submission(peer, *key)
-    return task._replace(queue=queues[key])
-
-
-def insert_task(
+def _insert_task(
     peer: LocalPeer,
-    task: PreparedTask,
+    task: _AuthorizedTask,
     dependencies: Sequence[Task],
-    file_names: tuple[str, ...],
-    *,
-    key: str | None = None,
-    name: str | None = None,
-    plan: str | None = None,
+    prepared: PreparedTasks,
+    name: str,
 ) -> Task:
-    """Store a prepared task and request its approval if necessary. Call inside a transaction.
-
-    Args:
-        peer: The local peer.
-        task: The result of `prepare_task`.
-        dependencies: The tasks that must finish first.
-        file_names: The names that `stage_input_files` yielded.
-        key: An unused idempotency key.
-        name: The task's name in its plan.
-        plan: The ID of its plan.
+    """Store a task and request its approval if necessary. Call inside a transaction.
 
     Raises:
-        UsageError: The task could never start.
         HumanNeededError: The parent may not add the task, or too many approvals are pending.
     """
     parent = task.parent
     options = task.options
-    if file_names != options.files:
-        options = replace(options, files=file_names)
-    if parent is not None:
-        permissions.check_predecessors(peer, parent, dependencies)
     permissions.check_brain_task_limit(peer, parent)
     if task.origin.autonomous and not is_autonomous(peer):
         raise HumanNeededError("autonomy is off; the user can run `peer autonomy on`")
-    check_dependencies(
-        task.method, [peer.home.tasks.get_by_row_id(other.row_id) for other in dependencies]
-    )
     # A recurring task requests approval for each occurrence when that starts.
     needs_approval = task.decision.verdict == "approve" and not options.every
     now_ms = peer.clock.wall_ms()
-    added = peer.home.tasks.add(
+    added = peer.home.tasks.insert_task(
         task.id,
         task.text,
         task.method,
         options,
         now_ms,
-        key=key,
+        key=None if prepared.plan else prepared.key,
         origin=task.origin,
         priority=task.priority,
         after=dependencies,
@@ -306,8 +332,8 @@ def insert_task(
         awaiting_approval=needs_approval,
         cause=parent and parent.id,
         depth=parent.depth + 1 if parent else 0,
-        name=name,
-        plan=plan,
+        name=name if prepared.plan else None,
+        plan=prepared.key if prepared.plan else None,
     )
     if task.coordinator:
         return _store_as_replica(peer, added, task)
@@ -322,7 +348,7 @@ def insert_task(
     return peer.home.tasks.get_by_row_id(added.row_id)
 
 
-def _store_as_replica(peer: LocalPeer, added: Task, task: PreparedTask) -> Task:
+def _store_as_replica(peer: LocalPeer, added: Task, task: _AuthorizedTask) -> Task:
     """Prepare a task that was just added for its submission to another peer."""
     if task.queue is not None:
         submissions.store_own_queue(peer, task.coordinator, task.queue, task.options.repo)
@@ -331,13 +357,13 @@ def _store_as_replica(peer: LocalPeer, added: Task, task: PreparedTask) -> Task:
     return peer.home.tasks.get_by_row_id(added.row_id)
 
 
-def _validate_task(
-    peer: LocalPeer, text: str, method: str, options: TaskOptions, origin: TaskOrigin, priority: int
-) -> tuple[str, str]:
-    """Return the validated text and method of a new task, or raise UsageError."""
-    if not 0 <= priority <= 4:
-        raise UsageError(f"invalid priority {priority}; use 0 (most urgent) to 4")
-    method = method or tasks.infer_method(text)
+def _validate_task(peer: LocalPeer, task: NewTask, options: TaskOptions, origin: TaskOrigin) -> str:
+    """Return the validated text of a new task with its completed options, or raise UsageError."""
+    text, method = task.text, task.method
+    if not 0 <= task.priority <= 4:
+        raise UsageError(f"invalid priority {task.priority}; use 0 (most urgent) to 4")
+    if task.after and options.every:
+        raise UsageError("a recurring task cannot depend on other tasks; remove --after")
     if method not in tasks.TEXTLESS_METHODS or text:
         text = validate_text(text)
     if method == "sleep" and tasks.parse_sleep_seconds(text) is None:
@@ -359,34 +385,11 @@ def _validate_task(
         raise UsageError(
             f"method {method} does not use an agent; remove {' and '.join(agent_options)}"
         )
-    if options.terminal:
-        validate_terminal(peer, method, options)
     if options.check and method in BUILTIN_METHODS:
         raise UsageError(
             f"the result of the built-in method {method} cannot be checked; remove --check"
         )
-    return text, method
-
-
-def validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> None:
-    """Check that a new task can run in a tmux session.
-
-    Raises:
-        UsageError: The task has no local agent with an interface.
-        HumanNeededError: tmux is not installed.
-    """
-    if options.is_remote:
-        raise UsageError(
-            "a terminal opens only on this machine; remove --terminal, --on or --squad"
-        )
-    if method == THINK or not uses_agent(peer, method):
-        raise UsageError(f"method {method} has no agent to watch; remove --terminal")
-    if not list_candidates(peer, options):
-        raise UsageError(
-            "none of this task's engines has an interactive interface; remove --terminal, or "
-            f"choose one of {', '.join(TERMINAL_ENGINES)} with --engine"
-        )
-    require_tmux()
+    return text
 
 
 def _is_local_method(peer: LocalPeer, method: str) -> bool:
@@ -465,7 +468,7 @@ def _add_occurrence(peer: LocalPeer, template: Task, now_ms: int) -> None:
         if tasks.get_by_row_id(template.row_id) != template:
             return  # Another worker got here first, or the task was cancelled.
         if is_due:
-            tasks.add(
+            tasks.insert_task(
                 task_id,
                 template.text,
                 template.method,

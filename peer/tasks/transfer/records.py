@@ -194,7 +194,7 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         record: The task's record. No task with its id may exist.
         coordinator: The coordinator's full address, or "" for the local peer.
     """
-    task = peer.home.tasks.add(
+    task = peer.home.tasks.insert_task(
         record.id,
         record.text,
         record.method,

@@ -89,7 +89,9 @@ def add_task(
 ) -> Task:
     """Add an agent task, bypassing policy."""
     with _get_home(owner).db.atomic():
-        return _get_home(owner).tasks.add(task_id, text, "agent", options, now_ms, origin=origin)
+        return _get_home(owner).tasks.insert_task(
+            task_id, text, "agent", options, now_ms, origin=origin
+        )
 
 
 def add_plan_tasks(owner: HomeOwner, plan: str, after: dict[str, list[str]]) -> dict[str, Task]:
@@ -97,7 +99,7 @@ def add_plan_tasks(owner: HomeOwner, plan: str, after: dict[str, list[str]]) -> 
     tasks: dict[str, Task] = {}
     with _get_home(owner).db.atomic():
         for letter, name in zip("abcdefghijklmnopqrstuvwxyz", after, strict=False):
-            tasks[name] = _get_home(owner).tasks.add(
+            tasks[name] = _get_home(owner).tasks.insert_task(
                 letter * 26,
                 f"Write the {name}.",
                 "agent",

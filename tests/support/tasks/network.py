@@ -15,6 +15,8 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
+from peer.tasks.submission.plan_file import read_plan
+from peer.tasks.submission.prepare import prepare_tasks
 from peer.worker.loop import run_slot
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.task_messages import (
@@ -62,6 +64,13 @@ def run_ready_tasks(peer: LocalPeer) -> list[str]:
 
     run_slot(peer, 0, run_stub)
     return texts
+
+
+def submit_plan_file(peer: LocalPeer, path: str, key: str = "") -> list[Task]:
+    """Submit a plan file, and return its tasks."""
+    return submit.submit_tasks(
+        peer, prepare_tasks(peer, read_plan(path), "internal", key=key)
+    ).tasks
 
 
 def start_task(peer: LocalPeer, text: str = "mind the shop") -> Task:

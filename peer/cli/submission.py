@@ -1,37 +1,31 @@
-"""Warn the user of `peer do` about overlapping work before a task or a plan is submitted."""
+"""Confirm and submit the task or the plan of `peer do`, and print its warnings."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
 
 import click
 
+from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
-from peer.core.local_peer import LocalPeer
+from peer.cli.task_start import Waiting
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
-from peer.tasks.submission.plan_file import PlannedTask
+from peer.tasks.submission.prepare import PreparedTasks, describe_unconfirmed_start
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
+from peer.views.models import Task
 from soma_protocol.errors import SomaError
 
 
-def confirm_overlaps(
-    invocation: Invocation, peer: LocalPeer, requests: Mapping[str, PlannedTask]
-) -> None:
-    """Print the work that new tasks overlap. At a terminal, also ask whether to submit them.
-
-    Args:
-        invocation: The command's common options.
-        peer: The submitting peer.
-        requests: The tasks by their names in a plan. A single task has the name "".
+def confirm_and_submit(
+    invocation: Invocation, peer: Peer, prepared: PreparedTasks, waiting: Waiting
+) -> tuple[list[Task], bool]:
+    """Call `Peer.submit_prepared`. At a terminal, ask first if the tasks overlap other work.
 
     Raises:
-        SomaError: The user declined.
+        SomaError: The user declined, or the request was refused.
     """
-    overlaps = find_overlaps_before_submission(
-        peer, {name: (task.text, task.method, task.options) for name, task in requests.items()}
-    )
+    overlaps = find_overlaps_before_submission(peer.context, prepared)
     for name, matches in overlaps.items():
         subject = f"task {name}" if name else "this task"
         lines = [f"{subject} may overlap other work", *describe_overlaps(matches)]
@@ -40,3 +34,8 @@ def confirm_overlaps(
     is_interactive = not invocation.json and is_terminal(sys.stdin) and is_terminal(sys.stderr)
     if overlaps and is_interactive and not click.confirm("Submit anyway?", err=True):
         raise SomaError("nothing was submitted; see what the others are doing with `peer peers`")
+    tasks, is_new = peer.submit_prepared(prepared, output.print_note)
+    note = describe_unconfirmed_start([peer.home.tasks.get(task.id) for task in tasks])
+    if note and not (waiting.for_start or waiting.for_result):
+        output.print_note(note)
+    return tasks, is_new

@@ -1,0 +1,339 @@
+"""Complete a request for tasks and predict how they will run: the first step of a submission.
+
+No task is stored yet, so the caller can still ask for confirmation before `submit_tasks`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import field
+from functools import cache, partial
+from typing import get_args
+
+from peer.agents.base.accounts import record_user_environment
+from peer.agents.selection import billing
+from peer.agents.selection.ranking import list_candidates
+from peer.core.local_peer import LocalPeer
+from peer.core.task_environment import is_called_by_agent
+from peer.core.validation import check_utf8
+from peer.git.user_repository import UserRepository
+from peer.governance.coordinators import find_squad_coordinator
+from peer.governance.home_peers import open_home_peer
+from peer.governance.refresh import read_local_documents
+from peer.governance.squads import list_squad_members
+from peer.sessions.repository import find_repository
+from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch import select_engine
+from peer.tasks.dispatch.assign import select_coordinator
+from peer.tasks.dispatch.engine_offers import check_tool_choice
+from peer.tasks.dispatch.select_engine import predict_engine
+from peer.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.tasks.policy.confinement import describe_missing_confinement
+from peer.tasks.policy.permissions import get_calling_task
+from peer.tasks.policy.readers import list_readers
+from peer.tasks.submission.checkout_warnings import list_checkout_warnings
+from peer.tasks.submission.config_warnings import list_access_warnings, list_config_warnings
+from peer.tasks.submission.current_repository import describe_uncommitted_files, select_repository
+from peer.tasks.submission.eligibility import describe_blocker, describe_reviewer_problem
+from peer.tasks.submission.plan_file import Plan
+from peer.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
+from peer.tasks.transfer.allowances import lacks_allowance
+from peer.terminal.state import TERMINAL_ENGINES
+from peer.terminal.tmux import require_tmux
+from soma_protocol import canonical, wire
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.records import record, replace
+from soma_protocol.tasks import SHELL, THINK, Level, infer_method
+
+
+@record(frozen=False)
+class PreparedTasks:
+    """A request that is ready for `submit_tasks`.
+
+    Attributes:
+        tasks: The tasks by name, each with its method and repository. A single task is named "".
+        plan: The plan from which they come, if any.
+        key: The idempotency key of a single task, or the ID of a plan.
+        parent: The task whose agent submits them, if any.
+        may_warn: Whether there is a submitter who may be told about this machine.
+        runners: By task, the local engine or the other peer that is expected to run it.
+        warnings: The ways in which the tasks may not run as the submitter expects.
+        blockers: The reasons why they will have to wait.
+    """
+
+    tasks: dict[str, NewTask]
+    channel: Channel
+    origin: TaskOrigin = USER_ORIGIN
+    plan: Plan | None = None
+    key: str | None = None
+    parent: Task | None = None
+    may_warn: bool = False
+    runners: dict[str, str | None] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
+    blockers: list[str] = field(default_factory=list)
+
+    def locate_errors(self, name: str, key: str = "") -> AbstractContextManager[None]:
+        """Add the line in the plan file, if there is one, to the errors that the block raises."""
+        return self.plan.locate_errors(name, key) if self.plan else nullcontext()
+
+    def list_existing(self, peer: LocalPeer) -> list[Task]:
+        """Return the tasks that an earlier submission of the same key or plan has added."""
+        if self.key is None:
+            return []
+        if self.plan is None:
+            return list(filter(None, [peer.home.tasks.get_by_key(self.key)]))
+        stored = {task.name: task for task in peer.home.tasks.list_by_plan(self.key)}
+        return [stored[name] for name in self.tasks if name in stored]
+
+
+def prepare_tasks(
+    peer: LocalPeer,
+    request: NewTask | Plan,
+    channel: Channel,
+    *,
+    key: str | None = None,
+    origin: TaskOrigin = USER_ORIGIN,
+    parent: Task | None = None,
+    use_current_repository: bool = False,
+) -> PreparedTasks:
+    """Fill in the defaults of a task or a plan, check its engines and collect its warnings.
+
+    Args:
+        peer: The submitting peer.
+        request: The task or the plan. In a plan, only agent tasks keep their repository.
+        channel: The kind of interface through which the request arrived.
+        key: A task's idempotency key, or a name that distinguishes a plan from its earlier
+            submissions on the same commit.
+        origin: The facts about the tasks' creation.
+        parent: The task whose agent submits them. By default it is the task, if any, that started
+            this process.
+        use_current_repository: Whether agent tasks without a repository get the current one.
+
+    Raises:
+        UsageError: An engine is unknown or not permitted, or tasks cannot run in the repository.
+        HumanNeededError: A program that a task needs is not installed.
+    """
+    check_utf8(key or "", "the key")
+    if not origin.is_reply:  # A reply belongs to no task, even if a task's command runs the tick.
+        parent = parent or get_calling_task(peer)
+    if channel == "agent":
+        origin = replace(origin, by_agent=True)
+    if channel != "internal":
+        read_local_documents(peer)  # A squad or a halt may be newer than the last tick.
+    if channel in SHELL_CHANNELS and not origin.by_agent:
+        record_user_environment(peer)  # The prediction of the engine depends on it.
+    plan = request if isinstance(request, Plan) else None
+    tasks = dict(request.tasks) if isinstance(request, Plan) else {"": request}
+    prepared = PreparedTasks(tasks, channel, origin, plan, key, parent)
+    for name, task in tasks.items():
+        with prepared.locate_errors(name):
+            tasks[name] = _complete_task(peer, task, prepared)
+    notes = _add_current_repository(peer, tasks) if use_current_repository else []
+    if plan is not None:
+        prepared.key = _compute_plan_id(plan._replace(tasks=tasks), key or "", parent)
+    if channel != "internal":
+        prepared.may_warn = parent is None or not list_readers(peer, parent)
+        _predict_tasks(peer, prepared, notes)
+    return prepared
+
+
+def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> NewTask:
+    """Check the options that select a task's engine, and return it with its method and engine."""
+    method = task.method or infer_method(task.text)
+    options = task.options
+    if options.level not in get_args(Level):
+        raise UsageError(f"unknown level; choose from {', '.join(get_args(Level))}")
+    if prepared.channel == "agent":
+        check_tool_choice(peer, options, prepared.origin)
+    if options.terminal:
+        _validate_terminal(peer, method, options)
+    if prepared.plan and not uses_agent(peer, method):
+        options = replace(options, repo="")
+    if prepared.parent and not (options.engine or options.is_remote) and uses_agent(peer, method):
+        # Another engine could have more permissions than the parent's.
+        options = replace(options, engine=prepared.parent.options.engine)
+    return replace(task, method=method, options=options)
+
+
+def _validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> None:
+    """Check that a new task can run in a tmux session.
+
+    Raises:
+        UsageError: The task has no local agent with an interface.
+        HumanNeededError: tmux is not installed.
+    """
+    if options.is_remote:
+        raise UsageError(
+            "a terminal opens only on this machine; remove --terminal, --on or --squad"
+        )
+    if method == THINK or not uses_agent(peer, method):
+        raise UsageError(f"method {method} has no agent to watch; remove --terminal")
+    if not list_candidates(peer, options):
+        raise UsageError(
+            "none of this task's engines has an interactive interface; remove --terminal, or "
+            f"choose one of {', '.join(TERMINAL_ENGINES)} with --engine"
+        )
+    require_tmux()
+
+
+def _add_current_repository(peer: LocalPeer, tasks: dict[str, NewTask]) -> list[str]:
+    """Apply `select_repository` to the agent tasks that name none, and return its notes."""
+    try:
+        repository = find_repository(os.curdir)
+    except FileNotFoundError:  # The current directory was deleted.
+        repository = None
+    select_once = cache(partial(select_repository, peer, repository.root if repository else None))
+    notes = []
+    for name, task in tasks.items():
+        if uses_agent(peer, task.method) and not task.options.repo:
+            reviewer = peer.full_address(task.options.reviewer or peer.name)
+            is_shared = _runs_elsewhere(peer, task.options) or reviewer != peer.address
+            repo, note = select_once(is_remote=is_shared)
+            tasks[name] = replace(task, options=replace(task.options, repo=repo))
+            notes.append(note)
+    return notes
+
+
+def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
+    """Hash a plan's tasks, commits and submitter. Comments and layout do not count."""
+    tasks = {
+        name: (task.text, task.method, task.priority, task.after, task.files)
+        for name, task in plan.tasks.items()
+    }
+    options = [task.options for task in plan.tasks.values()]
+    paths = {os.path.abspath(option.repo) for option in options if option.repo}
+    commits = {path: UserRepository(path).head for path in sorted(paths)}
+    # An agent must not obtain the results of another submitter by repeating its plan.
+    submitter = parent.id if parent else is_called_by_agent()
+    settings = [wire.dump_changed(replace(option, repo="")) for option in options]
+    content = json.dumps([tasks, settings, commits, submitter, key])
+    return canonical.encode_base32(hashlib.sha256(content.encode()).digest()[:16])
+
+
+def _predict_tasks(peer: LocalPeer, prepared: PreparedTasks, notes: list[str]) -> None:
+    """Fill in the runners, warnings and blockers. A repeated request gets only the blockers."""
+    is_new = not prepared.list_existing(peer)
+    runners: dict[tuple[str, TaskOptions], str | None] = {}
+    for name, task in prepared.tasks.items():
+        kind = (task.method, replace(task.options, labels=(), files=()))
+        if kind not in runners:
+            with prepared.locate_errors(name):
+                runners[kind] = _predict_runner(peer, task, prepared) if is_new else None
+                if blocker := describe_blocker(peer, *kind, prepared.origin):
+                    prepared.blockers.append(blocker)
+                if is_new:
+                    prepared.warnings += _list_warnings(peer, task, runners[kind], prepared)
+        prepared.runners[name] = runners[kind]
+    if is_new:
+        prepared.warnings += filter(None, notes)
+
+
+def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> str | None:
+    """Name the local engine or the other peer that will run a task, if it needs either."""
+    options = task.options
+    if not task.text.strip() or task.method not in list_methods(peer):
+        return None  # Submitting the task reports the error.
+    if _runs_elsewhere(peer, options) or (options.on and not options.engine):
+        worker = options.on or f"a free member of {options.squad}"
+        engine = options.engine.partition(":")[0]
+        return worker if engine in ("", worker) else f"{engine} on {worker}"
+    try:
+        return predict_engine(peer, options) if uses_agent(peer, task.method) else None
+    except HumanNeededError as error:
+        if prepared.channel == "interactive":
+            raise
+        prepared.blockers.append(str(error))
+        return None
+
+
+def _list_warnings(
+    peer: LocalPeer, task: NewTask, runner: str | None, prepared: PreparedTasks
+) -> list[str]:
+    """Return warnings about a task's checkout, a missing sandbox and billing to an API key."""
+    options = task.options
+    warnings: list[str | None] = []
+    # A tool's server runs outside its agent's sandbox, so it does not examine that agent's files.
+    if options.repo and prepared.channel in SHELL_CHANNELS:
+        warnings += list_checkout_warnings(options.repo, options.check, is_remote=options.is_remote)
+        warnings += list_config_warnings(options)
+        plan_path = prepared.plan.path if prepared.plan else ""
+        with suppress(SomaError):  # Submitting the task reports an unusable repository.
+            warnings.append(describe_uncommitted_files(options.repo, plan_path=plan_path))
+    runs_agent = uses_agent(peer, task.method)
+    if (runs_agent or task.method == SHELL or options.check) and _may_run_here(peer, options):
+        warnings.append(describe_missing_confinement(peer, options, prepared.origin))
+    if runner is not None and not options.is_remote:
+        engine = select_engine.get_engine(peer, runner)
+        warnings.append(billing.describe_api_keys(peer, runner, engine))
+    return [warning for warning in warnings if warning]
+
+
+def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
+    """Name the coordinators and pending approvals of tasks, and say if this machine may sleep."""
+    remote = [
+        task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task.options)
+    ]
+    coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
+    notes = list_access_warnings(peer, tasks)
+    is_reviewer = any(task.options.reviewer == peer.address for task in remote)
+    is_unfunded = any(lacks_allowance(peer, task) for task in remote)
+    if coordinators:
+        may_sleep = not is_reviewer and all(task.coordinator or task.is_finished for task in tasks)
+        suffix = ", so this machine may sleep" if may_sleep and not is_unfunded else ""
+        if local := [name for name in coordinators if _is_in_this_home(peer, name)]:
+            suffix = f" on this machine, so keep it awake; next: `peer tick --as {local[0]}`"
+        if any(_has_unsent_messages_for(peer, name) for name in coordinators):
+            suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
+        notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
+    if is_unfunded:
+        notes.append("keep this machine awake: the work waits for the charter's budget to recover")
+    if any(not task.coordinator for task in remote):
+        notes.append("keep this machine awake: it is the coordinator, which assigns the work")
+    elif is_reviewer:
+        notes.append("keep this machine awake: it is the reviewer")
+    notes += dict.fromkeys(filter(None, (describe_reviewer_problem(peer, task) for task in tasks)))
+    for squad in sorted({task.options.squad for task in remote} - {""}):
+        if not find_squad_coordinator(peer, squad):
+            notes.append(f"to let it sleep next time: `peer squad coordinator {squad} NAME`")
+    return notes
+
+
+def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
+    """Return a warning if a repository task has not been accepted by its coordinator yet, or ""."""
+    if not any(task.state == "submitted" and task.options.repo for task in tasks):
+        return ""
+    return "not accepted by the coordinator yet; see `peer tasks`, or use --wait-start next time"
+
+
+def _is_in_this_home(peer: LocalPeer, name: str) -> bool:
+    with open_home_peer(peer, peer.full_address(name)) as other:
+        return other is not None
+
+
+def _has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
+    """Return whether a submission or another message for a peer is not in the shared folder yet."""
+    address = peer.full_address(name)
+    return bool(
+        any(recipient == address for _, recipient in peer.home.task_sync.list_unsent_submissions())
+        or peer.home.sent.list_waiting(address, 1)
+        or any(page.placed_at is None for page in peer.home.sent.list_open_pages(address))
+    )
+
+
+def _may_run_here(peer: LocalPeer, options: TaskOptions) -> bool:
+    """Return whether the local peer may give a new task to its own workers."""
+    if options.on and peer.full_address(options.on) != peer.address:
+        return False
+    if not options.squad:
+        return True
+    is_member = peer.name in list_squad_members(peer, options.squad)
+    return is_member and not select_coordinator(peer, options)
+
+
+def _runs_elsewhere(peer: LocalPeer, options: TaskOptions) -> bool:
+    return bool(options.squad or (options.on and peer.full_address(options.on) != peer.address))

@@ -1,0 +1,34 @@
+"""No interface can add a task without the checks of `prepare_tasks` and `submit_tasks`."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+ALLOWED_MODULES = {
+    r"INTO task\b": {"storage/tasks/store"},
+    r"\.insert_task\b": {
+        "tasks/submission/submit",
+        # These tasks have no local submitter. Each module authorizes the item that causes one.
+        "tasks/transfer/records",  # Another peer's task.
+        "tasks/lifecycle/reviews",  # The review of a result.
+        "autonomy/answers",  # The answer to another peer's question.
+    },
+    r"\bPreparedTasks\(": {"tasks/submission/prepare", "simulation/user"},
+    # The internal channel gives no warnings.
+    r"submit(\.| import .*)add_task\b": {
+        "autonomy/brain_actions",
+        "autonomy/brain_triggers",
+        "simulation/workers",
+    },
+}
+
+
+def test_only_the_listed_modules_create_tasks(root: Path) -> None:
+    package = root / "peer"
+    texts = {
+        path.relative_to(package).with_suffix("").as_posix(): path.read_text(encoding="utf-8")
+        for path in package.rglob("*.py")
+    }
+    for pattern, allowed in ALLOWED_MODULES.items():
+        assert {name for name, text in texts.items() if re.search(pattern, text)} == allowed
