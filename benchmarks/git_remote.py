@@ -188,7 +188,7 @@ class _Session:
             "initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=client
         )
         self._write(method="notifications/initialized")
-        wait_until(lambda: f"{name}/shop" in machine("sessions", "--json").stdout)
+        wait_until(lambda: f"{name}/shop" in machine("agent", "sessions", "--json").stdout)
         self.run_hook("SessionStart", source="startup")
 
     def run_hook(self, event: str, **payload: Any) -> None:

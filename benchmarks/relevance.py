@@ -1,8 +1,9 @@
 """Measure ranking, automatic answers and prompt injection on questions with known answers.
 
 This is a part of `benchmarks retrieval`. Three peers share the insights, and a fourth searches its
-own home with the functions that `peer recall`, automatic answers and the prompt hook call. For
-answers, only a fixed random half of the insights is shared, so half of the questions have none.
+own home with the functions that `peer knowledge search`, automatic answers and the prompt hook
+call. For answers, only a fixed random half of the insights is shared, so half of the questions have
+none.
 
 The gate was tuned on the Python FAQ, the Perl FAQ and the first 20 team insights. The coding
 prompts were scored while it was tuned. The Debian FAQ and the last 20 team insights were held out.

@@ -1,8 +1,8 @@
 """Cost of `admit`, `halt` and `join` after 1,000 single admissions.
 
-Each admission calls the function behind `peer admit`, and a peer in the steward's home reads every
-version. Each trial runs the real command on a fresh copy of its network and counts its CPU time.
-A roster holds at most 1,000 members, so the measured `admit` is the thousandth.
+Each admission calls the function behind `peer member admit`, and a peer in the steward's home reads
+every version. Each trial runs the real command on a fresh copy of its network and counts its CPU
+time. A roster holds at most 1,000 members, so the measured `admit` is the thousandth.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Cluster:
         guest = ["--home", str(self.live / "guest")]
         self.commands = {
             "admit": ["admit", last.name, "--fingerprint", format_key_fingerprint(last.key)],
-            "halt": ["halt", "--because", "drill"],
+            "halt": ["halt", "--reason", "drill"],
             "join": ["join", network.share, "--name", "guest", *guest],
             "audit": ["audit", "--network", network.share, *guest],
         }
@@ -129,7 +129,9 @@ def report_costs(clusters: dict[str, Cluster], rounds: int) -> None:
         f"{size_mb:.2f} MB in {len(files)} files",
         size_mb < MAX_CHARTER_MB,
     )
-    print(f"\n  `peer audit` by a non-member: {format_seconds(cluster.run_command('audit'))}")
+    print(
+        f"\n  `peer steward audit` by a non-member: {format_seconds(cluster.run_command('audit'))}"
+    )
 
 
 def run(rounds: int) -> None:

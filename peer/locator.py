@@ -208,7 +208,7 @@ class Locator:
         if paths.list_identities(self.home, "stewards", errors=[]):
             return (
                 "this home has only a steward's key: list documents to sign with `peer charter"
-                " waiting`, or add a peer with `peer join DIR --name NAME`"
+                " pending`, or add a peer with `peer join DIR --name NAME`"
             )
         return "create a network with `peer init DIR`, or join one with `peer join DIR --code CODE`"
 
@@ -277,7 +277,7 @@ class Locator:
             raise WrongShareError(
                 f"no peer in {self.home} uses the shared folder {path}; check --network, or run "
                 f"`peer join {quote_argument(path)} --name NAME`. Non-members can use "
-                "`peer network show` and `peer audit`"
+                "`peer network show` and `peer steward audit`"
             )
         # The shared folder has moved. Use the new path for this invocation only.
         return [

@@ -13,7 +13,7 @@ _CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their
 
 
 class ClustersApi(PeerBase):
-    """The `Peer` method behind `peer clusters`."""
+    """The `Peer` method behind `peer network clusters`."""
 
     def clusters(self, *, offline: bool = False) -> ClusterReport:
         """Return every reachable cluster with its health, critical alerts and spending.

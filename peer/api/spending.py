@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class SpendingApi(PeerBase):
-    """The `Peer` method behind `peer spend`."""
+    """The `Peer` method behind `peer status spend`."""
 
     def spending(self, by: str = "model", *, days: float = 7, offline: bool = False) -> Row:
         """Return the token usage and cost of the agents of all members of the cluster.

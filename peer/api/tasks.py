@@ -149,7 +149,7 @@ class TasksApi(RuntimeApi):
                 return [self._as_task(self._mark_seen(store.get(task.id))) for task in tasks]
             remaining_ms = deadline_ms - clock.monotonic_ms()
             if remaining_ms <= 0:
-                raise TimedOutError("the plan has not finished yet; see `peer tasks`")
+                raise TimedOutError("the plan has not finished yet; see `peer task list`")
             # Waiting for a remote task also fetches the results of the other remote tasks.
             row = next((row for row in active if row.options.is_remote), active[0])
             with suppress(TimedOutError):
@@ -258,7 +258,7 @@ class TasksApi(RuntimeApi):
             if now_ms - started_ms >= seconds * 1000:
                 short_id = task.id[:8]
                 raise TimedOutError(
-                    f"task {short_id} has not {goal} yet; follow it with `peer task watch "
+                    f"task {short_id} has not {goal} yet; follow it with `peer task log --follow "
                     f"{short_id}`"
                 )
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:

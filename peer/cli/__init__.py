@@ -88,19 +88,21 @@ COMMON_COMMANDS = (
 # These are started by other programs, so no help lists them.
 HIDDEN_COMMANDS = ("hook", "mcp", "work")
 _CREATE_HINT = "`peer init DIR` creates a network"
-_REMOVE_HINT = "`peer leave` removes a local peer, `peer revoke NAME` removes any other peer"
+_REMOVE_HINT = (
+    "`peer member leave` removes a local peer, `peer member revoke NAME` removes any other peer"
+)
 # Suggestions for commands that new users expect but that do not exist.
 COMMAND_SUGGESTIONS = {
     "setup": _CREATE_HINT,
     "create": _CREATE_HINT,
     "new": _CREATE_HINT,
-    "add": "`peer join DIR --name NAME` adds a local peer, `peer invite NAME` a remote one",
+    "add": "`peer join DIR --name NAME` adds a local peer, `peer member invite NAME` a remote one",
     "remove": _REMOVE_HINT,
     "rm": _REMOVE_HINT,
-    "start": "`peer run` keeps a peer running, `peer schedule install` schedules its syncs",
-    "stop": "`peer halt` halts peers, `peer schedule remove` ends a local peer's scheduled syncs",
-    "ls": "`peer inbox` lists messages, `peer peers` lists members",
-    "list": "`peer inbox` lists messages, `peer peers` lists members",
+    "start": "`peer run` keeps a peer running, `peer config schedule install` schedules its syncs",
+    "stop": "`peer halt` halts peers, `peer config schedule remove` ends scheduled syncs",
+    "ls": "`peer inbox` lists messages, `peer member list` lists members",
+    "list": "`peer inbox` lists messages, `peer member list` lists members",
     "sync": "`peer tick` syncs once, `peer run` syncs continuously",
     "whoami": "`peer status` shows which peer you are acting as",
 }
@@ -203,7 +205,7 @@ cli = RootGroup(
     epilog=format_examples(
         "peer demo",
         "peer init DIR",
-        "peer invite core",
+        "peer member invite core",
         "peer join --code CODE     (on the other machine, in DIR)",
         'peer send core "hello"',
         "peer inbox",

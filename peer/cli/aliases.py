@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 # A former command maps to its replacement. A former option follows the current name of its command
-# or group, and maps to the current option.
+# or group, unless it applies to all, and maps to the current option.
 ALIASES = {
     "recall --for-restart": "agent briefing",
     "engines": "agent list",
@@ -71,7 +71,18 @@ ALIASES = {
     "task tail": "task log",
     "task watch": "task log --follow",
     "task return": "task reject",
+    "--because": "--reason",
     "agent briefing --budget": "--max-tokens",
+    "config schedule --resident": "--daemon",
+    "config schedule --with": "--scheduler",
+    "knowledge add --from-insight": "--derived-from",
+    "knowledge ask --first": "--preferred-peer",
+    "knowledge search --budget": "--max-tokens",
+    "knowledge search --words-only": "--keywords-only",
+    "message alert --over": "--resolve",
+    "network create --stick": "--removable",
+    "network create --under": "--parent",
+    "steward delegate --take-back": "--revoke",
 }
 
 

@@ -58,24 +58,24 @@ def text_options(command: Decorated) -> Decorated:
     )
 
 
-def because_option(
+def reason_option(
     help: str = "The reason, visible to all members", *, required: bool = False
 ) -> Callable[[C], C]:
-    """Return a decorator that adds `--because` and `--file`, passed on as `because`.
+    """Return a decorator that adds `--reason` and `--file`, passed on as `reason`.
 
     Args:
-        help: The help text of `--because`.
+        help: The help text of `--reason`.
         required: Whether omitting both options is a usage error.
     """
 
     def check(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
         reason = _resolve_text(ctx, param, value)
         if reason is None and required and not ctx.resilient_parsing:
-            raise UsageError("a reason is required; use --because TEXT or --file F")
+            raise UsageError("a reason is required; use --reason TEXT or --file F")
         return reason or ""
 
     def decorate(command: C) -> C:
-        option = click.option("--because", metavar="TEXT", callback=check, help=help)
+        option = click.option("--reason", metavar="TEXT", callback=check, help=help)
         return option(_file_option("reason")(command))
 
     return decorate
@@ -171,7 +171,7 @@ def parse_peer(text: str) -> str:
     try:
         return str(names.Address.parse(text)) if "@" in text else names.check_name(text)
     except RuleError as error:
-        raise UsageError(f"{error.reason}; run `peer peers` to list the members") from error
+        raise UsageError(f"{error.reason}; run `peer member list` to list the members") from error
 
 
 def parse_shared_folder(path: str) -> str:

@@ -1,4 +1,4 @@
-"""Sign a steward's decision on a request, for `peer approve` and `peer deny`."""
+"""Sign a steward's decision on a request, for `peer steward approve` and `peer steward deny`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def decide_request(
         join_command = f"peer join {quote_argument(signing.identity.share)} --name {steward}"
         raise NotFoundError(
             f"steward {steward} has no peer (mailbox) in this home to receive requests; run "
-            f"`{join_command}`, then `peer admit {steward} --steward`"
+            f"`{join_command}`, then `peer member admit {steward} --steward`"
         )
     mailbox = Peer(*mailbox_identity, exit_on_hang=True).context
     subject = find_decision_subject(mailbox, id)

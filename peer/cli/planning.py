@@ -1,4 +1,4 @@
-"""Run a brain's planning cycle on request (`peer think`) and wait for its decision."""
+"""Run a brain's planning cycle on request (`peer autonomy plan`) and wait for its decision."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
         raise UsageError(f"{peer.name} has no goal yet; write one into {folder}/GOALS.md")
     engine = predict_engine(peer.context, TaskOptions())
     if transitions.has_active_brain_cycle(peer.context):
-        raise SomaError("a planning cycle is already running; see `peer tasks --label think`")
+        raise SomaError("a planning cycle is already running; see `peer task list --label think`")
     task = peer.do(
         _TRIGGER_TEXT,
         method=THINK,
@@ -59,7 +59,7 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
     task = peer.wait_for(task, _TIMEOUT_S, wait_if_deferred=False)
     if task.held:
         raise HumanNeededError(
-            "a steward has to approve the planning task first; `peer approvals` lists it"
+            "a steward has to approve the planning task first; `peer steward approvals` lists it"
         )
     if task.state == "waiting":  # The delay could last hours, and the user wanted an answer now.
         peer.stop_task(task.id, task.reason or "")
@@ -67,7 +67,7 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
         reason = task.reason or task.state
         raise SomaError(
             f"{task.engine or engine} came to no decision: {reason}; "
-            f"see `peer task tail {task.id[:8]}`"
+            f"see `peer task log {task.id[:8]}`"
         )
     return task
 

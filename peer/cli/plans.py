@@ -86,10 +86,12 @@ def run_plan(
     if waiting.for_result or has_ended:
         _require_all_done(tasks)
     elif any(task.held and task.state not in FINISHED_STATES for task in tasks):
-        raise HumanNeededError("a steward has to approve some tasks first; see `peer approvals`")
+        raise HumanNeededError(
+            "a steward has to approve some tasks first; see `peer steward approvals`"
+        )
     elif not invocation.json:
         short_id = tasks[0].id[: output.ID_CHARS]
-        output.print_note(f"`peer tasks` · `peer task cancel {short_id} --plan`")
+        output.print_note(f"`peer task list` · `peer task cancel {short_id} --plan`")
 
 
 def _wait_with_progress(peer: Peer, tasks: list[Task], timeout_s: float) -> list[Task]:
@@ -99,7 +101,7 @@ def _wait_with_progress(peer: Peer, tasks: list[Task], timeout_s: float) -> list
             return peer.wait_for_plan(tasks, timeout_s)
         except KeyboardInterrupt:
             raise KeyboardInterrupt(
-                "the plan continues in the background; see `peer tasks`"
+                "the plan continues in the background; see `peer task list`"
             ) from None
 
 
@@ -119,5 +121,5 @@ def _require_all_done(tasks: list[Task]) -> None:
         )
     if any(task.state != "done" for task in tasks):
         raise HumanNeededError(
-            "the plan needs a review, an answer or an approval; see `peer tasks`"
+            "the plan needs a review, an answer or an approval; see `peer task list`"
         )

@@ -57,7 +57,7 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
             )
     except SomaError as error:
         warnings = [f"{identity.name} will not sync automatically: {error}"]
-    # `peer link add` schedules two peers, but each warning should appear only once.
+    # `peer network link add` schedules two peers, but each warning should appear only once.
     printed = click.get_current_context().meta.setdefault(__name__, set())
     for text in warnings:
         if text not in printed:

@@ -297,7 +297,7 @@ def format_pending_signatures(signing: SigningSession) -> list[str]:
         for document in list_pending_documents(signing.load_catalog(), signing.clock.wall_ms())
     )
     documents = format_count(count, "document needs", "documents need")
-    return [f"{documents} your signature; review with `peer charter waiting`"] if count else []
+    return [f"{documents} your signature; review with `peer charter pending`"] if count else []
 
 
 def settle_invitations(

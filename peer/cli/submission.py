@@ -33,7 +33,9 @@ def confirm_and_submit(
         click.echo(output.sanitize_text("\n".join(lines)), err=True)
     is_interactive = not invocation.json and is_terminal(sys.stdin) and is_terminal(sys.stderr)
     if overlaps and is_interactive and not click.confirm("Submit anyway?", err=True):
-        raise SomaError("nothing was submitted; see what the others are doing with `peer peers`")
+        raise SomaError(
+            "nothing was submitted; see what the others are doing with `peer member list`"
+        )
     tasks, is_new = peer.submit_prepared(prepared, output.print_note)
     note = describe_unconfirmed_start([peer.home.tasks.get(task.id) for task in tasks])
     if note and not (waiting.for_start or waiting.for_result):

@@ -39,7 +39,7 @@ def report_start(peer: Peer, tasks: Sequence[Task], timeout_s: float) -> Iterato
         try:
             started = peer.wait_for_start(tasks, timeout_s)
         except KeyboardInterrupt:
-            raise KeyboardInterrupt("the work stays submitted; see `peer tasks`") from None
+            raise KeyboardInterrupt("the work stays submitted; see `peer task list`") from None
     yield started
     for task in started:
         short_id = task.id[: output.ID_CHARS]
@@ -47,7 +47,7 @@ def report_start(peer: Peer, tasks: Sequence[Task], timeout_s: float) -> Iterato
         if task.state in ("failed", "cancelled"):
             raise SomaError(f"task {short_id} {task.state}: {task.reason or 'no reason given'}")
         if task.held:
-            raise HumanNeededError(f"task {short_id} needs an approval; see `peer tasks`")
+            raise HumanNeededError(f"task {short_id} needs an approval; see `peer task list`")
         if peer.home.tasks.get(task.id).is_blocked:
             raise HumanNeededError(f"task {short_id} is {task.reason}")
         if task.state == "waiting" and task.starts_at and task.reason and task.worker is None:

@@ -1,4 +1,4 @@
-"""Follow the list of tasks for `peer tasks --watch`.
+"""Follow the list of tasks for `peer task list --watch`.
 
 A terminal gets a table that is redrawn in place. Any other output gets one line for each change.
 The tasks are read again only if the database has changed, and the shared folder is polled only if

@@ -59,7 +59,9 @@ class TickReport:
         """Limit `problems` to `MAX_PROBLEMS` lines, and add a line that counts the omitted ones."""
         excess = len(self.problems) - MAX_PROBLEMS
         if excess > 0:
-            self.problems[MAX_PROBLEMS:] = [f"and {excess} more; see `peer quarantine list`"]
+            self.problems[MAX_PROBLEMS:] = [
+                f"and {excess} more; see `peer message quarantine list`"
+            ]
 
     def to_json(self) -> dict[str, Any]:
         """Return the JSON object that `peer tick --json` prints."""

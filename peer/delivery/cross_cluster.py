@@ -362,8 +362,8 @@ def describe_missing_root(peer: LocalPeer, bridge: str) -> str | None:
     for link in linked_clusters(member.roles if member else ()):
         if roster and roster.get_linked_root(link) is None:
             return (
-                f"ask a steward to run `peer admit {peer.short_name(bridge)} --link {link} --root "
-                f"ROOT`, with the root that `peer network show` prints in {link}"
+                f"ask a steward to run `peer member admit {peer.short_name(bridge)} --link {link} "
+                f"--root ROOT`, with the root that `peer network show` prints in {link}"
             )
     return None
 

@@ -8,7 +8,7 @@ from soma_registry.batch import get_batching
 
 TRUNCATION_DUE_KEY = "truncate_history"
 HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host refuses to drop it"
-HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer erase`"
+HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer message erase`"
 
 
 def request_truncation(peer: LocalPeer) -> None:

@@ -9,9 +9,9 @@ epoch therefore ever uses two keys.
 
 **Clone detection.** A heartbeat or page that the local key signed in the current epoch, with a
 number that this home never allocated, proves a restored backup or a running clone. The peer pauses
-before it signs anything else, until `peer repair` starts a new epoch. The document is read before
-the counters, because another process of this identity may advance them in between. Other peers'
-claims about the local counters prove nothing here.
+before it signs anything else, until `peer member repair` starts a new epoch. The document is read
+before the counters, because another process of this identity may advance them in between. Other
+peers' claims about the local counters prove nothing here.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def load_pending_key(peer: LocalPeer) -> Signer | None:
 
 
 def format_admit_command(peer: LocalPeer) -> str:
-    """Return the `peer admit` command that a steward must run to admit the local peer's key."""
+    """Return the `peer member admit` command with which a steward admits the local peer's key."""
     fingerprint = format_fingerprint(
         compute_fingerprint((load_pending_key(peer) or peer.signer).public)
     )
@@ -94,11 +94,13 @@ def format_admit_command(peer: LocalPeer) -> str:
     ]
     member = get_authorization(peer).find_member(peer.name)
     rekey_option = " --rekey" if member is not None and member.active else ""
-    return f"peer admit {peer.name}{rekey_option}{''.join(links)} --fingerprint {fingerprint}"
+    return (
+        f"peer member admit {peer.name}{rekey_option}{''.join(links)} --fingerprint {fingerprint}"
+    )
 
 
 def format_link_options(peer: LocalPeer, source: str) -> str:
-    """Return the `peer admit` options that make the local peer a bridge from cluster `source`."""
+    """Return the `peer member admit` options that make this peer a bridge from cluster `source`."""
     root = peer.home.state.get_text(PENDING_LINK_PREFIX + source)
     return f" --link {source}" + (f" --root {root}" if root else "")
 
@@ -187,7 +189,7 @@ def _switch_signer(peer: LocalPeer, signer: Signer) -> None:
 NOT_A_DOCUMENT_ERRORS = (MissingError, OversizedError, SpecialFileError, ShareDeniedError)
 MAX_SUSPECT_PAGES = 64
 PageFetcher = Callable[[PageName], bytes]
-_CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer repair`"
+_CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer member repair`"
 _SHARED_INVITATION_FIX = (
     "ask a steward to sign any change, which cancels the reused invitation code, then run `peer "
     "tick` again"
@@ -230,7 +232,7 @@ def require_not_exported(peer: LocalPeer) -> None:
     if peer.home.state.get_text("moved") is not None:
         raise HumanNeededError(
             f"{peer.name} was exported and now runs wherever the export file is imported; if that "
-            "file is lost, run `peer export` again, or `peer repair` to continue here"
+            "file is lost, run `peer member export` again, or `peer member repair` to continue here"
         )
 
 
@@ -321,7 +323,7 @@ def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
     if state.get_int("code") and heartbeat.epoch not in (state.epoch, *state.earlier_epochs):
         _pause_for_invitation_reuse(peer)
     is_ahead = heartbeat.epoch == state.epoch and heartbeat.seq > state.get_int("beat_seq")
-    # A clone that ran `peer repair` lists the local epoch as ended.
+    # A clone that ran `peer member repair` lists the local epoch as ended.
     if is_ahead or state.epoch in heartbeat.earlier_epochs:
         pause_for_clone(peer, f"heartbeat {heartbeat.seq}")
 
@@ -439,8 +441,8 @@ def describe_revoked_key(peer: LocalPeer) -> tuple[str, str] | None:
     if member is None or state in (None, "active"):
         return None
     fix = (
-        f"run `peer rekey --as {peer.name}`, then ask a steward to run `peer admit {peer.name} "
-        "--rekey` with the fingerprint that it prints"
+        f"run `peer member rekey --as {peer.name}`, then ask a steward to run `peer member admit "
+        f"{peer.name} --rekey` with the fingerprint that it prints"
     )
     if member.active:
         problem = f"this home's key is {state}, and {peer.name} now has a different key"

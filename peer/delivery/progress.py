@@ -1,8 +1,8 @@
 """Tell authors, through receipts, how the local sessions handled their messages, and the reverse.
 
 A new event makes its author's receipt due, so any number of events cause one receipt per tick. The
-events are information for `peer trace` only. They never affect delivery, and they never cause
-another event or receipt.
+events are information for `peer message trace` only. They never affect delivery, and they never
+cause another event or receipt.
 """
 
 from __future__ import annotations

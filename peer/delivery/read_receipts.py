@@ -207,8 +207,8 @@ def _validate_stream_receipt(
         "invalid_receipt",
         "critical",
         reason,
-        "if this home was restored from a backup, run `peer repair`; otherwise the receipt is "
-        "false",
+        "if this home was restored from a backup, run `peer member repair`; otherwise the "
+        "receipt is false",
         peer.clock.wall_ms(),
         f"{recipient}:{stream_receipt.epoch}",
     )
@@ -220,7 +220,8 @@ def _notify_refused_page(peer: LocalPeer, recipient: str, refused: RefusedPage) 
         "refused_page",
         "warn",
         f"{recipient} rejected page {refused.seq} from this peer under rule {refused.rule}",
-        "run `peer repair` to resend the rejected messages in a new epoch (a fresh page sequence)",
+        "run `peer member repair` to resend the rejected messages in a new epoch (a fresh page "
+        "sequence)",
         peer.clock.wall_ms(),
         f"{recipient}:{refused.seq}:{refused.rule}",
     )

@@ -84,7 +84,8 @@ def record_ended_epoch_heartbeat(peer: LocalPeer, heartbeat: Heartbeat) -> None:
             "critical",
             f"{heartbeat.author} is running from an old copy of its home (an epoch that it "
             "declared ended), so everything it signs is ignored",
-            f"on that peer's machine, run `peer repair --as {peer.short_name(heartbeat.author)}`",
+            "on that peer's machine, run `peer member repair --as "
+            f"{peer.short_name(heartbeat.author)}`",
             now_ms,
             heartbeat.author,
         )

@@ -168,6 +168,6 @@ def discard_unproven_items(peer: LocalPeer) -> None:
                 "warn",
                 f"{count} items that were recovered from the shared folder are no longer "
                 "published, because the key that signed them is compromised",
-                "share the insights that you still need again with `peer share`",
+                "share the insights that you still need again with `peer knowledge add`",
                 now_ms,
             )

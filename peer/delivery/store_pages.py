@@ -232,8 +232,8 @@ def freeze_stream(peer: LocalPeer, stream: IncomingStream, rule: str, seq: int) 
         "critical",
         f"{rule}: {stream.author} signed conflicting versions of page {seq}; no more pages are "
         "accepted from that stream of pages",
-        f"ask its owner to run `peer repair --as {peer.short_name(stream.author)}`, or ask a "
-        f"steward to retire the key of {stream.author}",
+        f"ask its owner to run `peer member repair --as {peer.short_name(stream.author)}`, or ask "
+        f"a steward to retire the key of {stream.author}",
         peer.clock.wall_ms(),
         f"{stream.author}:{stream.epoch}",
     )

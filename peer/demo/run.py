@@ -93,10 +93,10 @@ class _Demo:
         self.laptop.run_peer("init", share, *names, "--no-passphrase", "--every", "never")
         for machine in (self.server, self.desktop):
             machine.run_git("clone", str(self.laptop.repository), ".")
-            code = self.laptop.run_peer("invite", machine.name, "--squad", "dev")["code"]
+            code = self.laptop.run_peer("member", "invite", machine.name, "--squad", "dev")["code"]
             machine.run_peer("join", share, "--code", code, "--every", "never")
         # This signature replaces the key that the last invitation contained.
-        self.laptop.run_peer("admit", self.desktop.name, "--rekey")
+        self.laptop.run_peer("member", "admit", self.desktop.name, "--rekey")
         self._configure(
             {f"work.{level}": "scripted" for level in ("light", "normal", "hard")}
             | {"engines.scripted": join_command([python, AGENT_FILE]), "memory.semantic": "no"}
@@ -163,7 +163,7 @@ class _Demo:
         self._type_command("knowledge", "import", "CLAUDE.md")
         for _ in _poll("the imported insight"):
             self.desktop.run_peer("tick")
-            if self.desktop.run_peer("recall", "cents"):
+            if self.desktop.run_peer("knowledge", "search", "cents"):
                 break
         prompt = "How should I round the price after a discount?"
         self._print_event(session.address, f'is prompted: "{prompt}"')

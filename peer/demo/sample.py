@@ -15,7 +15,7 @@ behind its shared folder looks like a restored backup, and pauses.
     peer inbox --home /tmp/home --as core
     peer tick --home /tmp/home --as core
     peer inbox --home /tmp/home --as core
-    peer quarantine list --home /tmp/home --as core
+    peer message quarantine list --home /tmp/home --as core
 
 `StoppedClock`, `DeterministicEntropy` and `derive_demo_seed` must be the only inputs to the
 folder's content. THE KEYS ARE PUBLIC, because anyone can derive them from this file. Never use them

@@ -1,4 +1,4 @@
-"""Format the JSON form of a cluster report for `peer clusters` and the dashboard."""
+"""Format the JSON form of a cluster report for `peer network clusters` and the dashboard."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def format_cluster_report(report: Row) -> Iterator[str]:
     ]
     yield from output.format_table(header, rows)
     if len(clusters) == 1:
-        yield "No other clusters; `peer link add DIR` links yours with the one in DIR"
+        yield "No other clusters; `peer network link add DIR` links yours with the one in DIR"
     for title, lines in list_sections(report):
         yield ""
         yield from map(output.bold, _wrap_text(title, ""))

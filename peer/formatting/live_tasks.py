@@ -1,4 +1,4 @@
-"""Lay out the live table of `peer tasks --watch` for a terminal of a given size."""
+"""Lay out the live table of `peer task list --watch` for a terminal of a given size."""
 
 from __future__ import annotations
 

@@ -61,7 +61,10 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
         text = "(encrypted for another peer)" if message.encrypted else "(needs a newer version)"
     elif "erases" in message.details:
         text = "erased " + " ".join(item_id[:ID_CHARS] for item_id in message.details["erases"])
-    lines = [header, *format_quoted_text(text, max_lines, f"peer read {short_id}", len(indent))]
+    lines = [
+        header,
+        *format_quoted_text(text, max_lines, f"peer message show {short_id}", len(indent)),
+    ]
     if "remedy" in message.details:
         lines.append(
             dim(
@@ -74,7 +77,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
         for file in message.attachments
     ]
     if message.attachments:
-        lines.append(dim(f"    peer save {short_id}"))
+        lines.append(dim(f"    peer message save {short_id}"))
     return [indent + line for line in lines]
 
 
@@ -123,8 +126,8 @@ def print_muted_hint(muted: Sequence[str]) -> None:
     """List the muted topics and peers on stderr, as a possible reason for an empty result."""
     if muted:
         print_note(
-            f"hidden because muted: {sanitize_line(', '.join(muted))}; unmute with `peer mute "
-            "WHAT --remove`"
+            f"hidden because muted: {sanitize_line(', '.join(muted))}; unmute with `peer "
+            "knowledge mute WHAT --remove`"
         )
 
 
@@ -187,7 +190,7 @@ def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[
     header = f"{bold(short_id)}  {insight.certainty:.2f}  {author}  "
     tag_text = f"  ({', '.join(tags)})" if tags else ""
     header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
-    lines = [header, *format_quoted_text(insight.text, max_lines, f"peer read {short_id}")]
+    lines = [header, *format_quoted_text(insight.text, max_lines, f"peer message show {short_id}")]
     if insight.supported_by:
         lines.append(f"    endorsed by {sanitize_line(', '.join(insight.supported_by))}")
     for dispute in insight.disputed_by:

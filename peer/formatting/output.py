@@ -205,8 +205,11 @@ def describe_delivery(sent: Sent) -> str:
     if sent.to == ("all",):
         return "published; other peers see it at their next tick"
     if any("@" in recipient for recipient in sent.to):
-        return f"on its way to {recipients}; track it with `peer trace {sent.ids[0][:ID_CHARS]}`"
-    return f"delivered to {recipients}; track it with `peer trace {sent.ids[0][:ID_CHARS]}`"
+        return (
+            f"on its way to {recipients}; track it with `peer message trace "
+            f"{sent.ids[0][:ID_CHARS]}`"
+        )
+    return f"delivered to {recipients}; track it with `peer message trace {sent.ids[0][:ID_CHARS]}`"
 
 
 def print_cancelled(options: OutputOptions, cancelled: Cancelled) -> None:
@@ -224,8 +227,11 @@ def _describe_held(sent: Sent) -> str:
     """Tell the user which requests need a steward's approval."""
     short_ids = [request_id[:ID_CHARS] for request_id in sent.waiting]
     if len(short_ids) == 1:
-        return f"a steward has to approve this first, with `peer approve {short_ids[0]}`"
-    return f"a steward has to approve {', '.join(short_ids)} first; `peer approvals` lists them"
+        return f"a steward has to approve this first, with `peer steward approve {short_ids[0]}`"
+    return (
+        f"a steward has to approve {', '.join(short_ids)} first; `peer steward approvals` lists "
+        "them"
+    )
 
 
 def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:

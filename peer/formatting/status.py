@@ -94,22 +94,22 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
         )
         yield f"  agreed     {_fit_line(values, max_columns)}"
     for budget in status.budgets:
-        yield f"  budget     {describe_budget(budget)}: `peer spend`"
+        yield f"  budget     {describe_budget(budget)}: `peer status spend`"
     if status.awaiting_approval:
         count = format_count(status.awaiting_approval, "item waits", "items wait")
-        yield f"  approvals  {count} for a steward: `peer approvals`"
+        yield f"  approvals  {count} for a steward: `peer steward approvals`"
     if status.approval_requests:
         count = format_count(status.approval_requests, "request waits", "requests wait")
-        yield f"  approvals  {count} for you: `peer approvals --as {status.peer}`"
+        yield f"  approvals  {count} for you: `peer steward approvals --as {status.peer}`"
     if status.pending_votes:
         count = format_count(status.pending_votes, "open proposal")
-        yield f"  votes      {count}: `peer vote list --as {status.peer}`"
+        yield f"  votes      {count}: `peer charter vote list --as {status.peer}`"
     if mentoring := _format_mentoring(status):
         yield f"  mentoring  {_fit_line(mentoring, max_columns)}"
     if status.steward_summary:
         yield f"  stewards   {_fit_line('; '.join(status.steward_summary), max_columns)}"
     if status.quarantined:
-        yield f"  rejected   {status.quarantined} in quarantine: `peer quarantine list`"
+        yield f"  rejected   {status.quarantined} in quarantine: `peer message quarantine list`"
 
 
 def _format_folder(status: Status) -> Iterator[str]:
@@ -137,7 +137,7 @@ def _format_schedule(status: Status, unscheduled: bool) -> Iterator[str]:
     due = format_next_tick(status.next_tick, seconds)
     if seconds is not None and seconds < -OVERDUE_S:
         due += "; run `peer tick`"
-    yield f"  next tick  {'not scheduled: `peer schedule install`' if unscheduled else due}"
+    yield f"  next tick  {'not scheduled: `peer config schedule install`' if unscheduled else due}"
     if unscheduled and seconds is not None:
         yield " " * FACT_INDENT + (due if seconds < 0 else f"expected by other peers {due}")
 
@@ -149,7 +149,7 @@ def _format_message_counts(status: Status) -> str:
         f"{count} {state}" for state, count in status.outbox_by_state.items() if count
     )
     outgoing = f"{status.outbox} not received yet" + (
-        f" ({states}: `peer outbox`)" if states else ""
+        f" ({states}: `peer message outbox`)" if states else ""
     )
     return f"{unread}, {outgoing}"
 
@@ -176,7 +176,7 @@ def _format_task_counts(status: Status) -> str:
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
     if remote := ", ".join(f"{count} with {name}" for name, count in recent["by_assignee"].items()):
         counts = f"{counts}, including {remote}" if counts else remote
-    pending = f"{counts} (`peer tasks`)" if counts else "none pending"
+    pending = f"{counts} (`peer task list`)" if counts else "none pending"
     return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"
 
 
@@ -200,7 +200,7 @@ def _format_neighbours(neighbours: Sequence[Neighbour]) -> list[str]:
     lines = output.format_table(("NAME", "STATE", "LAST SEEN", "DOING"), cells)
     rows = [f"  {line}" for line in lines[: MAX_NEIGHBOURS + 1]]
     omitted = len(neighbours) - MAX_NEIGHBOURS
-    return [*rows, f"  and {omitted} more: `peer peers`"] if omitted > 0 else rows
+    return [*rows, f"  and {omitted} more: `peer member list`"] if omitted > 0 else rows
 
 
 def _format_sessions(sessions: Sequence[Session]) -> list[str]:
@@ -211,7 +211,7 @@ def _format_sessions(sessions: Sequence[Session]) -> list[str]:
         lines = format_session_table(sessions)
     else:
         shown = MAX_SESSION_LINES - 1
-        omitted = complete_hints(f"and {len(sessions) - shown} more: `peer sessions`")
+        omitted = complete_hints(f"and {len(sessions) - shown} more: `peer agent sessions`")
         lines = [*format_session_table(sessions[:shown]), omitted]
     return [*(f"  {line}" for line in lines), ""]
 
@@ -261,7 +261,7 @@ def _format_items(
     for number, item in enumerate(items):
         lines = _format_item(item, columns)
         if number and len(lines) > lines_left:
-            yield f"  and {len(items) - number} more: `peer attention`"
+            yield f"  and {len(items) - number} more: `peer status attention`"
             return
         lines_left -= len(lines)
         mark, text, *remedy_lines = lines

@@ -31,15 +31,15 @@ _COLUMNS = 80
 STALE_HEARTBEAT_S = 1_800  # A worker's last heartbeat is shown once it is older than this.
 # The `peer task` subcommands to suggest in each state.
 _ACTIONS_BY_STATE = {
-    "submitted": ("watch", "cancel"),
-    "merging": ("watch", "cancel"),
-    "running": ("watch", "tell {} TEXT", "cancel"),
-    "open": ("watch", "cancel"),
-    "waiting": ("watch", "cancel"),
+    "submitted": ("log --follow", "cancel"),
+    "merging": ("log --follow", "cancel"),
+    "running": ("log --follow", "tell {} TEXT", "cancel"),
+    "open": ("log --follow", "cancel"),
+    "waiting": ("log --follow", "cancel"),
     "scheduled": ("cancel",),
     "needs_input": ("answer {} TEXT", "cancel"),
-    "reviewing": ("watch", "accept", "return {} WHY", "cancel"),
-    "review": ("accept", "return {} WHY"),
+    "reviewing": ("log --follow", "accept", "reject {} WHY", "cancel"),
+    "review": ("accept", "reject {} WHY"),
     "failed": ("retry", "cancel"),
     "cancelled": ("retry",),
 }
@@ -127,7 +127,8 @@ def _describe_waiting(task: Task, start_time: str) -> str:
     """Describe the approval, dependencies or start time that a task is waiting for."""
     if task.held:
         return (
-            sanitize_line(task.reason or "") or "waits for a steward's approval: `peer approvals`"
+            sanitize_line(task.reason or "")
+            or "waits for a steward's approval: `peer steward approvals`"
         )
     if task.waits_for:
         return f"waits for {', '.join(task_id[:ID_CHARS] for task_id in task.waits_for)}"
@@ -401,13 +402,13 @@ def _format_next_actions(task: Task) -> Iterator[str]:
     short_id = task.id[:ID_CHARS]
     actions = _ACTIONS_BY_STATE.get(task.state, ())
     if task.is_unassigned:
-        actions = ("take",)
+        actions = ("claim",)
     elif task.is_taken_by_user and task.state == "running":
         actions = ("done {} TEXT", "fail {} WHY")
     elif not task.is_own:
-        actions = () if task.state in SETTLED_STATES else ("watch", "cancel")
+        actions = () if task.state in SETTLED_STATES else ("log --follow", "cancel")
     elif task.is_unmerged:
-        actions = ("diff", "merge", "return {} WHY")
+        actions = ("diff", "merge", "reject {} WHY")
     elif task.state == "needs_input" and task.question is None:
         actions = ("rebase {}", "retry {} --no-baseline", "cancel")
     elif task.state == "failed" and task.waits_for:

@@ -38,9 +38,11 @@ def format_tick_report(report: TickReport, label: str | None = None) -> Iterator
     if report.state == "busy":
         yield f"{name}  busy: another tick of this peer is running"
     elif report.state == "outage":
-        yield f"{name}  unavailable: this link's shared folder is missing; see `peer link`"
+        yield f"{name}  unavailable: this link's shared folder is missing; see `peer network link`"
     elif not report.seq:
-        yield f"{name}  paused" + ("" if report.required_action else "; see `peer attention`")
+        yield f"{name}  paused" + (
+            "" if report.required_action else "; see `peer status attention`"
+        )
     else:
         yield (
             f"{name}  tick {report.tick}: {_format_counters(report)}; "

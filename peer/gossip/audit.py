@@ -63,7 +63,7 @@ def audit_other_bridges(link: Link) -> int:
                 "forged_page",
                 "critical",
                 f"bridge {bridge} forwarded a forged page: {reason}",
-                "contact its owner; a steward can remove the link with `peer link remove "
+                "contact its owner; a steward can remove the link with `peer network link remove "
                 f"{link.source}`",
                 link.peer.clock.wall_ms(),
                 bridge,

@@ -261,7 +261,7 @@ def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
             kind,
             "warn",
             f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}",
-            f"contact its author with `peer reply {alert.id[:8]} TEXT`",
+            f"contact its author with `peer message reply {alert.id[:8]} TEXT`",
             now_ms,
             subject,
             author=reporter,

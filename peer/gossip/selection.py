@@ -39,7 +39,8 @@ from soma_protocol.relay import NO_SUPPORT, OPINION_KINDS, Support, cluster_of, 
 BATCH_ITEMS = 1_000
 # A deferred item is dropped after this time. An insight that only lacks budget joins the backlog.
 MAX_PENDING_MS = 7 * DAY_MS
-# The reasons for which an item waits. They are stored in the queue, and shown by `peer link`.
+# The reasons for which an item waits. They are stored in the queue, and shown by `peer network
+# link`.
 OVER_BUDGET = "the forwarding budget is exhausted"
 IN_BACKLOG = "older items use only half of the forwarding budget"
 _IN_REVIEW = "other peers get time to review the item before it is forwarded"

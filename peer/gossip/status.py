@@ -289,7 +289,7 @@ def _build_status(
     authorization = get_authorization(peer)
     home = peer.home
     bridges = _list_bridges(peer, source)
-    command = f"peer admit {peer.name} --link {source}"
+    command = f"peer member admit {peer.name} --link {source}"
     if remote_identities:
         newest_root = get_authorization(remote_identities[0]).trust.digest
         command += f" --root {format_root_fingerprint(newest_root)}"

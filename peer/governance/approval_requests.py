@@ -61,7 +61,7 @@ def find_refusal_reason(peer: LocalPeer, items: list[Item]) -> str | None:
     if is_request_queue_full(peer, len(items)):
         return (
             f"{MAX_OPEN_REQUESTS} items are already waiting for approval; list them with `peer "
-            "approvals`"
+            "steward approvals`"
         )
     return None
 
@@ -217,7 +217,7 @@ def _update_no_mailbox_problem(peer: LocalPeer, pending_count: int) -> None:
         "critical",
         f"{subject} waiting for approval, but no steward has a mailbox (a peer that receives "
         "approval requests) in this cluster",
-        "a steward must join as a peer and be admitted with `peer admit NAME --steward`",
+        "a steward must join as a peer and be admitted with `peer member admit NAME --steward`",
         now,
     )
 
@@ -369,8 +369,8 @@ def report_unanswered(peer: LocalPeer) -> None:
         "stale_approvals",
         "critical",
         f"{subject} been waiting for approval for over a day; the oldest is {stale[0].item[:8]}",
-        f"a steward must run `peer approvals`, then `peer approve {stale[0].item[:8]}` or `peer "
-        "deny`",
+        "a steward must run `peer steward approvals`, then `peer steward approve "
+        f"{stale[0].item[:8]}` or `peer steward deny`",
         now,
     )
 
@@ -385,7 +385,7 @@ def _report_rejection(peer: LocalPeer, request: ApprovalRecord, reason: str) -> 
         "denied_item",
         "warn",
         f"item {short_id} ({request.effect} {request.kind}) will not be sent: {reason}",
-        f"view it with `peer read {short_id}`, then revise it or ask a steward",
+        f"view it with `peer message show {short_id}`, then revise it or ask a steward",
         peer.clock.wall_ms(),
         request.item,
     )

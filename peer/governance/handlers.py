@@ -37,11 +37,11 @@ def flag_announcement_without_goal(received: Received, view: HandlerView) -> lis
         f"an announcement from {item.head.author} "
         f"{problem}{f' ({unknown_ids})' if unknown_ids else ''}: {excerpt}"
     )
-    reply_hint = f"ask {item.head.author} with `peer reply {item.id[:8]} TEXT`"
+    reply_hint = f"ask {item.head.author} with `peer message reply {item.id[:8]} TEXT`"
     return [
         Escalate(
             text=text,
-            remedy=f"{reply_hint}, or have a steward run `peer goal add ID TEXT`",
+            remedy=f"{reply_hint}, or have a steward run `peer charter goal add ID TEXT`",
             severity="info",
         )
     ]

@@ -133,8 +133,8 @@ def report_quota_exceeded(peer: LocalPeer) -> None:
         "critical",
         f"a steward exceeded the quota of {MAX_DOCUMENTS_PER_STEWARD} orders, decisions and "
         "revocations, or 1 MiB; further ones are ignored unless they affect this peer",
-        "find the signer with `peer quarantine`; the delegating steward can revoke that key with "
-        "`peer revoke`",
+        "find the signer with `peer message quarantine`; the delegating steward can revoke that "
+        "key with `peer member revoke`",
         peer.clock.wall_ms(),
     )
 

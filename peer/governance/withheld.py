@@ -175,7 +175,7 @@ def _report_overflow(peer: LocalPeer, signers: frozenset[str]) -> list[str]:
         "critical",
         text,
         "ask that steward whether the documents exist; the delegating steward can revoke the key "
-        "with `peer revoke`",
+        "with `peer member revoke`",
         peer.clock.wall_ms(),
         " ".join(sorted(signers)),
     )

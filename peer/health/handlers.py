@@ -17,7 +17,7 @@ def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
     if item.body.severity == "info" and item.head.re is not None:
         return [ResolveAlert(about=item.head.re)]
     line = " ".join(item.body.text.split())[:300]
-    remedy = f"contact {item.head.author} with `peer reply {item.id[:8]} TEXT`"
+    remedy = f"contact {item.head.author} with `peer message reply {item.id[:8]} TEXT`"
     return [
         Escalate(
             text=f"{item.head.author}: {line}",

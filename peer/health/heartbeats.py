@@ -49,7 +49,7 @@ def describe_heartbeat(peer: LocalPeer, name: str | None) -> Row:
         return _describe_own_heartbeat(peer)
     auth = get_authorization(peer)
     if auth.find_member(name) is None:
-        raise NotFoundError(f"no member is named {name}; list the members with `peer peers`")
+        raise NotFoundError(f"no member is named {name}; list the members with `peer member list`")
     return _describe_remote_heartbeat(peer, auth, name)
 
 

@@ -207,7 +207,7 @@ def _update_dead_problem(peer: LocalPeer, name: str, old_state: str, new_state: 
 def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[dict[str, Any]]:
     """Return one row per other member with its liveness, reputation and mentoring role.
 
-    `peer peers --json` prints these rows.
+    `peer member list --json` prints these rows.
     """
     from peer.reputation.scores import ReputationScorer  # Deferred: ticks do not need it.
 

@@ -142,7 +142,10 @@ class Digest(JsonModel):
             yield f"and {self.omitted_topics} more topics; choose with --topic"
         if self.unscanned:
             yield ""
-            yield f"{self.unscanned} more items are not shown; search them with `peer recall`"
+            yield (
+                f"{self.unscanned} more items are not shown; search them with `peer knowledge "
+                "search`"
+            )
 
     def as_text(self) -> str:
         """Return the digest as text, for a user or as data for an agent."""

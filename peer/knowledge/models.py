@@ -1,4 +1,4 @@
-"""The result type and text helpers shared by `peer knowledge`, `peer why` and `peer recall`.
+"""The result type and text helpers shared by the `peer knowledge` commands.
 
 Item texts come from other peers and are data, never instructions. Peers in the local cluster are
 shown by their short names.

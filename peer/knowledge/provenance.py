@@ -153,7 +153,11 @@ class Provenance:
                 (target_id for _, target_id in self._knowledge.get_outgoing_links(node.row_id)),
                 None,
             )
-            hint = f"; run `peer why {target[:8]}` for the item that it refers to" if target else ""
+            hint = (
+                f"; run `peer knowledge show {target[:8]}` for the item that it refers to"
+                if target
+                else ""
+            )
             raise UsageError(
                 f"{node.id[:8]} has kind {node.kind}, but only insights and answers can be "
                 f"explained{hint}"
@@ -193,7 +197,7 @@ class Provenance:
         if not matches:
             raise NotFoundError(
                 f"no knowledge item has the id {prefix}; find ids with `peer knowledge list "
-                "TOPIC` or `peer recall WORDS`"
+                "TOPIC` or `peer knowledge search WORDS`"
             )
         if len(matches) > 1:
             raise UsageError(

@@ -1,7 +1,7 @@
 """Select the insights that are relevant to a question, a prompt or a task.
 
-`find_relevant_insights` is the only relevance decision. It serves automatic answers, `peer ask`,
-task prompts, the brain and the prompt hook, and it applies these steps in order:
+`find_relevant_insights` is the only relevance decision. It serves automatic answers, `peer
+knowledge ask`, task prompts, the brain and the prompt hook, and it applies these steps in order:
 
 1. Full-text search, and semantic search if the model is installed, propose current and unmuted
    insights within the scope.
@@ -236,7 +236,7 @@ def _compare_meanings(
                 text, node_filter, MAX_SEMANTIC_CANDIDATES, row_ids, is_automatic=True
             )
     except embedding.ModelError:
-        return {}  # `peer recall` reports a broken model.
+        return {}  # `peer knowledge search` reports a broken model.
     return cosines if cosines.keys() >= set(row_ids) else {}
 
 

@@ -2,7 +2,7 @@
 
 Only the author can cancel a message, and only before it is in a page or after it has expired: a
 page is signed and may already have been read. The content is deleted. The id is retained like any
-other, so that `peer trace` can tell a cancelled message from a mistyped id.
+other, so that `peer message trace` can tell a cancelled message from a mistyped id.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
 def _explain_too_late(message: StoredMessage, short_id: str) -> str:
     """Explain why a message in a signed page cannot be cancelled, and suggest an alternative."""
     if message.audience == ALL:
-        return f"is already published; remove its content with `peer erase {short_id}`"
+        return f"is already published; remove its content with `peer message erase {short_id}`"
     if message.covered_at is not None or message.processed_at is not None:
         status = "was already received"
     else:

@@ -64,5 +64,5 @@ def check_encryption(peer: LocalPeer, recipients: Sequence[str], *, folder_reach
         elif find_encryption_key(peer, address) is None:
             raise HumanNeededError(
                 f"no encryption key is known for {name} yet; {name} must run `peer tick`, then a "
-                f"steward must run `peer admit {name}` again"
+                f"steward must run `peer member admit {name}` again"
             )

@@ -114,17 +114,17 @@ def _check_erasable(message: StoredMessage) -> None:
     if message.state in ("asked", "dropped"):
         raise UsageError(
             f"{short_id} was never published; if it is awaiting approval, cancel it with `peer "
-            f"outbox cancel {short_id}`"
+            f"message cancel {short_id}`"
         )
     if not message.is_local:
         raise UsageError(
             f"{short_id} is not your item, and only its author can erase it; dispute it with "
-            f"`peer knowledge dispute {short_id} --because TEXT`"
+            f"`peer knowledge dispute {short_id} --reason TEXT`"
         )
     if message.audience != ALL:
         raise UsageError(
             f"{short_id} is a direct message and cannot be erased; if it is still queued, cancel "
-            f"it with `peer outbox cancel {short_id}`"
+            f"it with `peer message cancel {short_id}`"
         )
     if message.kind in (Vote.kind, Certificate.kind):
         raise UsageError(

@@ -1,4 +1,4 @@
-"""Explain why each sent message is still unacknowledged, for `peer outbox`.
+"""Explain why each sent message is still unacknowledged, for `peer message outbox`.
 
 The diagnosis uses the home's state as of the last tick. The shared folder is probed only on
 request, and only if a message has not been written to it yet.
@@ -34,7 +34,7 @@ from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import Member, describe_halts
 from soma_registry import layout
 
-_SEE_ATTENTION = "see `peer attention`"
+_SEE_ATTENTION = "see `peer status attention`"
 
 
 class DelayCause(NamedTuple):
@@ -97,13 +97,13 @@ def _diagnose_message(
         return DelayCause(
             "expired",
             "the message expired before it was received",
-            f"send the message again, or remove it with `peer outbox cancel {short_id}`",
+            f"send the message again, or remove it with `peer message cancel {short_id}`",
         )
     if message.state == "asked":
         return DelayCause(
             "approval",
             "the message needs a steward's approval",
-            f"ask a steward to run `peer approve {short_id}`",
+            f"ask a steward to run `peer steward approve {short_id}`",
         )
     return local_blocker or recipient.diagnose(message)
 
@@ -125,7 +125,7 @@ def _find_local_blockers(peer: LocalPeer) -> Iterator[DelayCause]:
         yield DelayCause(
             "not-admitted",
             "no steward has admitted you yet",
-            f"ask a steward to run `peer admit {peer.name}`",
+            f"ask a steward to run `peer member admit {peer.name}`",
         )
     if authorization.halts:
         halts = "; ".join(describe_halts(authorization.halts))
@@ -175,7 +175,7 @@ class _RecipientDiagnosis:
             return DelayCause(
                 "not-a-member",
                 f"{name} is no longer a member",
-                "ask a steward, or cancel the message with `peer outbox cancel`",
+                "ask a steward, or cancel the message with `peer message cancel`",
             )
         if stream.stopped:
             return DelayCause(
@@ -237,7 +237,7 @@ class _RecipientDiagnosis:
             return DelayCause(
                 "no-link",
                 f"there is no longer a link that leads to {self._name}",
-                "ask a steward to create a link; `peer link list` shows the existing ones",
+                "ask a steward to create a link; `peer network link list` shows the existing ones",
             )
         if remedy := describe_missing_root(peer, bridges[0]):
             return DelayCause(
@@ -251,13 +251,14 @@ class _RecipientDiagnosis:
                 return DelayCause(
                     "unreachable",
                     f"{reply.sender} reports that {self._name} cannot be reached",
-                    f"see `peer read {reply.id[:8]}` for the reason, check the address and send "
-                    "it again",
+                    f"see `peer message show {reply.id[:8]}` for the reason, check the address "
+                    "and send it again",
                 )
         return DelayCause(
             "cross-cluster",
             f"no receipt from {self._name} has arrived yet",
-            f"each bridge is tried in turn; `peer trace {message.id[:8]}` shows the attempts",
+            f"each bridge is tried in turn; `peer message trace {message.id[:8]}` shows the "
+            "attempts",
         )
 
     def _diagnose_lost_attachments(self, digests: set[str]) -> DelayCause | None:
@@ -320,19 +321,22 @@ class _RecipientDiagnosis:
             return DelayCause(
                 "fetching",
                 f"{name} is still copying the attached files",
-                f"large files take several ticks; check now with `peer trace {message.id[:8]}`",
+                "large files take several ticks; check now with `peer message trace "
+                f"{message.id[:8]}`",
             )
         if has_ticked_since and self._has_refused_receipt:
             return DelayCause(
                 "no-receipt",
                 f"{name} may have received the message, but its receipt was rejected",
-                "if this persists, see `peer quarantine list` and compare the installed versions",
+                "if this persists, see `peer message quarantine list` and compare the installed "
+                "versions",
             )
         if has_ticked_since:
             return DelayCause(
                 "no-receipt",
                 f"{name} has synced since you sent this, but has not confirmed it yet",
-                f"the next tick will check again; check now with `peer trace {message.id[:8]}`",
+                "the next tick will check again; check now with `peer message trace "
+                f"{message.id[:8]}`",
             )
         return DelayCause(
             "in-transit",

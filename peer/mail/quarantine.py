@@ -25,7 +25,7 @@ def get_entry(home: Home, entry_id: int) -> QuarantineEntry:
     entry = home.quarantine.get(entry_id) if entry_id < 2**63 else None
     if entry is None:
         raise NotFoundError(
-            f"quarantine entry {entry_id} does not exist; see `peer quarantine list`"
+            f"quarantine entry {entry_id} does not exist; see `peer message quarantine list`"
         )
     return entry
 
@@ -111,7 +111,7 @@ def suggest_remedy(entry: QuarantineEntry, local_address: str) -> str:
 
 
 def _suggest_by_rule(entry: QuarantineEntry, name: str) -> str | None:
-    retry = f"`peer quarantine retry {entry.row_id}`"
+    retry = f"`peer message quarantine retry {entry.row_id}`"
     if entry.item is not None:
         return f"find the cause of the handler's failure with `peer doctor`, then run {retry}"
     if entry.rule.startswith("ITEM-"):
@@ -121,8 +121,8 @@ def _suggest_by_rule(entry: QuarantineEntry, name: str) -> str | None:
         )
     if entry.rule in ROSTER_DEPENDENT_RULES:
         return (
-            f"if this is {name}'s new key, ask a steward to run `peer admit {name}`, then run "
-            f"{retry}"
+            f"if this is {name}'s new key, ask a steward to run `peer member admit {name}`, then "
+            f"run {retry}"
         )
     if entry.rule in _UPGRADE_RULES:
         return f"a newer version may support this format; upgrade soma-network, then run {retry}"

@@ -143,7 +143,8 @@ def _validate_session_name(text: str) -> str:
     name = text.lower()
     if len(name) > limits.session_chars_max or not re.fullmatch(names.session_pattern, name):
         raise UsageError(
-            f"{text[:80]!r} is not a valid session name; list the sessions with `peer sessions`"
+            f"{text[:80]!r} is not a valid session name; list the sessions with `peer agent "
+            "sessions`"
         )
     return name
 
@@ -155,11 +156,12 @@ def _check_local_session(peer: LocalPeer, name: str) -> None:
     session_ids = {session.name: session.id for session in list_live_sessions(peer.home)}
     if name not in session_ids:
         raise NotFoundError(
-            f"{peer.name} has no open session named {name}; list the sessions with `peer sessions`"
+            f"{peer.name} has no open session named {name}; list the sessions with `peer agent "
+            "sessions`"
         )
     if session_ids[name] == peer.caller.session_id:
         raise UsageError(
-            f"{peer.name}/{name} is this session; choose another one from `peer sessions`"
+            f"{peer.name}/{name} is this session; choose another one from `peer agent sessions`"
         )
 
 
@@ -208,9 +210,9 @@ def resolve_recipient(peer: LocalPeer, authorization: Authorization, name: str) 
         if rank_bridges(peer, str(parsed)):
             return str(parsed)
         raise NotFoundError(
-            f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer link "
-            "add FOLDER`, where FOLDER is the shared folder of that cluster or of one linked to "
-            "it"
+            f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer "
+            "network link add FOLDER`, where FOLDER is the shared folder of that cluster or of "
+            "one linked to it"
         )
     raise NotFoundError(f"no peer named {name} in {local_cluster}; {_suggest_address(peer, name)}")
 
@@ -228,4 +230,4 @@ def _suggest_address(peer: LocalPeer, name: str) -> str:
     ]
     if addresses:
         return f"to reach the session of that name, use {' or '.join(addresses)}"
-    return "list the members with `peer peers`"
+    return "list the members with `peer member list`"

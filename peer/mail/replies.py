@@ -240,7 +240,7 @@ def get_publication_by_other_peer(peer: LocalPeer, prefix: str) -> StoredMessage
     if message.audience != ALL:
         raise UsageError(
             f"{message.id[:8]} is a direct message and cannot be endorsed or disputed; reply with "
-            f"`peer reply {message.id[:8]} TEXT`"
+            f"`peer message reply {message.id[:8]} TEXT`"
         )
     return message
 
@@ -256,7 +256,7 @@ def get_retractable_item(peer: LocalPeer, prefix: str) -> StoredMessage:
     if not message.is_local:
         raise UsageError(
             f"{short_id} is not your item and you cannot retract it; dispute it with `peer "
-            f"knowledge dispute {short_id} --because TEXT`"
+            f"knowledge dispute {short_id} --reason TEXT`"
         )
     if message.audience != ALL or message.kind not in RETRACTABLE_KINDS:
         raise UsageError(
@@ -314,8 +314,8 @@ def resolve_alert(peer: LocalPeer, prefix: str, text: str) -> Sent:
     short_id = message.id[:8]
     if not message.is_local or message.kind != Alert.kind or message.audience != ALL:
         raise UsageError(
-            f"{short_id} is not an alert that you published; list your alerts with `peer feed "
-            f"{peer.name}`"
+            f"{short_id} is not an alert that you published; list your alerts with `peer "
+            f"knowledge feed {peer.name}`"
         )
     # Reply to the first alert by id, without loading it, because it may have been erased.
     first_alert_id = canonical.decode(message.data).get("re") or message.id
@@ -373,7 +373,7 @@ def wait_for_stage(
             stage_text = "answered" if stage == "answer" else stage
             raise TimedOutError(
                 f"message {short_id} was not {stage_text} by {recipient} within {timeout_s:g} s; "
-                f"delivery continues, and `peer trace {short_id}` shows its progress"
+                f"delivery continues, and `peer message trace {short_id}` shows its progress"
             )
         sleep(min(POLL_INTERVAL_S, remaining_s))
         recipients = {peer.short_name(message.audience): None for message in pending}
@@ -397,7 +397,7 @@ def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) ->
     if message.refused:
         raise SomaError(
             f"{peer.short_name(message.audience)} refused message {message.id[:8]} under rule "
-            f"{message.refused}; see `peer attention` for the next step"
+            f"{message.refused}; see `peer status attention` for the next step"
         )
     if stage == "answer":
         return bool(Mailbox(peer.home, peer.identity).list_replies(message))

@@ -73,7 +73,8 @@ def save_attachments(
     if not files:
         suffix = "" if name is None else f" called {name!r}"
         raise NotFoundError(
-            f"{message.id[:8]} has no attachment{suffix}; list the attachments with `peer read`"
+            f"{message.id[:8]} has no attachment{suffix}; list the attachments with `peer message "
+            "show`"
         )
     if not os.path.isdir(folder):
         raise UsageError(f"{folder} is not a folder; create it, or choose another one with --to")

@@ -113,7 +113,7 @@ def build_message_body(
         return Question(text=valid_text, topics=valid_topics)
     if valid_topics:
         raise UsageError(
-            "only questions can have topics; publish an insight with `peer share` instead"
+            "only questions can have topics; publish an insight with `peer knowledge add` instead"
         )
     if kind not in ("note", "alert"):
         raise UsageError(f"invalid message kind {kind!r}; choose from note, question, alert")
@@ -509,8 +509,8 @@ def check_may_send(peer: LocalPeer) -> Authorization:
     authorization = get_authorization(peer)
     if authorization.member is None and not key_state.is_rotation_due(peer):
         raise HumanNeededError(
-            f"{peer.name} is not admitted as of its last sync; ask a steward to run `peer admit "
-            f"{peer.name}`, then run `peer tick --as {peer.name}`"
+            f"{peer.name} is not admitted as of its last sync; ask a steward to run `peer member "
+            f"admit {peer.name}`, then run `peer tick --as {peer.name}`"
         )
     if authorization.halted:
         raise HumanNeededError(
@@ -519,7 +519,7 @@ def check_may_send(peer: LocalPeer) -> Authorization:
     if authorization.withheld_orders:
         raise HumanNeededError(
             "cannot send while a halt or resume order is missing from the shared folder; see "
-            "`peer attention`"
+            "`peer status attention`"
         )
     return authorization
 

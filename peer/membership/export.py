@@ -205,7 +205,7 @@ def _read_archive(path: str) -> dict[str, bytes]:
 def _make_invalid_export_error(path: str, reason: str) -> UsageError:
     """Build the error for a file that is not a valid export."""
     return UsageError(
-        f"{path} is not an exported peer ({reason}); create one with `peer export FILE`"
+        f"{path} is not an exported peer ({reason}); create one with `peer member export FILE`"
     )
 
 

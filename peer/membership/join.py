@@ -303,13 +303,13 @@ def _build_admit_command(roster: Roster, name: str, key: str, key_fingerprint: s
     if member is not None and member.get_key_state(key) == "active":
         return None
     rekey_option = " --rekey" if member is not None and member.active else ""
-    return f"peer admit {name}{rekey_option} --fingerprint {key_fingerprint}"
+    return f"peer member admit {name}{rekey_option} --fingerprint {key_fingerprint}"
 
 
 def join_by_code(
     home: str, share_path: str, text: str, clock: Clock, entropy: Entropy
 ) -> JoinResult:
-    """Join a network as the member that an invitation code from `peer invite` stands for.
+    """Join a network as the member that an invitation code from `peer member invite` stands for.
 
     Args:
         home: The `PEER_HOME` directory.
@@ -325,8 +325,8 @@ def join_by_code(
     code = parse_code(text)
     if clock.wall_ms() >= code.expires_ms and not list_identities(home, "peers", code.name):
         raise HumanNeededError(
-            f"the invitation code for {code.name} has expired; ask a steward to run `peer invite "
-            f"{code.name}` again"
+            f"the invitation code for {code.name} has expired; ask a steward to run `peer member "
+            f"invite {code.name}` again"
         )
     joined = join_network(
         home, share_path, code.name, code.root, clock, entropy, code.seed, by_code=True
@@ -361,12 +361,12 @@ def _check_code_unused(
     if state is None:
         raise HumanNeededError(
             f"the invitation code for {name} has expired or still needs other stewards' "
-            f"signatures; ask a steward, who can issue a new one with `peer invite {name}`"
+            f"signatures; ask a steward, who can issue a new one with `peer member invite {name}`"
         )
     if state != "active" or find_code_usage(share, replace(invitee, key=key)) is not None:
         raise HumanNeededError(
             f"this invitation code was already used to join as {name}; if that was not you, ask a "
-            f"steward to run `peer revoke {name}` and invite you again"
+            f"steward to run `peer member revoke {name}` and invite you again"
         )
 
 
@@ -421,7 +421,7 @@ def _check_name_available(
             f"{name} {conflict} with a key that is not in this home; choose another name. If "
             f"{name} lost its home, run `peer join {quote_argument(path)} --name {name} "
             "--rekey`. If the "
-            f"old home still works, move it by running `peer export FILE --as {name}` there"
+            f"old home still works, move it by running `peer member export FILE --as {name}` there"
         )
 
 
@@ -522,7 +522,8 @@ def request_new_key(peer: LocalPeer, *, is_compromised: bool = False) -> RekeyRe
                 "critical",
                 f"{peer.name} has requested the new key {fingerprint} and uses the old one until "
                 "it is admitted",
-                f"a steward must run `peer admit {peer.name} --rekey --fingerprint {fingerprint}`",
+                f"a steward must run `peer member admit {peer.name} --rekey --fingerprint "
+                f"{fingerprint}`",
                 peer.clock.wall_ms(),
             )
         publish_card(peer.identity, peer.share, peer.signer, peer.clock, next_signer)

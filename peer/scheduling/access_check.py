@@ -58,7 +58,8 @@ def _explain_privacy() -> str:
     return (
         "macOS does not give a job your terminal's permissions: in System Settings > Privacy & "
         f"Security, allow {os.path.realpath(sys.executable)} under Files & Folders or Full Disk "
-        "Access, then run `peer schedule install` again. Or keep `peer run` open in a terminal"
+        "Access, then run `peer config schedule install` again. Or keep `peer run` open in a "
+        "terminal"
     )
 
 

@@ -123,7 +123,7 @@ def render_block(plan: SchedulePlan) -> str:
     """
     if plan.is_daemon:
         raise UsageError(
-            "cron cannot keep a daemon running; remove --resident, or use --with systemd"
+            "cron cannot keep a daemon running; remove --daemon, or use --scheduler systemd"
         )
     require_local_time_zone(plan, "cron")
     begin, end = _build_markers(plan.label)
@@ -160,7 +160,7 @@ def split_crontab(text: str, label: str) -> _CrontabSections:
 
 
 def _build_markers(label: str) -> tuple[str, str]:
-    return f"# {label}: begin, made by `peer schedule install`", f"# {label}: end"
+    return f"# {label}: begin, made by `peer config schedule install`", f"# {label}: end"
 
 
 def _format_command(plan: SchedulePlan) -> str:
@@ -172,7 +172,7 @@ def _format_command(plan: SchedulePlan) -> str:
     line = line.replace("%", "\\%")
     if len(line.encode("utf-8", "surrogateescape")) > MAX_COMMAND_BYTES:
         raise UsageError(
-            "the command is too long for cron; move the home to a shorter path, or use --with "
+            "the command is too long for cron; move the home to a shorter path, or use --scheduler "
             "systemd"
         )
     return line

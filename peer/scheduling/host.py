@@ -108,7 +108,7 @@ class Host:
             if result.exit_code and not step.may_fail:
                 raise SchedulerError(
                     f"`{' '.join(step.argv)}` failed: {result.error_summary}; fix that and try "
-                    "again, or choose another scheduler with --with"
+                    "again, or choose another scheduler with --scheduler"
                 )
         elif isinstance(step, RemoveFile):
             with suppress(FileNotFoundError):

@@ -2,7 +2,7 @@
 
 An installation builds a plan from the peer's settings, selects a scheduler and applies the steps
 that are still missing, so it is idempotent. The summaries returned here are the `--json` output of
-`peer schedule`.
+`peer config schedule`.
 """
 
 from __future__ import annotations
@@ -261,7 +261,7 @@ def format_removal_reminder(home: str, folder: str, identity: Identity) -> Itera
     """
     plan, candidates, _ = _build_plan(home, folder, identity, None, daemon=False)
     for selected, _ in select.find_installations(candidates, plan.label):
-        command = f"peer schedule remove --as {identity.name}"
+        command = f"peer config schedule remove --as {identity.name}"
         yield f"{selected.name} still runs this peer on this machine; to stop that: {command}"
 
 
@@ -310,7 +310,7 @@ def _select_scheduler(
         if name is None or not alternatives:
             raise
         raise SchedulerError(
-            f"{error}, or use another scheduler: --with {alternatives[0]}"
+            f"{error}, or use another scheduler: --scheduler {alternatives[0]}"
         ) from error
 
 
@@ -322,7 +322,7 @@ def _plan_to_json(plan: SchedulePlan, selected: Scheduler) -> dict[str, Any]:
         "label": plan.label,
         "scheduler": selected.name,
         "cron": None if plan.is_daemon else plan.cron,
-        "resident": plan.is_daemon,
+        "daemon": plan.is_daemon,
         "command": list(plan.command),
         "log": advice.log,
         "test": advice.test,

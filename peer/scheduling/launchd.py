@@ -46,7 +46,10 @@ class Launchd:
     def find_problem(self) -> str | None:
         """Return why launchd cannot be used on this machine, or None if it can."""
         if not self._host.has_tool("launchctl"):
-            return "`launchctl` was not found (it needs macOS); use --with systemd or --with cron"
+            return (
+                "`launchctl` was not found (it needs macOS); use --scheduler systemd or "
+                "--scheduler cron"
+            )
         return None
 
     def can_express(self, fields: tuple[CronFields, ...]) -> bool:

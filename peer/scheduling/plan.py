@@ -181,7 +181,7 @@ def require_local_time_zone(plan: SchedulePlan, tool: str) -> None:
     if plan.zone and not plan.is_daemon:
         raise UsageError(
             f"{tool} supports only this machine's time zone, not {plan.zone}; run `peer config "
-            "set schedule.zone --default`, or use --with systemd or `peer run`"
+            "set schedule.zone --default`, or use --scheduler systemd or `peer run`"
         )
 
 

@@ -71,7 +71,10 @@ class TaskScheduler:
     def find_problem(self) -> str | None:
         """Return why Task Scheduler cannot be used on this machine, or None if it can."""
         if not self._host.has_tool("schtasks"):
-            return "`schtasks` was not found (it needs Windows); use --with systemd or --with cron"
+            return (
+                "`schtasks` was not found (it needs Windows); use --scheduler systemd or "
+                "--scheduler cron"
+            )
         return None
 
     def can_express(self, fields: tuple[CronFields, ...]) -> bool:
@@ -122,7 +125,7 @@ class TaskScheduler:
         """Return the log location, test command and caveats for a schedule in Task Scheduler."""
         return ScheduleAdvice(
             log=(
-                f"`peer log --as {plan.name}`; for the start times, see Event Viewer, "
+                f"`peer status log --as {plan.name}`; for the start times, see Event Viewer, "
                 f"TaskScheduler/Operational, task {plan.label}"
             ),
             test=subprocess.list2cmdline(plan.test_command),

@@ -254,8 +254,8 @@ def list_assumptions(experiment: Experiment, parameters: Parameters = CALIBRATED
             " contain only bridges."
         ),
         "bridges": (
-            f"{format_count(experiment.bridges, 'bridge')} per link (`peer link add` creates one)."
-            " A hop waits for a bridge's next tick."
+            f"{format_count(experiment.bridges, 'bridge')} per link (`peer network link add` "
+            "creates one). A hop waits for a bridge's next tick."
         ),
         "review": (
             f"An insight is held for {format_count(parameters.review_rounds, 'round')}, only in"

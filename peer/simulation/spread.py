@@ -27,7 +27,7 @@ class Experiment:
         shape: The number of children at each level, from the top. (3, 9) is a top folder with three
             regions of nine clusters each. The folders above the clusters contain only bridges.
         cluster_peers: The members of each cluster, including its bridges.
-        bridges: The bridges per link. `peer link add` creates one.
+        bridges: The bridges per link. `peer network link add` creates one.
         insights: The number of insights that each cluster publishes.
         daily_budget: The items per day that a link may carry in each direction.
         rounds_per_day: How often each peer is scheduled to tick.

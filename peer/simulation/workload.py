@@ -1,8 +1,8 @@
 """The simulated agents that send messages and the operators who look after peers.
 
 Agents send messages of every kind at the scenario's rates. Operators follow the advice of `peer
-tick`: they join again, ask for admission or run `peer repair`. They react after a delay while
-faults are active, and immediately in the quiet phase. They also pass approval requests to the
+tick`: they join again, ask for admission or run `peer member repair`. They react after a delay
+while faults are active, and immediately in the quiet phase. They also pass approval requests to the
 steward.
 
 Message texts determine item ids and seed random numbers, so changing them changes every run.

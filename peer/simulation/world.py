@@ -417,7 +417,7 @@ class World:
         self._collect_new_items(instance)
 
     def repair(self, instance: Instance) -> None:
-        """Simulate `peer repair`, which lets a cloned or restored peer safely send again.
+        """Simulate `peer member repair`, which lets a cloned or restored peer safely send again.
 
         The peer starts a new epoch (an id for this copy of its database), so no number is reused.
         """

@@ -342,8 +342,8 @@ def _describe_key_conflict(card: Card) -> str:
     fingerprint = format_key_fingerprint(card.key)
     return (
         f"{name} is already admitted with a key other than {fingerprint}; ask its owner why. If "
-        f"its home was lost, run `peer admit {name} --rekey --fingerprint {fingerprint}`; if this "
-        "is a different peer, use --reuse instead of --rekey"
+        f"its home was lost, run `peer member admit {name} --rekey --fingerprint {fingerprint}`; "
+        "if this is a different peer, use --reuse instead of --rekey"
     )
 
 
@@ -364,11 +364,11 @@ def _make_unconfirmed_error(
     if endorsed:
         return HumanNeededError(
             f"{name} has requested the new key {fingerprint}, endorsed by its current key; if its "
-            f"owner intended this, run `peer admit {name} --rekey`"
+            f"owner intended this, run `peer member admit {name} --rekey`"
         )
     return HumanNeededError(
         f"the key of {name} is not from this home; confirm the fingerprint {fingerprint} with its "
-        f"owner, then run `peer admit {name}{options} --fingerprint {fingerprint}`"
+        f"owner, then run `peer member admit {name}{options} --fingerprint {fingerprint}`"
     )
 
 
@@ -403,7 +403,7 @@ def compromise_former_keys(member: Member) -> Member:
     if len(member.keys) == 1:
         raise UsageError(
             f"{member.name} has no earlier key to mark as compromised; have it request a new key "
-            f"with `peer rekey --as {member.name} --compromised`"
+            f"with `peer member rekey --as {member.name} --compromised`"
         )
     entries = [
         entry if entry.state == "active" else replace(entry, state="compromised")
@@ -432,8 +432,8 @@ def _replace_key(member: Member, card: Card, change: KeyChange) -> Member:
         raise UsageError(_describe_key_conflict(card))
     if member.get_key_state(card.key) is not None:
         raise UsageError(
-            f"the key of {name} was retired or revoked and cannot be reused; run `peer rekey --as "
-            f"{name}`, then `peer admit {name} --rekey`"
+            f"the key of {name} was retired or revoked and cannot be reused; run `peer member "
+            f"rekey --as {name}`, then `peer member admit {name} --rekey`"
         )
     if len(member.keys) >= limits.member_keys_max:
         raise UsageError(

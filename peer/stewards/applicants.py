@@ -42,7 +42,7 @@ class Applicant:
     def command(self) -> str:
         """The command that admits this peer, once its owner has confirmed the fingerprint."""
         rekey_option = " --rekey" if self.member else ""
-        return f"peer admit {self.name}{rekey_option} --fingerprint {self.fingerprint}"
+        return f"peer member admit {self.name}{rekey_option} --fingerprint {self.fingerprint}"
 
 
 def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Applicant]:

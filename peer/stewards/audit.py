@@ -1,4 +1,4 @@
-"""Reconstruct the history of all steward documents from the shared folder (`peer audit`).
+"""Reconstruct the history of all steward documents from the shared folder (`peer steward audit`).
 
 Only the pinned root is trusted. Local homes are used for two things: to detect effective documents
 that were deleted from the shared folder, and to describe the subject of a decision, which the

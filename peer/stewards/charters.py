@@ -259,8 +259,8 @@ def retire_goal(
     if existing is None:
         scope_name = describe_scope(scope)
         raise NotFoundError(
-            f"the charter of {scope_name} has no goal {goal_id}; list the goals with `peer goal "
-            "list`"
+            f"the charter of {scope_name} has no goal {goal_id}; list the goals with `peer "
+            "charter goal list`"
         )
     retired = replace(existing, state="retired", reason=reason or existing.reason)
     changed = tuple(retired if other.id == goal_id else other for other in goals)

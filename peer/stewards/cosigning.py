@@ -256,7 +256,7 @@ def publish_signed_file(signing: SigningSession, data: bytes) -> tuple[StewardDo
 
 
 def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
-    """Return the documents that need signatures, as printed by `peer charter waiting --json`."""
+    """Return the documents that need signatures, as printed by `peer charter pending --json`."""
     catalog = signing.load_catalog()
     signing.archive_effective(catalog)
     rows = []

@@ -259,8 +259,8 @@ def check_not_a_network(path: str) -> None:
         raise UsageError(
             f"{path} is already a network; join it with "
             f"`peer join {quote_argument(path)} --code CODE`, "
-            "using a code from a steward's `peer invite NAME`, or apply for admission with `peer "
-            f"join {quote_argument(path)} --name NAME`"
+            "using a code from a steward's `peer member invite NAME`, or apply for admission "
+            f"with `peer join {quote_argument(path)} --name NAME`"
         )
 
 

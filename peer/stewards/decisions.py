@@ -335,7 +335,7 @@ def find_decision_subject(peer: LocalPeer, prefix: str) -> DecisionSubject:
     if subject is None:
         raise NotFoundError(
             f"no request or proposal matches {prefix}; fetch new requests with `peer tick --as "
-            f"{peer.name}` and list them with `peer approvals`"
+            f"{peer.name}` and list them with `peer steward approvals`"
         )
     return subject
 
@@ -365,7 +365,7 @@ def sign_decision(
     if approve and subject.is_proposal:
         raise UsageError(
             "proposals are decided by the peers' votes; a steward can only veto one with `peer "
-            "deny`"
+            "steward deny`"
         )
     verdict = "approve" if approve else "deny"
     existing = _find_existing_decisions(signing, subject)

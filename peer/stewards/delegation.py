@@ -369,7 +369,8 @@ def resolve_keys(
             raise UsageError(
                 f"{name_or_key} names both a steward of the root and that steward's peer "
                 "(mailbox); remove the steward with `peer steward rotate --remove "
-                f"{name_or_key}`, or the peer with `peer revoke {name_or_key}@{roster.cluster}`"
+                f"{name_or_key}`, or the peer with `peer member revoke "
+                f"{name_or_key}@{roster.cluster}`"
             )
         # A retired key still verifies pages, and stays in the member's home.
         return [entry.key for entry in member.keys if entry.state != "compromised"], roster.cluster
@@ -393,8 +394,8 @@ def _describe_ambiguous_name(trust: Trust, name: str, keys: list[str], cluster: 
         :_MAX_LISTED_STEWARDS
     ]
     commands = [
-        f"`peer revoke -- {key}` for {labels.get(key, 'a steward without roles')}"
+        f"`peer member revoke -- {key}` for {labels.get(key, 'a steward without roles')}"
         for key in listed_keys
     ]
-    commands += [f"`peer revoke {name}@{cluster}` for the member"] if cluster else []
+    commands += [f"`peer member revoke {name}@{cluster}` for the member"] if cluster else []
     return f"the name {name} is ambiguous; run one of: {', '.join(commands)}"

@@ -54,8 +54,8 @@ def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterabl
     if not separator and _is_region(signing, region, clusters):
         return region
     raise NotFoundError(
-        f"there is no peer, cluster or region named {target}; list them with `peer peers` or "
-        "`peer clusters`"
+        f"there is no peer, cluster or region named {target}; list them with `peer member list` or "
+        "`peer network clusters`"
     )
 
 

@@ -2,7 +2,8 @@
 
 Every roster lists all members, so a history of single admissions grows quadratically. After
 signing, a steward replaces old rosters with packs (`soma_protocol.governance.history_pack`), both
-in the shared folder and in the steward's archive. Peers never read packs; `peer audit` reads all.
+in the shared folder and in the steward's archive. Peers never read packs; `peer steward audit`
+reads all.
 
 Three invariants make this safe:
 
@@ -240,7 +241,7 @@ def _check_space(stored: MutableMapping[str, bytes], open_packs: int) -> None:
     if size >= MAX_ARCHIVED_PACK_BYTES:
         raise HomeError(
             "the steward's archive has no room for more roster history",
-            "check with `peer audit` who signed so many rosters",
+            "check with `peer steward audit` who signed so many rosters",
         )
 
 
@@ -272,7 +273,7 @@ def _iter_packs(
         return
     for path in steward_documents.iter_pack_paths(share):
         if path not in seen and start in (None, layout.parse_pack_start(path)):
-            with suppress(*_UNUSABLE_PACK):  # `peer audit` reports these.
+            with suppress(*_UNUSABLE_PACK):  # `peer steward audit` reports these.
                 data = steward_documents.fetch_pack(share, path)
                 yield path, data, decode_pack_at(data, path)
 

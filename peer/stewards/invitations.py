@@ -103,7 +103,7 @@ class InvitationCode:
 
 
 def parse_code(text: str) -> InvitationCode:
-    """Parse an invitation code as printed by `peer invite`.
+    """Parse an invitation code as printed by `peer member invite`.
 
     Raises:
         UsageError: The code is malformed or incomplete.
@@ -114,7 +114,8 @@ def parse_code(text: str) -> InvitationCode:
         names.check_name(name)
     except RuleError as error:
         raise UsageError(
-            "invalid or incomplete invitation code; copy the whole line printed by `peer invite`"
+            "invalid or incomplete invitation code; copy the whole line printed by `peer member "
+            "invite`"
         ) from error
     expiry_offset = _ROOT_PREFIX_BYTES + _SECRET_BYTES
     expires_ms = int.from_bytes(data[expiry_offset:], "big") * _MINUTE_MS
@@ -282,7 +283,7 @@ def create_invitation(
             raise UsageError(
                 f"{name} is already a member; invite another name. If its machine was lost, run "
                 f"`peer join DIR --name {name} --rekey` on the new one, or remove it with `peer "
-                f"revoke {name}`"
+                f"member revoke {name}`"
             )
         invited = apply_card(member, card, None)
         invited = add_role(invited, invited.get_invited_role(len(invited.keys) - 1))
@@ -361,14 +362,14 @@ def list_invitation_reminders(
             continue
         if usage is None:
             text = f"the invitation code for {name} expired unused"
-            remedy = f"invalidate its key with `peer invite --cancel {name}`"
+            remedy = f"invalidate its key with `peer member invite --cancel {name}`"
         elif usage.is_disputed(invitation["key"]):
             text = f"the invitation code for {name} was used twice"
-            remedy = f"lock out both users with `peer invite --cancel {name}`"
+            remedy = f"lock out both users with `peer member invite --cancel {name}`"
         else:
             severity = "info"
             text = f"{name} has joined; anyone who saw its code can still write as {name}"
-            remedy = f"to invalidate the code, run `peer admit {name} --rekey`"
+            remedy = f"to invalidate the code, run `peer member admit {name} --rekey`"
         reminders.append(InvitationReminder(name, text, remedy, severity, since_ms))
     return reminders
 

@@ -151,7 +151,7 @@ def enrol_invited_member(
 
 def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str | None:
     """Return a warning unless a peer ticks at least every ten minutes."""
-    remedy = 'on its machine, run `peer schedule install --cron "*/5 * * * *"`'
+    remedy = 'on its machine, run `peer config schedule install --cron "*/5 * * * *"`'
     heartbeat = _read_heartbeat(signing, name)
     if heartbeat is None:
         return f"{name} has no valid heartbeat, so it may not be running; {remedy}"

@@ -1,4 +1,4 @@
-"""Prove from a home's own data whether stewards signed something (`peer verify`).
+"""Prove from a home's own data whether stewards signed something (`peer steward verify`).
 
 An order, goal or approval is genuine only if it is a steward-signed document. Every signature from
 the pinned root onwards is checked again. A message that claims to speak for the stewards proves
@@ -104,7 +104,7 @@ def describe_signers(peer: LocalPeer, digest: str, display_id: str = "") -> str:
     root = format_root_fingerprint(get_authorization(peer).trust.digest)
     attribution = f"steward{'s' * (len(signers) > 1)} {', '.join(signers)}"
     return (
-        f"signed by {attribution} under root {root}; check with `peer verify "
+        f"signed by {attribution} under root {root}; check with `peer steward verify "
         f"{display_id or digest[:16]}`"
     )
 

@@ -32,8 +32,8 @@ _PROGRAMMING_ERRORS = (
     sqlite3.DataError,
 )
 
-# The I/O errors that `peer repair` can help with: READ, SHORT_READ, DATA and CORRUPTFS. Others are
-# transient or need the disk fixed. Python has no names for them with an old SQLite.
+# The I/O errors that `peer member repair` can help with: READ, SHORT_READ, DATA and CORRUPTFS.
+# Others are transient or need the disk fixed. Python has no names for them with an old SQLite.
 _UNREADABLE_CODES = tuple(sqlite3.SQLITE_IOERR | kind << 8 for kind in (1, 2, 32, 33))
 
 _MAX_BOUND_VALUES = 500  # Per query.
@@ -100,7 +100,7 @@ class Database:
         self._query_cache: dict[tuple[object, ...], tuple[ChangeStamp, list[Row]]] = {}
         if path != _MEMORY and not create and not os.path.exists(path):
             raise DamagedHomeError(
-                f"{path} is missing", "run `peer repair` to create a new database"
+                f"{path} is missing", "run `peer member repair` to create a new database"
             )
         if path != _MEMORY and create:
             make_private_file(path)  # SQLite gives the WAL and its index the same mode.
@@ -468,7 +468,7 @@ def _split_statements(lines: Iterable[str]) -> Iterator[str]:
 def _classify_error(path: str, message: str, code: int) -> HomeError:
     """Convert a SQLite result code to a `HomeError` that suggests a fix.
 
-    Damage is the last resort, because `peer repair` replaces the database.
+    Damage is the last resort, because `peer member repair` replaces the database.
     """
     primary_code = code & 0xFF  # The higher bits hold the extended result code.
     is_unwritable = primary_code in (sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN)
@@ -495,5 +495,5 @@ def _classify_error(path: str, message: str, code: int) -> HomeError:
 def _make_damage_error(path: str, message: str) -> DamagedHomeError:
     return DamagedHomeError(
         f"{path} is damaged ({message})",
-        "run `peer repair` to recover the data that is still readable",
+        "run `peer member repair` to recover the data that is still readable",
     )

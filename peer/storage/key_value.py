@@ -67,7 +67,7 @@ class KeyValueStore:
         if epoch is None:
             raise HomeError(
                 "this home's database is incomplete: it has no epoch (the id of its page sequence)",
-                "run `peer repair`",
+                "run `peer member repair`",
             )
         return epoch
 

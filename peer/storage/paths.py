@@ -120,7 +120,7 @@ def read_private(path: str) -> bytes:
         raise HomeError(
             f"{path} is missing",
             "restore the file from a backup, or move its folder away, join again with a new key "
-            "and ask a steward to run `peer admit NAME --reuse`",
+            "and ask a steward to run `peer member admit NAME --reuse`",
         ) from error
     except OSError as error:
         raise HomeError(
@@ -198,8 +198,8 @@ DATABASE_FILE = "home.db"
 IDENTITY_FORMAT = 1  # Of `identity.json`. Versions 0.1 to 0.3 stated none.
 START_AGAIN_REMEDY = (
     "to keep its insights, run `peer knowledge export DIR` with version 0.3, then `peer connect "
-    "--remove` and `peer schedule remove --all`; move the old home away, and with this version run "
-    "`peer init NEW_FOLDER` and `peer knowledge import DIR`"
+    "--remove` and `peer config schedule remove --all`; move the old home away, and with this "
+    "version run `peer init NEW_FOLDER` and `peer knowledge import DIR`"
 )
 MAX_FORMER_PATHS = 8
 SANDBOX_FOLDER_PREFIX = "peer-box-"  # Of the temporary directories that tasks can write.

@@ -191,7 +191,10 @@ def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str
     if not isinstance(effect, Send | Publish):
         return None
     if isinstance(effect.body, Proposal | Vote | Certificate):
-        return "handlers cannot propose or vote; use `peer vote propose` or `peer vote cast`"
+        return (
+            "handlers cannot propose or vote; use `peer charter vote propose` or `peer charter "
+            "vote cast`"
+        )
     if isinstance(effect, Send) and not get_authorization(peer).admits(effect.to):
         is_reply_to_sender = (
             effect.to == received.item.head.author and received.audience == peer.address
@@ -253,7 +256,8 @@ def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> s
         "auto_send_limit",
         "warn",
         f"an automatic {effect.name} was suppressed: {reason}",
-        f"review the conversation with `peer thread {thread[:8]}` and reply manually if needed",
+        f"review the conversation with `peer message thread {thread[:8]}` and reply manually if "
+        "needed",
         peer.clock.wall_ms(),
     )
     return reason
@@ -289,7 +293,7 @@ def _check_confidentiality(peer: LocalPeer, effect: Effect, item: Item) -> str |
         return "a reply to an encrypted message can go only to its author"
     if encryption.find_encryption_key(peer, effect.to) is None:
         return (
-            "the reply cannot be encrypted; ask a steward to run `peer admit "
+            "the reply cannot be encrypted; ask a steward to run `peer member admit "
             f"{peer.short_name(effect.to)}`"
         )
     return None
@@ -310,7 +314,7 @@ def _apply_local_effect(
         case Escalate(text=text, remedy=remedy, severity=severity, about=about):
             if encrypted:  # The content must not be stored in plain text.
                 text = f"{author}: encrypted alert"
-                remedy = f"read it with `peer read {item.id[:8]}`"
+                remedy = f"read it with `peer message show {item.id[:8]}`"
             original_id = (
                 item.id if about is None else _find_original_item(peer, author, about) or item.id
             )

@@ -508,7 +508,8 @@ def _write_results(tick: _Tick) -> None:
     if authorization.withheld_orders:
         report.state = "paused"
         report.problems.append(
-            "paused: a halt or resume order is missing from the shared folder; see `peer attention`"
+            "paused: a halt or resume order is missing from the shared folder; see `peer status "
+            "attention`"
         )
         return
     if authorization.may_act:

@@ -46,7 +46,7 @@ MAX_HOURLY_REPORTS_PER_ASKER = policy.MAX_AUTO_SENDS_PER_HOUR // 2
 _RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a step.
 MAX_REPETITIONS = 5  # Only the newest of one asker's questions with the same words are researched.
 _SEARCHED_KEY = "questions_searched"  # The newest knowledge that open questions were checked with.
-_UNKNOWN_TEXT = "My agent does not know the answer. `peer ask` tries the other peers."
+_UNKNOWN_TEXT = "My agent does not know the answer. `peer knowledge ask` tries the other peers."
 
 
 def follow_up_questions(peer: LocalPeer) -> list[str]:

@@ -187,7 +187,8 @@ def _report_expired(peer: LocalPeer, expired: dict[str, int], report: TickReport
             f"{_format_message_count(total, recipient)} expired before {recipient} had received"
             f" {'it' if total == 1 else 'them'}",
             f"check that {recipient} is still running and resend any important messages; list the "
-            "expired ones with `peer outbox` and dismiss them with `peer outbox cancel ID`",
+            "expired ones with `peer message outbox` and dismiss them with `peer message cancel "
+            "ID`",
             peer.clock.wall_ms(),
             audience,
         )
@@ -209,8 +210,8 @@ def _report_undelivered(peer: LocalPeer, cutoff: AgeCutoff) -> None:
                 "warn",
                 f"{_format_message_count(count, recipient)} not received after "
                 f"{UNDELIVERED_WARNING_DAYS} days",
-                f"check with `peer peers` that {recipient} is still running; delivery will keep "
-                "being retried",
+                f"check with `peer member list` that {recipient} is still running; delivery will "
+                "keep being retried",
                 now_ms,
                 audience,
             )

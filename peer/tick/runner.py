@@ -6,7 +6,7 @@ tick lock, so two processes of one identity cannot conflict. Pings run in the ba
 awaited after the tick.
 
 An unavailable folder of a bridge identity raises no alarm, because it may be on a removable drive.
-`peer link` shows since when it has been unavailable. This does not apply to a git remote.
+`peer network link` shows since when it has been unavailable. This does not apply to a git remote.
 """
 
 from __future__ import annotations

@@ -122,7 +122,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     for vote in list_proposals(peer):
         if vote.state == "open" and peer.name in vote.missing:
             text = f"a proposal by {vote.sender} is open for your vote"
-            remedy = "read it with `peer vote list`"
+            remedy = "read it with `peer charter vote list`"
             yield ActionItem("vote", vote.id, "info", text, remedy, vote.at, vote.sender, vote.id)
     problems = [
         _convert_problem(peer, problem)
@@ -165,10 +165,13 @@ def _describe_stop(peer: LocalPeer) -> str | None:
 def _list_approvals(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield the open requests that a steward's mailbox has received, or another peer has sent."""
     kind: ActionKind = "awaiting_approval"
-    advice = "a steward must run `peer approve {}` on the machine that has their key"
+    advice = "a steward must run `peer steward approve {}` on the machine that has their key"
     if get_authorization(peer).is_mailbox:
         kind = "approval"
-        advice = "review it with `peer approvals`, then run `peer approve {}` or `peer deny`"
+        advice = (
+            "review it with `peer steward approvals`, then run "
+            "`peer steward approve {}` or `peer steward deny`"
+        )
     for row in list_approval_requests(peer):
         if row["state"] == "open":
             action = f"{row['effect']} {row['kind']} to {row['to']}"
@@ -250,7 +253,7 @@ def _list_steward_items(peer: LocalPeer) -> Iterator[ActionItem]:
             if urgent := [item for item in items if item.needs_user]:
                 count = format_count(len(urgent), "item needs", "items need")
                 text = f"{count} the attention of {mailbox.name}"
-                remedy = f"`peer attention --as {mailbox.name}`"
+                remedy = f"`peer status attention --as {mailbox.name}`"
                 yield replace(urgent[0], kind="steward", subject="", text=text, remedy=remedy)
 
 
@@ -277,7 +280,7 @@ def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[Ac
         )
     except (ShareError, HomeError):
         text = "could not check whether documents are waiting for signatures"
-        remedy = "run `peer charter waiting` for details"
+        remedy = "run `peer charter pending` for details"
         return [make_action_item(peer, "signature", steward.name, text, remedy, severity="warn")]
     # Match by name too, because the home adopts a new key only at the steward's next command.
     own_pending = [
@@ -296,7 +299,7 @@ def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[Ac
     subject = "1 document is waiting" if count == 1 else f"{count} documents are waiting"
     text = f"{subject} for the signature of {', '.join(names)}"
     severity: Severity = "warn"
-    remedy = "ask them to sign; `peer charter waiting` lists the documents"
+    remedy = "ask them to sign; `peer charter pending` lists the documents"
     if own_pending:
         severity = "critical"
         remedy = "`peer charter sign`"

@@ -158,7 +158,7 @@ def _list_missing_permissions(peer: LocalPeer) -> Iterator[MissingRequirement]:
         yield MissingRequirement(
             name="member",
             text=f"{peer.name} is not a member",
-            remedy=f"ask a steward to run `peer admit {peer.name}`",
+            remedy=f"ask a steward to run `peer member admit {peer.name}`",
         )
     if authorization.halted:
         yield MissingRequirement(
@@ -189,7 +189,7 @@ def _list_missing_resources(peer: LocalPeer) -> Iterator[MissingRequirement]:
         yield MissingRequirement(
             name="engine",
             text="no engine of the setting work.normal is installed, so nothing runs",
-            remedy="see `peer engines` for instructions",
+            remedy="see `peer agent list` for instructions",
         )
     elif all(
         find_login_refusal(peer, name, model, is_own_task=False, is_confined=True)
@@ -205,7 +205,7 @@ def _list_missing_resources(peer: LocalPeer) -> Iterator[MissingRequirement]:
         yield MissingRequirement(
             name="goal",
             text="there is no goal to pursue",
-            remedy="a steward can add one with `peer goal add ID TEXT`",
+            remedy="a steward can add one with `peer charter goal add ID TEXT`",
         )
     if path := get_autonomy_repository(peer):
         try:

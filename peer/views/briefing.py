@@ -62,7 +62,7 @@ SectionSpec = tuple[str, str, str]
 # local peer's name.
 SECTIONS: tuple[SectionSpec, ...] = (
     ("identity", "You are", "peer status"),
-    ("action_items", "Needs attention", "peer attention"),
+    ("action_items", "Needs attention", "peer status attention"),
     ("unread", "Unread", "peer inbox"),
     ("questions", "Questions to you that you have not answered", "peer inbox --all"),
     ("starter", "Starter digest for newcomers", "peer knowledge mentor"),
@@ -71,19 +71,19 @@ SECTIONS: tuple[SectionSpec, ...] = (
         "Insights that you rely on and that have been challenged",
         "peer knowledge digest",
     ),
-    ("announcements", "You are working on", "peer feed NAME"),
-    ("votes", "Open for your vote", "peer vote list"),
+    ("announcements", "You are working on", "peer knowledge feed NAME"),
+    ("votes", "Open for your vote", "peer charter vote list"),
     (
         "to_review",
         "Insights that you forward to other clusters; endorse or dispute those you can verify",
-        "peer link list",
+        "peer network link list",
     ),
-    ("approvals", "Waiting for a steward's approval", "peer approvals"),
-    ("own_questions", "Your unanswered questions", "peer feed NAME"),
-    ("outbox", "Sent but not yet received", "peer outbox"),
-    ("members", "Membership changes", "peer peers"),
-    ("sent", "Your last messages", "peer outbox"),
-    ("own_insights", "Your latest insights", "peer feed NAME"),
+    ("approvals", "Waiting for a steward's approval", "peer steward approvals"),
+    ("own_questions", "Your unanswered questions", "peer knowledge feed NAME"),
+    ("outbox", "Sent but not yet received", "peer message outbox"),
+    ("members", "Membership changes", "peer member list"),
+    ("sent", "Your last messages", "peer message outbox"),
+    ("own_insights", "Your latest insights", "peer knowledge feed NAME"),
     ("new_insights", "New insights from other peers", "peer knowledge digest"),
 )
 

@@ -31,7 +31,7 @@ Confirmation = Literal["confirmed", "partial", "unconfirmed", "independent"]
 
 @record
 class ClusterStatus(JsonModel):
-    """One cluster, as shown by `peer clusters`.
+    """One cluster, as shown by `peer network clusters`.
 
     Attributes:
         summary: `local` for the peer's own cluster; `current`; `stale` if its renewal is overdue;

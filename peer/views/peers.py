@@ -1,4 +1,4 @@
-"""The other members with their announced work, for `peer peers --json` and the dashboard's API."""
+"""The other members with their announced work, for `peer member list` and the dashboard."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Ac
             subject=message.id[:8],
             severity="critical" if is_mailbox else "info",
             text=_describe_direct_question(peer, message, text),
-            remedy=f"answer with `peer reply {message.id[:8]} TEXT`",
+            remedy=f"answer with `peer message reply {message.id[:8]} TEXT`",
             since=format_timestamp(message.stored_at),
             sender=peer.short_name(message.author),
             id=message.id,
@@ -78,7 +78,10 @@ def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question:
     sender = peer.short_name(message.author)
     # Items leave the machine in notifications and reports, so they have no encrypted content.
     if message.kind == Encrypted.kind:
-        return f"{sender} sent an encrypted question; read it with `peer read {message.id[:8]}`"
+        return (
+            f"{sender} sent an encrypted question; read it with `peer message show "
+            f"{message.id[:8]}`"
+        )
     return _describe_question(sender, question)
 
 

@@ -87,7 +87,9 @@ class WorkReport(JsonModel):
             yield ""
             entries = [_describe_ready_task(task) for task in self.ready[:MAX_READY_ENTRIES]]
             omitted_count = len(self.ready) - len(entries)
-            section = Section("Ready to merge", entries, omitted_count, "peer tasks --limit 1000")
+            section = Section(
+                "Ready to merge", entries, omitted_count, "peer task list --limit 1000"
+            )
             yield from section.format_lines(*_INDENTS)
 
         ready_ids = {task["id"] for task in self.ready}
@@ -146,7 +148,7 @@ class WorkReport(JsonModel):
             quote = f"| {task['result']}" if task["result"] else ""
             entries.append(Entry(f"{task['text']} ({', '.join(labels)})", quote))
         earlier = tasks[:-MAX_SECTION_ENTRIES]
-        command = f"peer tasks --all --as {earlier[-1]['peer']}" if earlier else ""
+        command = f"peer task list --all --as {earlier[-1]['peer']}" if earlier else ""
         return Section(title, entries, len(earlier), command)
 
 
@@ -208,7 +210,7 @@ def _make_item_section(title: str, items: Sequence[ActionItem], bullet: str) -> 
         )
         for item in items[:MAX_SECTION_ENTRIES]
     ]
-    return Section(title, entries, len(items) - len(entries), "peer attention")
+    return Section(title, entries, len(items) - len(entries), "peer status attention")
 
 
 def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -> WorkReport:

@@ -147,7 +147,7 @@ def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
     evidence = scorer.list_evidence(address)
     if not evidence and _find_active_member(peer, address) is None:
         raise NotFoundError(
-            f"no peer named {name} is known; list the known peers with `peer reputation`"
+            f"no peer named {name} is known; list the known peers with `peer member reputation`"
         )
     summaries = tuple(_summarize_evidence(peer, entry) for entry in evidence)
     return replace(_summarize_reputation(peer, scorer, address), evidence=summaries)

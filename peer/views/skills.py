@@ -1,4 +1,4 @@
-"""Report a peer's skills and their problems, for `peer skills`, `peer status` and `peer doctor`."""
+"""Report a peer's skills and their problems, for `peer agent skills` and the health checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Total the token usage and cost of all members' agents, for `peer spend` and the dashboard.
+"""Total the token usage and cost of all members' agents, for `peer status spend` and the dashboard.
 
 Each member's figures cover the agents that ran on it. They come from the first of these sources
 that exists, so nothing is counted twice:
@@ -122,7 +122,7 @@ def summarize_spending(peer: LocalPeer, members: Sequence[MemberUsage], by: str)
         by: One of `GROUPINGS`. A session counts towards each of its labels.
 
     Returns:
-        The JSON of `peer spend`; see `Peer.spending`.
+        The JSON of `peer status spend`; see `Peer.spending`.
 
     Raises:
         UsageError: The grouping is unknown.

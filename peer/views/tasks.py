@@ -28,7 +28,7 @@ from peer.views.questions import is_awaiting_user, list_task_questions
 from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.tasks import Lifecycle, State
 
-HIDDEN_STATES = ("done", "cancelled")  # `peer tasks` omits these, unless they are to be merged.
+HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they are to be merged.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
 # A task's fields with these names describe what happened, not what was requested.
 _RENAMED_OPTIONS = {
@@ -336,7 +336,7 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
             text = f"the result of task {short_id}{by_agent} needs your review: {title}"
             remedy = (
                 f"review it with `peer task show {short_id}`, then run `peer task accept "
-                f"{short_id}` or `peer task return {short_id} REASON`"
+                f"{short_id}` or `peer task reject {short_id} REASON`"
             )
         elif task.open_dependencies:
             continue
@@ -352,7 +352,9 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
     if summarize and (omitted_count := len(items) - MAX_LISTED_TASKS) > 1:
         text = f"{omitted_count} more tasks need your review or have failed"
         items[MAX_LISTED_TASKS:] = [
-            make_action_item(peer, "more_tasks", "", text, "list them with `peer tasks`", since_ms)
+            make_action_item(
+                peer, "more_tasks", "", text, "list them with `peer task list`", since_ms
+            )
         ]
     return [
         *list_task_questions(peer),

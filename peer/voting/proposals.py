@@ -49,7 +49,7 @@ _MAX_REGIONAL_TEXT_BYTES = limits.regional_proposal_bytes_max - 1_024  # The res
 
 @record
 class ProposalStatus(JsonModel):
-    """A proposal together with the current state of its vote, as shown by `peer vote list`.
+    """A proposal together with the current state of its vote, as shown by `peer charter vote list`.
 
     Attributes:
         id: The id of the proposal's item.
@@ -158,8 +158,8 @@ def publish_proposal(
         if is_local and (existing.key, existing.value, existing.state) == (key, value, "open"):
             short_id = existing.id[:8]
             raise SomaError(
-                f"proposal {short_id} already proposes this value; vote for it with `peer vote "
-                f"cast {short_id} yes`"
+                f"proposal {short_id} already proposes this value; vote for it with `peer charter "
+                f"vote cast {short_id} yes`"
             )
     body = Proposal(key=key, roster=votable.roster, version=version, value=value, reason=reason)
     return send_items(peer, [ALL], [body], depth=int(auto))
@@ -333,7 +333,7 @@ def _load_proposal(peer: LocalPeer, prefix: str) -> StoredProposal:
         )
     if proposal is None:
         raise UsageError(
-            f"{message.id[:8]} is not a proposal; list proposals with `peer vote list`"
+            f"{message.id[:8]} is not a proposal; list proposals with `peer charter vote list`"
         )
     return proposal
 

@@ -300,7 +300,8 @@ def _report_double_vote(peer: LocalPeer, name: str, pair: list[SignedBallot]) ->
         "its ballots in that round count"
     )
     remedy = (
-        f"contact the owner of {name}; `peer vote list --all --json` shows both ballots as proof"
+        f"contact the owner of {name}; `peer charter vote list --all --json` shows both ballots "
+        "as proof"
     )
     now = peer.clock.wall_ms()
     with peer.home.transaction():

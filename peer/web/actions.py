@@ -24,20 +24,20 @@ def send_message(peer: Peer, form: Form) -> FormResult:
 
 
 def reply_to_message(peer: Peer, form: Form, id: str) -> FormResult:
-    """Handle the form that replies to message `id`, like `peer reply`."""
+    """Handle the form that replies to message `id`, like `peer message reply`."""
     to = peer.message(id).sender
     sent = peer.reply(id, require_form_text(form))
     return FormResult(
         _get_return_path(form, f"/messages/{id}"),
         _describe_sent(f"Your reply to {to}", sent),
-        f"peer reply {id[:8]} TEXT",
+        f"peer message reply {id[:8]} TEXT",
     )
 
 
 def mark_message_read(peer: Peer, form: Form, id: str) -> FormResult:
-    """Handle the form that marks message `id` as read without a reply, like `peer read`."""
+    """Handle the form that marks message `id` as read without a reply, like `peer message show`."""
     peer.read(id)
-    return FormResult(_get_return_path(form, "/"), "Marked as read.", f"peer read {id[:8]}")
+    return FormResult(_get_return_path(form, "/"), "Marked as read.", f"peer message show {id[:8]}")
 
 
 def review_insight(peer: Peer, form: Form, id: str, action: str) -> FormResult:
@@ -55,18 +55,18 @@ def review_insight(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         message = _describe_sent("Your dispute", peer.dispute(id, require_form_text(form)))
     else:
         raise NotFoundError(f"unknown action {action!r}; use endorse or dispute")
-    reason_option = " --because TEXT" if action == "dispute" else ""
+    reason_option = " --reason TEXT" if action == "dispute" else ""
     return FormResult(
         f"/knowledge/{id}", message, f"peer knowledge {action} {id[:8]}{reason_option}"
     )
 
 
 def cast_vote(peer: Peer, form: Form, id: str, choice: str) -> FormResult:
-    """Handle the form that votes "yes" or "no" on proposal `id`, like `peer vote cast`."""
+    """Handle the form that votes "yes" or "no" on proposal `id`, like `peer charter vote cast`."""
     if choice not in ("yes", "no"):
         raise NotFoundError(f"invalid vote {choice!r}; use yes or no")
     message = _describe_sent(f"Your {choice} vote", peer.vote(id, choice == "yes"))
-    return FormResult("/", message, f"peer vote cast {id[:8]} {choice}")
+    return FormResult("/", message, f"peer charter vote cast {id[:8]} {choice}")
 
 
 def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
@@ -80,8 +80,8 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
     """
     if decision not in ("approve", "deny"):
         raise NotFoundError(f"unknown decision {decision!r}; use approve or deny")
-    output = _run_signed(peer, form, decision, id)
-    return FormResult("/", f"{output}.", f"peer {decision} {id[:8]}")
+    output = _run_signed(peer, form, f"steward {decision}", id)
+    return FormResult("/", f"{output}.", f"peer steward {decision} {id[:8]}")
 
 
 def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
@@ -98,7 +98,7 @@ def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
         return FormResult(
             "/network",
             f"{name} is muted" if has_changed else f"{name} was already muted",
-            f"peer mute {name}",
+            f"peer knowledge mute {name}",
         )
     if action not in ("halt", "resume"):
         raise NotFoundError(f"unknown action {action!r}; use halt, resume or mute")

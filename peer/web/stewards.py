@@ -54,10 +54,10 @@ def run_steward_command(
 
     Args:
         peer: The steward's own peer.
-        command: The command's name, such as "approve" or "halt".
+        command: The command's name, such as "steward approve" or "halt".
         target: The request id or peer name that it applies to.
         passphrase: The passphrase of the steward's key, or "".
-        reason: The value of `--because`, or "".
+        reason: The value of `--reason`, or "".
 
     Raises:
         HumanNeededError: This home has no steward key for the peer.
@@ -81,10 +81,10 @@ def run_steward_command(
         "--as",
         steward.name,
     ]
-    options += [f"--because={reason}"] if reason else []
+    options += [f"--reason={reason}"] if reason else []
     try:
         result = subprocess.run(
-            [*PEER_COMMAND, command, *options, "--passphrase-fd", "0", "--", target],
+            [*PEER_COMMAND, *command.split(), *options, "--passphrase-fd", "0", "--", target],
             input=passphrase.encode(),
             capture_output=True,
             env=environment,
@@ -94,7 +94,7 @@ def run_steward_command(
         )
     except subprocess.TimeoutExpired as error:
         raise TimedOutError(
-            "the command timed out; run `peer audit` to see whether anything was signed"
+            "the command timed out; run `peer steward audit` to see whether anything was signed"
         ) from error
     if result.returncode:
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]

@@ -282,7 +282,8 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         )
     if merging.is_being_merged(peer, peer.home.tasks.get(id).id):
         raise UsageError(f"task {id[:8]} is being merged; wait until that has ended")
-    command = f"peer task {action} {id[:8]}"
+    verb = {"return": "reject", "stop": "cancel"}.get(action, action)
+    command = f"peer task {verb} {id[:8]}"
     match action:
         case "answer":
             task = peer.answer_task(id, require_form_text(form))

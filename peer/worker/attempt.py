@@ -118,7 +118,7 @@ class Attempt:
             return str(error)
         return (
             f"the skill {method} cannot be used on {self.peer.name}: {error.cause}; run "
-            "`peer skills` there"
+            "`peer agent skills` there"
         )
 
     @cached_property

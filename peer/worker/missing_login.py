@@ -39,7 +39,7 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
                 peer.home.problems.resolve("missing_login", now_ms, name)
         return None
     problem = f"{name} needs {' and '.join(missing)}, and secrets are not stored"
-    command = f"`peer engines --retry --as {peer.name}`"
+    command = f"`peer agent list --retry --as {peer.name}`"
     remedy = f"run {command} in a shell that has the same value"
     with peer.home.transaction():
         advice = f"{remedy}; for unattended work, store the login in {name}'s own settings"

@@ -158,4 +158,4 @@ class HomeError(SomaError):
 
 
 class DamagedHomeError(HomeError):
-    """The peer's database is missing, empty or unreadable. `peer repair` salvages its content."""
+    """The peer's database is missing, empty or unreadable. `peer member repair` salvages it."""

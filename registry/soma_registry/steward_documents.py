@@ -60,7 +60,7 @@ def fetch_marker(share: Share) -> bytes:
         if not share.list_names("", 1):
             raise ShareUnavailableError(
                 "the shared folder is empty, so its drive may be unmounted",
-                "mount the drive and try again; on a git remote, run `peer repair --remote`",
+                "mount the drive and try again; on a git remote, run `peer member repair --remote`",
             ) from error
         raise WrongShareError(
             "this folder has no NETWORK.json, so it is not a network",
@@ -139,7 +139,7 @@ def _list_folder_paths(
     except ShareError as error:
         raise ShareUnavailableError(
             f"cannot list {folder}/, so a halt order could be hidden ({error})",
-            "restore the folder, even if empty; on a git remote, run `peer repair --remote`",
+            "restore the folder, even if empty; on a git remote, run `peer member repair --remote`",
         ) from error
     return [f"{folder}/{name}" for name in names]
 

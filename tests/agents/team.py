@@ -55,7 +55,7 @@ def set_up_team(
         desktop = AgentAccount.create_empty(Path(base, "desktop"), installed)
         share = share or str(Path(base, "share"))
         laptop("init", share, "--cluster", "lab", "--as", "kay", "--no-passphrase")
-        code = laptop("invite", "desktop", "--json").json["code"]
+        code = laptop("member", "invite", "desktop", "--json").json["code"]
         desktop("join", share, "--code", code)
         laptop("connect")
         desktop("connect")
@@ -156,7 +156,7 @@ def open_agent(
 
 def list_sessions(account: AgentAccount) -> list[dict[str, Any]]:
     """Return the live sessions that an account knows of."""
-    sessions: list[dict[str, Any]] = account("sessions", "--json").json
+    sessions: list[dict[str, Any]] = account("agent", "sessions", "--json").json
     return sessions
 
 

@@ -115,7 +115,7 @@ def test_agent_still_has_its_task_after_a_usage_limit(rig: EngineRig) -> None:
         task_id = rig.submit("Count the sheep.")
         rig.wait_for(task_id, lambda task: task["state"] == "waiting")
         is_lifted.set()
-        rig.account("engines", "--retry")
+        rig.account("agent", "list", "--retry")
         task = rig.wait_for(task_id, has_ended)
     assert (task["result"], task["failed_attempts"]) == ("Seven.", 0), rig.read_log(task_id)
 
@@ -126,7 +126,7 @@ def test_deleted_session_is_replaced_by_one_that_gets_the_whole_task(rig: Engine
         rig.wait_for(task_id, has_ended)
         [state] = Path(rig.locate_workdir(task_id).parent).glob(f"*-{rig.engine}")
         shutil.rmtree(state)
-        rig.account("task", "return", task_id, "Count again.")
+        rig.account("task", "reject", task_id, "Count again.")
         task = rig.wait_for(task_id, has_ended)
     assert task["state"] == "review", rig.read_log(task_id)
     assert "Count the sheep." in model.requests[-1].user
@@ -145,13 +145,13 @@ def test_unconfined_agent_calls_a_task_tool_with_the_chosen_model(rig: EngineRig
 
 
 def test_planning_agent_gets_the_schema_and_no_shell(rig: EngineRig) -> None:
-    folder = rig.account("brain", "--json").json["folder"]
+    folder = rig.account("autonomy", "brain", "--json").json["folder"]
     Path(folder, "GOALS.md").write_text("- docs: they say what is true\n")
     for setting in ("work.light", "work.normal"):
         rig.account("config", "set", setting, rig.engine)
     decision = dict.fromkeys(SCHEMA["required"], "") | {"causes": [], "risk": "low"}
     decision["action"] = "wait"
     with rig.use_model(lambda request: json.dumps(decision)) as model:
-        rig.account("think")
+        rig.account("autonomy", "plan")
     assert '"additionalProperties"' in model.requests[0].user
     assert rig.call_shell("").tool not in model.requests[0].tools

@@ -224,7 +224,7 @@ def test_automatic_answer_has_only_the_task_tools(rig: EngineRig, sandbox: str) 
         account("send", "core", "--kind", "question", "When is lunch?", "--as", "scout")
         account("tick", "--all")
         account("tick")
-        [task] = account("tasks", "--json", "--all").json
+        [task] = account("task", "list", "--json", "--all").json
         task = rig.wait_for(task["id"])
     assert task["result"] == "At noon.", rig.read_log(task["id"])
     prefix = task_tool_call(rig.engine, "").tool
@@ -250,7 +250,7 @@ def test_automatic_answer_cannot_read_the_login(rig: EngineRig) -> None:
         account("send", "core", "--kind", "question", f"Quote @{path}", "--as", "scout")
         account("tick", "--all")
         account("tick")
-        [task] = account("tasks", "--json", "--all").json
+        [task] = account("task", "list", "--json", "--all").json
         task = rig.wait_for(task["id"])
     assert task["result"] == "No.", rig.read_log(task["id"])
     assert "PATH=" not in repr(model.requests)

@@ -31,7 +31,7 @@ def test_one_switch_makes_the_agent_plan_work_answer_and_vote(
     account: AgentAccount, agent: str
 ) -> None:
     steward = {"PEER_NAME": "kay"}
-    account("goal", "add", "shop", "Open the shop", env=steward)
+    account("charter", "goal", "add", "shop", "Open the shop", env=steward)
     charter = account.base / "charter.toml"
     votable = '\n[[votable]]\nkey = "pace"\ncluster = "lab"\nroster = 4\n'
     charter.write_text(account("charter", "show", "--toml", env=steward).stdout + votable)
@@ -49,12 +49,23 @@ def test_one_switch_makes_the_agent_plan_work_answer_and_vote(
     with account.use_model(respond):
         account("autonomy", "on", "--as", "core")
         account("tick", "--all")
-        account("ask", "Where are the backups?", "--first", "core", "--as", "scout")
-        account("vote", "propose", "pace", "slow", "--as", "scout")
+        account(
+            "knowledge",
+            "ask",
+            "Where are the backups?",
+            "--preferred-peer",
+            "core",
+            "--as",
+            "scout",
+        )
+        account("charter", "vote", "propose", "pace", "slow", "--as", "scout")
         wait_until(has_finished)
         account("tick", "--as", "core")
         account("tick", "--as", "scout")
     assert ANSWER in account("inbox", "--as", "scout").stdout
-    assert LESSON in account("recall", "sign", "--kind", "insight", "--as", "scout").stdout
-    [proposal] = account("vote", "list", "--json", "--as", "scout").json
+    assert (
+        LESSON
+        in account("knowledge", "search", "sign", "--kind", "insight", "--as", "scout").stdout
+    )
+    [proposal] = account("charter", "vote", "list", "--json", "--as", "scout").json
     assert proposal["yes"] == ["core"]

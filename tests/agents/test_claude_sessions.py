@@ -110,7 +110,9 @@ def test_trace_on_both_machines_shows_the_wake_up_and_the_answer(team: Team) -> 
     """SESS-57."""
 
     def list_events(machine: AgentAccount) -> list[str]:
-        events = [event["what"] for event in machine("trace", item_id, "--json").json["events"]]
+        events = [
+            event["what"] for event in machine("message", "trace", item_id, "--json").json["events"]
+        ]
         return [event for event in events if event in expected]
 
     expected = ["routed", "woken", "read", "answered"]
@@ -191,7 +193,7 @@ def test_halted_peer_is_woken_only_after_it_resumes(team: Team) -> None:
 
 def test_message_from_untrusted_peer_waits_for_the_users_prompt(team: Team) -> None:
     team.laptop("join", str(team.laptop.base.parent / "share"), "--name", "stranger")
-    team.laptop("admit", "stranger")
+    team.laptop("member", "admit", "stranger")
     team.laptop("squad", "add", "builders", "desktop")
     team.laptop("tick", "--all")
     with team.open_session("shop") as agent:
@@ -295,7 +297,7 @@ def test_shell_tools_and_hooks_keep_their_session_after_clear(team: Team) -> Non
         agent.terminal.wait_for_text("I asked.")
         [question] = team.laptop("inbox", "--json").json
         assert "shop" in json.dumps(question)
-        team.laptop("reply", question["id"], "at noon")
+        team.laptop("message", "reply", question["id"], "at noon")
         agent.terminal.wait_until(lambda: agent.script.has_read("at noon"), "the reply")
         assert [session["address"] for session in list_sessions(team.desktop)] == ["desktop/shop"]
 

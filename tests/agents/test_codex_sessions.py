@@ -161,7 +161,7 @@ def test_shell_and_subagent_act_for_their_own_session(team: Team) -> None:
         shop.script.calls_by_prompt |= {
             "Delegate it.": ("spawn_agent", {"message": "Report to kay."}),
             "Report to kay.": ("peer__send_message", {"to": "kay", "text": "from the subagent"}),
-            "Use the shell.": ("exec_command", {"cmd": "peer sessions --json"}),
+            "Use the shell.": ("exec_command", {"cmd": "peer agent sessions --json"}),
         }
         shop.terminal.submit("Delegate it.")
         shop.terminal.wait_until(lambda: list_inbox_texts(laptop), "the subagent's message")

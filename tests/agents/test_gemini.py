@@ -89,7 +89,7 @@ def test_yolo_session_has_its_identity_is_not_extended_and_obeys_a_halt(team: Te
     with open_shop(team, "--yolo") as shop:
         shop.script.calls_by_prompt["Tell kay."] = (
             "run_shell_command",
-            {"command": "peer send kay hello; peer invite thief"},
+            {"command": "peer send kay hello; peer member invite thief"},
         )
         shop.terminal.submit("Tell kay.")
         shop.wait_for_turns(1)
@@ -103,7 +103,7 @@ def test_yolo_session_has_its_identity_is_not_extended_and_obeys_a_halt(team: Te
         wait_until_idle(shop, desktop)
         assert len(shop.script.prompts) == 2
 
-        laptop("halt", "desktop", "--because", "wrong data")
+        laptop("halt", "desktop", "--reason", "wrong data")
         shop.terminal.wait_until(
             lambda: "halted" in desktop.run(["status"]).stdout, "the arrival of the halt"
         )

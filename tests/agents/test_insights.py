@@ -95,7 +95,7 @@ def test_insight_is_repeated_only_after_compacting_or_clearing(
     """INJECT-3."""
     laptop, desktop = machines
     desktop("connect", program)
-    laptop("share", "--as", "kay", "--everywhere", FACT)
+    laptop("knowledge", "add", "--as", "kay", "--everywhere", FACT)
     share_rules(laptop, desktop)
     shop = create_clone(desktop, "shop", "https://example.org/team/shop")
     with open_agent(program, desktop, shop) as agent:

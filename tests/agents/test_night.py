@@ -188,7 +188,7 @@ class Team:
         share = str(base / "share")
         self.laptop("init", share, "--as", "kay", "--no-passphrase")
         for name in ("server", "desktop"):
-            code = self.laptop("invite", name, "--squad", "dev", "--json").json["code"]
+            code = self.laptop("member", "invite", name, "--squad", "dev", "--json").json["code"]
             self.machines[name]("join", share, "--code", code)
         for machine in [*self.machines.values()] * 2:
             machine("tick", env=SCHEDULER_ENVIRONMENT)
@@ -303,12 +303,12 @@ def test_plan_for_a_real_package_is_done_overnight_and_merged_in_the_morning(
     squad.switch_on_laptop()
 
     squad.tick_until(("laptop",), morning_states)
-    report = laptop("report").stdout
+    report = laptop("status", "report").stdout
     with capsys.disabled():
         print(f"\n\nThe morning after a night with Claude Code and Codex:\n\n{report}")
     assert QUESTION in report
     assert all(task_id[:8] in report for task_id in ids.values())
-    assert "Added mask_key." in laptop("task", "tail", ids["mask"]).stdout
+    assert "Added mask_key." in laptop("task", "log", ids["mask"]).stdout
     assert (squad.git("rev-parse", "main"), squad.git("status", "--porcelain")) == (start, "")
     laptop("task", "answer", ids["lifetime"], "Use 900 seconds.")
     squad.tick_until(("laptop", "server", "desktop"), {"lifetime": "done"})

@@ -153,7 +153,7 @@ def test_task_tools_need_permission_and_a_halt_stops_all_tools(team: Team) -> No
             lambda: list_sessions(desktop)[0]["state"] == "idle", "the end of the turn"
         )
 
-        laptop("halt", "desktop", "--because", "wrong data")
+        laptop("halt", "desktop", "--reason", "wrong data")
         shop.terminal.wait_until(
             lambda: "halted" in desktop.run(["status"]).stdout, "the arrival of the halt"
         )
@@ -175,7 +175,7 @@ def test_shell_commands_are_sent_as_the_session_and_the_answer_wakes_it(team: Te
         assert shop.script.has_read("[]"), "the shell does not have the plugin's token"
         [question] = laptop("inbox", "--json").json
         assert (question["from"], question["from_session"]) == ("desktop", "shop")
-        laptop("reply", question["id"], "Port 8080.")
+        laptop("message", "reply", question["id"], "Port 8080.")
         shop.wait_for_turns(2)
         assert shop.script.has_read("| Port 8080.")
 

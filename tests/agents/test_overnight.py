@@ -42,7 +42,7 @@ def test_morning_report_lists_user_task_agent_planned_task_and_pending_approval(
         return "The invoices of May are sorted."
 
     account.add_steward_mailbox()
-    folder = account("brain", "--as", "core", "--json").json["folder"]
+    folder = account("autonomy", "brain", "--as", "core", "--json").json["folder"]
     (Path(folder) / "GOALS.md").write_text("- docs: they say what is true\n")
     account("config", "set", "brain.every", "60", "--as", "core")
     for name in ("core", "kay"):
@@ -54,10 +54,10 @@ def test_morning_report_lists_user_task_agent_planned_task_and_pending_approval(
         for label in ("think", "brain"):
             [task] = peer.tasks(everything=True, label=label)
             assert peer.wait_for(task, HANG_TIMEOUT_S).state == "done"
-        assert "needs a steward's approval" in account("think", "--as", "core").stdout
+        assert "needs a steward's approval" in account("autonomy", "plan", "--as", "core").stdout
     for name in ("core", "kay"):
         account("tick", "--as", name)
-    report = account("report", "--as", "kay").stdout
+    report = account("status", "report", "--as", "kay").stdout
     with capsys.disabled():
         print(f"\n\nThe morning after a night with {agent}:\n\n{report}")
     assert "2 tasks done" in report

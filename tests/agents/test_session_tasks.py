@@ -65,7 +65,8 @@ def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -
         open_claude(laptop, create_project(laptop, "blog"), model) as terminal,
     ):
         codex.terminal.wait_until(
-            lambda: "desktop/shop" in desktop("sessions", "--json").stdout, "the session of Codex"
+            lambda: "desktop/shop" in desktop("agent", "sessions", "--json").stdout,
+            "the session of Codex",
         )
         OpenAgent(terminal, asker, model).submit("ask the shop")
         terminal.wait_for_text("The answer has arrived.")
@@ -82,7 +83,7 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
     try:
         with open_agent("claude", desktop, project, MANUAL_MODE, "--allowedTools=Bash") as agent:
             wait_for_sessions(agent.terminal, desktop, "desktop/shop")
-            command = {"command": f"peer task take {task_id}"}
+            command = {"command": f"peer task claim {task_id}"}
             agent.script.calls_by_prompt["take it"] = ("Bash", command)
             agent.submit("take it")
             agent.wait_for_turns(1)
@@ -97,4 +98,4 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
             successor.submit("hello")
             wait_for_tool_result(successor, task_id[:8])
     finally:
-        desktop("task", "stop", blocker)
+        desktop("task", "cancel", blocker)

@@ -139,7 +139,9 @@ def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
 
 
 @for_each_agent
-@pytest.mark.parametrize(("status", "command"), [(401, " login`"), (429, "`peer engines --retry")])
+@pytest.mark.parametrize(
+    ("status", "command"), [(401, " login`"), (429, "`peer agent list --retry")]
+)
 def test_login_error_or_rate_limit_notice_suggests_a_command(
     account: AgentAccount, agent: str, status: int, command: str
 ) -> None:
@@ -148,9 +150,9 @@ def test_login_error_or_rate_limit_notice_suggests_a_command(
         task = peer.do("Do it.", options=TaskOptions(engine=agent))
         while not (task := peer.task(task.id)).reason:
             time.sleep(0.2)
-        attention = account("attention", "--as", "core").stdout
+        attention = account("status", "attention", "--as", "core").stdout
         answers.append("Done.")
-        account("engines", "--retry", "--as", "core")
+        account("agent", "list", "--retry", "--as", "core")
         assert peer.wait_for(task, HANG_TIMEOUT_S).result == "Done."
     assert task.lifecycle == "paused", task
     assert command in attention

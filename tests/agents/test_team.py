@@ -102,6 +102,6 @@ def test_finished_task_wakes_the_session_that_submitted_it(team: Team, agent: st
             shop.terminal.press("Enter")
 
         shop.wait_for_turns(2)
-        [task] = desktop("tasks", "--all", "--json").json
+        [task] = desktop("task", "list", "--all", "--json").json
         assert task["state"] == "done"
         assert task["id"][:8] in shop.script.tool_results[-1]

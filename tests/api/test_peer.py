@@ -428,7 +428,7 @@ def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
     core = peers["core"]
     assert core.goals() == []
     assert core.announce("I sort alloys").goal_warning is None
-    cli("goal", "add", "clean", "Clean up.")
+    cli("charter", "goal", "add", "clean", "Clean up.")
     core.tick()
     (goal,) = core.goals()
     assert (goal.id, goal.text, goal.scope) == ("clean", "Clean up.", "*")
@@ -509,7 +509,7 @@ def test_cancel_removes_queued_message_but_rejects_delivered_one(
     assert (cancelled.id, cancelled.previous_state) == (item, "queued")
     assert (core.outbox(), core.search("copper"), core.thread) == ([], [], core.thread)
     for call in (core.cancel, core.message, core.thread, core.read):
-        with pytest.raises(NotFoundError, match=f"peer trace {item[:8]}"):
+        with pytest.raises(NotFoundError, match=f"peer message trace {item[:8]}"):
             call(item)
     assert b"copper" not in b"".join(
         message.data for message in homes.list_written(core.home) + homes.list_received(core.home)

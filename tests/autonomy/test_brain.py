@@ -218,7 +218,7 @@ def test_risky_planned_task_awaits_approval_and_shows_in_peers_and_stewards_repo
     [item] = list_action_items(harness.network.peers["kay"])
     short_id = item.subject[:8]
     for name in ("core", "kay"):
-        assert f"`peer approve {short_id}`" in str(
+        assert f"`peer steward approve {short_id}`" in str(
             [*build_report(harness.network.peers[name], 48).lines()]
         )
     decide_request(harness.network, short_id)
@@ -242,9 +242,9 @@ def test_planner_setup_keeps_user_skill_and_think_command_requires_a_goal(
     user_skill = cli.get_peer_dir("core") / "brain/skills/research/SKILL.md"
     user_skill.parent.mkdir(parents=True)
     user_skill.write_text("Ask Kay.")
-    assert len(cli("brain", "--as", "core", "--json").json["skills"]) == 5
+    assert len(cli("autonomy", "brain", "--as", "core", "--json").json["skills"]) == 5
     assert user_skill.read_text() == "Ask Kay."
-    assert "GOALS.md" in cli("think", "--as", "core", code=2).stderr
+    assert "GOALS.md" in cli("autonomy", "plan", "--as", "core", code=2).stderr
 
 
 def test_enabling_autonomous_planning_records_the_users_path_variable(tmp_path: Path) -> None:

@@ -37,12 +37,14 @@ def test_attachment_is_delivered_saved_and_removed_from_shared_folder(peer: Peer
     assert [(row["name"], row["size"]) for row in row["attachments"]] == [("figures.csv", 300_000)]
     listing = peer("inbox", "--as", "librarian").stdout
     assert "+ figures.csv  293.0 KiB" in listing
-    assert f"peer save {id_[:8]}" in listing
-    saved = peer("save", "--as", "librarian", id_[:8], "--to", ".", "--json").json
+    assert f"peer message save {id_[:8]}" in listing
+    saved = peer("message", "save", "--as", "librarian", id_[:8], "--to", ".", "--json").json
     assert saved["id"] == id_
     assert [row["path"] for row in saved["saved"]] == [str(peer.base / "figures-2.csv")]
     assert (peer.base / "figures-2.csv").read_bytes() == data
-    assert peer("save", "--as", "core", id_[:8]).stdout.startswith(str(peer.base / "figures-3.csv"))
+    assert peer("message", "save", "--as", "core", id_[:8]).stdout.startswith(
+        str(peer.base / "figures-3.csv")
+    )
     assert list((peer.share / "peers/core/blobs").iterdir()) == []
 
 
@@ -63,24 +65,24 @@ def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext
         "--json",
     )
     (id_,) = sent.json["ids"]
-    waiting = peer("outbox", "--as", "core", "--json").json
+    waiting = peer("message", "outbox", "--as", "core", "--json").json
     assert [(row["text"], row["encrypted"], row["kind"]) for row in waiting] == [
         ("the vault", True, "note")
     ]
     peer.tick_all(2)
     for name in ("core", "librarian"):
-        row = peer("read", "--as", name, id_, "--json").json
+        row = peer("message", "show", "--as", name, id_, "--json").json
         assert (row["text"], row["encrypted"], row["understood"]) == ("the vault", True, True)
         assert [(row["name"], row["size"]) for row in row["attachments"]] == [("plan.txt", 162_000)]
-    peer("reply", "--as", "librarian", id_, "well hidden")
+    peer("message", "reply", "--as", "librarian", id_, "well hidden")
     peer.tick_all()
-    thread = peer("thread", "--as", "core", id_, "--json").json
+    thread = peer("message", "thread", "--as", "core", id_, "--json").json
     assert [(row["text"], row["encrypted"]) for row in thread] == [
         ("the vault", True),
         ("well hidden", True),
     ]
-    assert "encrypted" in peer("thread", "--as", "core", id_).stdout
-    peer("save", "--as", "librarian", id_, "--name", "plan.txt")
+    assert "encrypted" in peer("message", "thread", "--as", "core", id_).stdout
+    peer("message", "save", "--as", "librarian", id_, "--name", "plan.txt")
     assert (peer.base / "plan-2.txt").read_bytes() == (peer.base / "plan.txt").read_bytes()
     for file in peer.share.rglob("*"):
         if file.is_file():
@@ -152,8 +154,8 @@ def test_encrypting_for_member_without_encryption_key_requires_readmission(peer:
         replace(roster.body, version=roster.number + 1, prev=roster.digest, members=members)
     )
     result = peer("send", "--as", "core", "librarian", "x", "--encrypt", code=6)
-    assert "peer admit librarian" in result.stderr
-    peer("admit", "librarian")
+    assert "peer member admit librarian" in result.stderr
+    peer("member", "admit", "librarian")
     peer("send", "--as", "core", "librarian", "x", "--encrypt")
 
 
@@ -170,9 +172,9 @@ def test_exporting_and_importing_a_peer_keeps_its_attachments_and_former_keys(
     former = folder / "key.1"
     former.write_bytes((folder / "key").read_bytes())
     former.chmod(0o600)
-    peer("export", "moved.peer", "--as", "core")
+    peer("member", "export", "moved.peer", "--as", "core")
     new_home = ["--home", str(peer.base / "there"), "--as", "core"]
-    peer("import", "moved.peer", *new_home[:2])
+    peer("member", "import", "moved.peer", *new_home[:2])
     (imported_dir,) = (peer.base / "there/peers").iterdir()
     assert (imported_dir / "key.1").read_bytes() == former.read_bytes()
     assert (imported_dir / "key.1").stat().st_mode & 0o777 == 0o600
@@ -185,5 +187,5 @@ def test_exporting_and_importing_a_peer_keeps_its_attachments_and_former_keys(
     peer("tick", "--as", "librarian")
     (message,) = peer("inbox", "--as", "librarian", "--json").json
     assert message["text"] == "in transit"
-    (saved,) = peer("save", row["id"], "--json", *new_home).json["saved"]
+    (saved,) = peer("message", "save", row["id"], "--json", *new_home).json["saved"]
     assert Path(saved["path"]).read_text() == "behind the mirror"

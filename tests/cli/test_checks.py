@@ -42,12 +42,12 @@ def test_issue_from_health_check_script_is_published_once_and_updated_when_it_wo
     tick_all(cli)
     assert list_problems(cli, "core") == [("warn", "answers take 40 s")]
     assert list_problems(cli, "scout") == [("warn", "core@lab: answers take 40 s")]
-    assert len(cli("feed", "core", "--as", "scout", "--json").json) == 1
+    assert len(cli("knowledge", "feed", "core", "--as", "scout", "--json").json) == 1
     output_file.write_text("critical model no response\x1b[31m\n")
     tick_all(cli)
     tick_all(cli)
     assert list_problems(cli, "scout") == [("critical", "core@lab: no response?[31m")]
-    assert "\x1b[31m" not in cli("attention", "--as", "scout").stdout
+    assert "\x1b[31m" not in cli("status", "attention", "--as", "scout").stdout
     output_file.write_text("ok model\n")
     tick_all(cli)
     assert len(list_problems(cli, "core")) == 1, "an issue is resolved only after an hour"
@@ -63,7 +63,7 @@ def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
     report = cli("tick", "--as", "core", "--json", env=strict_limits).json
     assert len(report["problems"]) == 2
     cli("tick", "--as", "scout")
-    alerts = cli("feed", "core", "--as", "scout", "--json").json
+    alerts = cli("knowledge", "feed", "core", "--as", "scout", "--json").json
     assert sorted(row["severity"] for row in alerts) == ["critical", "warn"]
     assert all(row["auto"] for row in alerts)
     text = " ".join(row["text"] for row in alerts)
@@ -71,7 +71,9 @@ def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
     assert "No such file or directory" in text
     assert str(cli.base) not in text
     assert "nowhere" not in text
-    remedies = [problem["remedy"] for problem in cli("attention", "--as", "core", "--json").json]
+    remedies = [
+        problem["remedy"] for problem in cli("status", "attention", "--as", "core", "--json").json
+    ]
     assert any(str(cli.home) in remedy for remedy in remedies), (
         "the local problem includes the path"
     )
@@ -79,23 +81,39 @@ def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
 
 def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
     """CHECK-7."""
-    first = cli("alert", "--as", "core", "my fan is loud").stdout.strip()
+    first = cli("message", "alert", "--as", "core", "my fan is loud").stdout.strip()
     tick_all(cli)
     assert list_problems(cli, "scout") == [("warn", "core@lab: my fan is loud")]
-    assert "`peer feed scout" in cli("alert", "--over", first, "--as", "scout", code=2).stderr
-    cli("alert", "--over", "zzzzzzzz", "--as", "core", code=3)
-    cli("alert", "--over", "no id", "--as", "core", code=2)
+    assert (
+        "`peer knowledge feed scout"
+        in cli("message", "alert", "--resolve", first, "--as", "scout", code=2).stderr
+    )
+    cli("message", "alert", "--resolve", "zzzzzzzz", "--as", "core", code=3)
+    cli("message", "alert", "--resolve", "no id", "--as", "core", code=2)
     note = cli("send", "--as", "core", "all", "hello").stdout.strip()
-    assert "`peer feed core" in cli("alert", "--over", note, "--as", "core", code=2).stderr
-    resolution = cli("alert", "--over", first[:8], "--as", "core", "--json").json["ids"][0]
+    assert (
+        "`peer knowledge feed core"
+        in cli("message", "alert", "--resolve", note, "--as", "core", code=2).stderr
+    )
+    resolution = cli("message", "alert", "--resolve", first[:8], "--as", "core", "--json").json[
+        "ids"
+    ][0]
     tick_all(cli)
     assert list_problems(cli, "scout") == []
     (row,) = [
-        item for item in cli("feed", "--as", "scout", "--json").json if item["id"] == resolution
+        item
+        for item in cli("knowledge", "feed", "--as", "scout", "--json").json
+        if item["id"] == resolution
     ]
     assert (row["text"], row["severity"], row["re"]) == ("resolved", "info", first)
-    again = cli("alert", "--over", resolution, "it is quiet now", "--as", "core").stdout.strip()
-    (row,) = [item for item in cli("feed", "--as", "core", "--json").json if item["id"] == again]
+    again = cli(
+        "message", "alert", "--resolve", resolution, "it is quiet now", "--as", "core"
+    ).stdout.strip()
+    (row,) = [
+        item
+        for item in cli("knowledge", "feed", "--as", "core", "--json").json
+        if item["id"] == again
+    ]
     assert (row["text"], row["re"]) == ("it is quiet now", first), (
         "any alert in the thread refers to the first"
     )

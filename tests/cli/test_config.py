@@ -162,7 +162,7 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
         "config show",
     ):
         peer(*command.split(), "--as", "core")
-    entries = peer("log", "--as", "core", "--level", "error", "--json").json
+    entries = peer("status", "log", "--as", "core", "--level", "error", "--json").json
     assert [(row["event"], row["exit"]) for row in entries] == [("fault", 2)] * 3
     assert "08:00-12:00" in entries[0]["text"]
     assert [path for _, path, _ in ping_server.requests] == ["/failure"] * 3
@@ -184,7 +184,7 @@ def test_invalid_settings_are_reported_by_log_ping_and_doctor(
     ):
         file.write_text(good + damaged)
         peer("tick", "--spread", "--as", "core", code=2)
-        *_, entry = peer("log", "--as", "core", "--json").json
+        *_, entry = peer("status", "log", "--as", "core", "--json").json
         assert (entry["event"], entry["exit"]) == ("fault", 2)
         assert expected in entry["text"]
         result = peer("doctor", "--as", "core", "--json", code=1)
@@ -198,7 +198,7 @@ def test_invalid_settings_are_reported_by_log_ping_and_doctor(
 def test_mistyped_environment_variable_warns_without_failing(peer: PeerCli) -> None:
 
     result = peer(
-        "peers", "--as", "core", "--json", env={"PEER_LOG_FLIES": "3", "PEER_NAME": "core"}
+        "member", "list", "--as", "core", "--json", env={"PEER_LOG_FLIES": "3", "PEER_NAME": "core"}
     )
     (warning,) = result.stderr.splitlines()
     assert warning.startswith("peer: ")

@@ -1,4 +1,4 @@
-"""End-to-end tests of `peer doctor` and `peer quarantine`."""
+"""End-to-end tests of `peer doctor` and `peer message quarantine`."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def list_check_names(result: Any, level: str) -> list[str]:
 
 
 def test_doctor_reports_no_errors_on_healthy_network(cli: PeerCli) -> None:
-    cli("share", "--as", "core", "copper conducts", "--topic", "metal")
+    cli("knowledge", "add", "--as", "core", "copper conducts", "--topic", "metal")
     result = cli("doctor", "--json")
     assert result.json["ok"] is True
     assert list_check_names(result, "critical") == []
@@ -197,7 +197,7 @@ def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
     cli: PeerCli,
 ) -> None:
     """REKEY-1."""
-    request = cli("rekey", "--as", "core", "--json").json
+    request = cli("member", "rekey", "--as", "core", "--json").json
     card = cli.share / "peers" / "core" / "card.json"
     before = json.loads(card.read_bytes())["signed"]
     assert "requests a new key" in cli("doctor", "--as", "core").stdout
@@ -205,7 +205,10 @@ def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
     cli("doctor", "--as", "core", "--fix")
     after = json.loads(card.read_bytes())["signed"]
     assert (after["key"], after["succession"]) == (before["key"], before["succession"])
-    assert cli("rekey", "--as", "core", "--json").json["fingerprint"] == request["fingerprint"]
+    assert (
+        cli("member", "rekey", "--as", "core", "--json").json["fingerprint"]
+        == request["fingerprint"]
+    )
 
 
 def test_doctor_warns_about_world_writable_share_and_invalid_heartbeat(
@@ -386,41 +389,47 @@ def test_doctor_rejects_unsupported_python_version(monkeypatch: pytest.MonkeyPat
 
 
 def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) -> None:
-    assert cli("quarantine", "list", "--as", "core", "--json").json == []
+    assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
     message = cli.share / "peers" / "core" / "inbox" / "scout.aaaaaaaa.1.page"
     message.write_bytes(b'{"not":"a page","\\u001b":"\x1b[31m"}')
     for _ in range(2):  # A possibly incomplete file is retried once.
         cli("tick", "--as", "core")
     assert not message.exists()
-    (row,) = cli("quarantine", "list", "--as", "core", "--json").json
+    (row,) = cli("message", "quarantine", "list", "--as", "core", "--json").json
     assert row.keys() >= {"file", "author", "rule", "reason", "at"}
     assert (row["file"], row["author"]) == (f"peers/core/inbox/{message.name}", "scout@lab")
     entry_id = str(row["id"])
-    listed = cli("quarantine", "list", "--as", "core").stdout
+    listed = cli("message", "quarantine", "list", "--as", "core").stdout
     for field in ("rule", "reason", "claimed_author", "content_summary", "remedy"):
         value = row[field].replace("\x1b", "<1b>")
         assert value in listed
-    output = cli("quarantine", "show", entry_id, "--as", "core").stdout
+    output = cli("message", "quarantine", "show", entry_id, "--as", "core").stdout
     assert "not" in output
     assert "\x1b" not in output
-    assert "a page" in cli("quarantine", "show", entry_id, "--raw", "--as", "core").stdout
-    assert "content" in cli("quarantine", "show", entry_id, "--as", "core", "--json").json
-    retried = cli("quarantine", "retry", entry_id, "--as", "core", "--json").json
+    assert (
+        "a page" in cli("message", "quarantine", "show", entry_id, "--raw", "--as", "core").stdout
+    )
+    assert (
+        "content" in cli("message", "quarantine", "show", entry_id, "--as", "core", "--json").json
+    )
+    retried = cli("message", "quarantine", "retry", entry_id, "--as", "core", "--json").json
     assert retried.items() >= {"state": "retried", "item": None}.items()
-    assert cli("quarantine", "list", "--as", "core", "--json").json == []
-    cli("quarantine", "drop", entry_id, "--as", "core", code=3)
-    cli("quarantine", "show", "0", "--as", "core", code=2)
-    cli("quarantine", "show", str(10**30), "--as", "core", code=3)
+    assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
+    cli("message", "quarantine", "drop", entry_id, "--as", "core", code=3)
+    cli("message", "quarantine", "show", "0", "--as", "core", code=2)
+    cli("message", "quarantine", "show", str(10**30), "--as", "core", code=3)
     message.symlink_to("/etc/passwd")
     cli("tick", "--as", "core")
-    (row,) = cli("quarantine", "list", "--as", "core", "--json").json
-    dropped = cli("quarantine", "drop", str(row["id"]), "--as", "core", "--json").json
+    (row,) = cli("message", "quarantine", "list", "--as", "core", "--json").json
+    dropped = cli("message", "quarantine", "drop", str(row["id"]), "--as", "core", "--json").json
     assert dropped["state"] == "dropped"
-    assert cli("quarantine", "list", "--as", "core", "--json").json == []
+    assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
 
 
 def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) -> None:
-    item = cli("share", "--as", "librarian", "copper conducts", "--topic", "metal").stdout.strip()
+    item = cli(
+        "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
+    ).stdout.strip()
     broken = (
         "import peer.tick.routing\n"
         "def broken(received, view): raise KeyError('poison')\n"
@@ -431,12 +440,12 @@ def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) ->
     cli("tick", "--as", "librarian")
     for _ in range(3):
         assert cli("tick", "--as", "core", "--json", env=poisoned).json["processed"] == 0
-    (row,) = cli("quarantine", "list", "--as", "core", "--json").json
+    (row,) = cli("message", "quarantine", "list", "--as", "core", "--json").json
     assert (row["rule"], row["item"]) == ("ACT-3", item)
     assert "poison" in row["reason"]
-    events = cli("trace", "--as", "core", item, "--json").json["events"]
+    events = cli("message", "trace", "--as", "core", item, "--json").json["events"]
     assert [event["what"] for event in events] == ["received", "quarantined"]
-    retried = cli("quarantine", "retry", str(row["id"]), "--as", "core", "--json").json
+    retried = cli("message", "quarantine", "retry", str(row["id"]), "--as", "core", "--json").json
     assert (retried["state"], retried["item"]) == ("retried", item)
     assert cli("tick", "--as", "core", "--json").json["processed"] == 1
 
@@ -450,8 +459,8 @@ def test_doctor_keeps_problem_and_remedy_apart_when_a_path_contains_a_semicolon(
     identity = Identity(name="core", cluster="lab", network="0" * 64, share="", key="")
     (finding,) = checks._check_database(str(folder), identity, SystemClock())
     assert str(folder) in finding.text
-    assert "`peer repair`" in finding.remedy
-    assert "`peer repair`" not in finding.text
+    assert "`peer member repair`" in finding.remedy
+    assert "`peer member repair`" not in finding.text
 
 
 def test_doctor_offers_a_fix_for_a_connected_home_whose_path_has_a_space(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def make_other_network(base: Path) -> PeerCli:
     options = ("--cluster", "lab", "--steward", "eve", "--no-passphrase")
     other("network", "create", str(other.share), *options)
     other("join", str(other.share), "--name", "core")
-    other("admit", "core")
+    other("member", "admit", "core")
     return other
 
 
@@ -51,7 +51,7 @@ def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: Peer
             assert "--network" in result.stderr
             assert "`peer join " in result.stderr
             assert result.stdout == ""
-    assert peer("outbox", "--as", "core", "--json").json == []
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
     assert os.listdir(peer.base / "empty") == []
 
 
@@ -75,7 +75,7 @@ def test_shared_folder_of_another_network_is_rejected_unchanged(peer: PeerCli) -
         code=5,
     )
     assert {p: p.read_bytes() for p in peer.share.rglob("*") if p.is_file()} == before
-    assert peer("outbox", "--as", "core", "--json").json == []
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
 
 
 def test_path_joined_for_two_networks_selects_the_network_that_is_there_now(peer: PeerCli) -> None:
@@ -87,7 +87,7 @@ def test_path_joined_for_two_networks_selects_the_network_that_is_there_now(peer
     peer("join", str(peer.share), "--name", "core", code=5)
     peer("join", str(peer.share), "--name", "core", "--root", root, "--rekey")
     stderr = peer("tick", "--as", "core", code=6).stderr
-    assert "`peer admit core" in stderr
+    assert "`peer member admit core" in stderr
     shutil.rmtree(peer.share)
     away.rename(peer.share)
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
@@ -164,7 +164,7 @@ def test_tick_and_admit_fail_without_writing_to_a_folder_that_holds_no_network(
         if name:
             (peer.share / name).mkdir()
         peer("tick", "--as", "core", code=5)
-        peer("admit", "core", code=5)
+        peer("member", "admit", "core", code=5)
         assert os.listdir(peer.share) == ([name] if name else [])
 
 
@@ -287,12 +287,12 @@ def test_repair_sets_corrupt_database_aside_and_recovers_messages(peer: PeerCli)
     database.write_bytes(data)
     for args in (("inbox",), ("tick",), ("send", "core", "x"), ("status",)):
         result = peer(*args, "--as", "librarian", code=1)
-        assert "peer repair" in result.stderr
-    assert peer("doctor", "--as", "librarian", code=1).stdout.count("peer repair") == 1
-    repaired = peer("repair", "--as", "librarian", "--json").json
+        assert "peer member repair" in result.stderr
+    assert peer("doctor", "--as", "librarian", code=1).stdout.count("peer member repair") == 1
+    repaired = peer("member", "repair", "--as", "librarian", "--json").json
     assert Path(repaired["archived_database"]).is_file(), "the damaged one is kept"
     database.write_bytes(b"garbage" * 500)
-    repaired = peer("repair", "--as", "librarian", "--json").json
+    repaired = peer("member", "repair", "--as", "librarian", "--json").json
     assert Path(repaired["archived_database"]).read_bytes() == b"garbage" * 500
     peer("tick", "--as", "librarian")
     peer.tick_all(2)
@@ -310,8 +310,8 @@ def test_missing_or_empty_database_requires_repair(peer: PeerCli, content: bytes
     if content is not None:
         database.write_bytes(content)
     for args in (("inbox",), ("tick",), ("send", "librarian", "x")):
-        assert "peer repair" in peer(*args, "--as", "core", code=1).stderr
-    assert peer("repair", "--as", "core", "--json").json["epoch"] != epoch
+        assert "peer member repair" in peer(*args, "--as", "core", code=1).stderr
+    assert peer("member", "repair", "--as", "core", "--json").json["epoch"] != epoch
     peer("tick", "--as", "core")
 
 
@@ -335,14 +335,14 @@ def test_peer_restored_from_backup_is_paused_until_repair(peer: PeerCli) -> None
     shutil.rmtree(folder)
     shutil.copytree(backup, folder)
     result = peer("send", "--as", "core", "librarian", "x", code=6)
-    assert "peer repair" in result.stderr
+    assert "peer member repair" in result.stderr
     assert peer("tick", "--as", "core", "--json", code=6).json["state"] == "paused"
     assert peer("status", "--as", "core", "--json").json["paused"]
-    assert "peer repair" in peer("attention", "--as", "core").stdout
+    assert "peer member repair" in peer("status", "attention", "--as", "core").stdout
     assert "paused" in peer("status", "--as", "core").stdout
     assert "paused" in peer("doctor", "--as", "core", code=1).stdout
     epoch = peer("status", "--as", "core", "--json").json["epoch"]
-    assert peer("repair", "--as", "core", "--json").json["epoch"] != epoch
+    assert peer("member", "repair", "--as", "core", "--json").json["epoch"] != epoch
     peer("tick", "--as", "core")
     peer("send", "--as", "core", "librarian", "again")
 
@@ -362,15 +362,15 @@ def test_non_utf8_arguments_are_rejected(peer: PeerCli) -> None:
     peer("send", "--as", "core", "librarian", b"\xff\xfe", code=2)
     peer("send", "--as", b"\xff", "librarian", "x", code=3)
     peer("send", "--as", "core", b"\xff", "x", code=2)
-    peer("read", "--as", "core", b"\xff\xff\xff\xff", code=2)
-    peer("trace", "--as", "core", "k3va' OR 1", code=2)
-    peer("halt", "--because", b"\xff", code=2)
+    peer("message", "show", "--as", "core", b"\xff\xff\xff\xff", code=2)
+    peer("message", "trace", "--as", "core", "k3va' OR 1", code=2)
+    peer("halt", "--reason", b"\xff", code=2)
     peer("join", b"/tmp/\xff", "--name", "new", code=2)
     peer("join", str(peer.share), "--name", b"\xff", code=2)
     (peer.base / "latin").write_bytes("Käse".encode("latin-1"))
     assert "UTF-8" in peer("send", "--as", "core", "librarian", "--file", "latin", code=2).stderr
     peer("inbox", "--home", b"/tmp/\xff", code=3)
-    assert peer("outbox", "--as", "core", "--json").json == []
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
 
 
 def test_oversized_arguments_are_rejected_with_short_error(peer: PeerCli) -> None:

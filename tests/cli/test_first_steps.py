@@ -24,7 +24,7 @@ def test_create_join_admit_and_send_deliver_a_first_message(tmp_path: Path) -> N
     pinned = peer("join", share, "--name", "librarian", "--root", root, "--json")
     assert (pinned.json["pinned"], pinned.stderr) == (True, "")
     for name in ("core", "librarian"):
-        assert peer("admit", name, "--json").json["changed"] is True
+        assert peer("member", "admit", name, "--json").json["changed"] is True
     assert (peer.share / "peers" / "core" / "card.json").is_file()
 
     sent = peer("send", "--as", "core", "librarian", "text")
@@ -61,8 +61,8 @@ def test_environment_variables_and_options_select_the_same_peer(tmp_path: Path) 
     )
     env = {"PEER_HOME": str(tmp_path / "mine"), "PEER_NETWORK": share, "PEER_NAME": "core"}
     assert peer("join", "--json", env=env).json["name"] == "core", "the name comes from PEER_NAME"
-    peer("admit", "core", env=env)
-    peer("admit", "core", *home, "--network", share)
+    peer("member", "admit", "core", env=env)
+    peer("member", "admit", "core", *home, "--network", share)
     peer("tick", env=env)
     peer("tick", *home, "--as", "core", "--network", share)
     peer("tick", *home, code=3)
@@ -79,7 +79,7 @@ def test_as_option_is_required_only_with_several_peers(tmp_path: Path) -> None:
     assert "--as" in peer("inbox", code=2).stderr
     # Common options may also come before the command.
     assert peer("--as", "core", "--json", "outbox").json == []
-    assert peer("outbox", "--as", "core", "--json").json == []
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
 
 
 def test_rejoining_keeps_key_and_updates_shared_folder_path(tmp_path: Path) -> None:
@@ -136,9 +136,9 @@ def test_tick_all_distinguishes_same_name_in_two_networks(tmp_path: Path) -> Non
     for share in shares:
         peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
         peer("join", share, "--name", "core")
-        peer("admit", "core", "--network", share)
+        peer("member", "admit", "core", "--network", share)
     peer("join", shares[0], "--name", "scout")
-    peer("admit", "scout", "--network", shares[0])
+    peer("member", "admit", "scout", "--network", shares[0])
     stdout = peer("tick", "--all").stdout
     assert {line.partition("  tick")[0] for line in stdout.splitlines()} == {
         f"core on {shares[0]}",

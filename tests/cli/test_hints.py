@@ -80,13 +80,13 @@ def test_suggested_commands_inherit_home_and_peer_options(tmp_path: Path) -> Non
     home = ("--home", str(tmp_path / "my home"))
     options = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     create_hints = extract_hints(peer("network", "create", share, *options, *home))
-    assert [args[0] for args in create_hints] == ["inbox", "join", "admit"]
+    assert [args[0] for args in create_hints] == ["inbox", "join", "member"]
     for args in create_hints:
         result = peer(*args)
     peer(*extract_hints(result)[0])
     peer("join", share, "--name", "scout", *home)
     refused = extract_hints(peer("send", "--as", "scout", *home, "core", "hello", code=6))
-    assert [args[0] for args in refused] == ["admit", "tick"]
+    assert [args[0] for args in refused] == ["member", "tick"]
     for args in refused:
         peer(*args)
     (trace,) = extract_hints(peer("send", "--as", "scout", *home, "core", "hello"))

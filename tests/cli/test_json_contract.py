@@ -106,14 +106,14 @@ def test_send_tick_inbox_and_trace_json_match_contract(peer: PeerCli) -> None:
     (message,) = peer("inbox", "--as", "librarian", "--json").json
     assert matches_shape(message, MESSAGE), message
     assert (message["id"], message["from"], message["read"]) == (item, "core", False)
-    peer("reply", "--as", "librarian", item, "because")
+    peer("message", "reply", "--as", "librarian", item, "because")
     for command in ("tick", "tick"):
         peer(command, "--as", "core")
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert matches_shape(trace, TRACE), trace
     stages = {event["what"] for event in trace["events"]}
     assert stages == {"queued", "delivered", "acknowledged", "processed", "answered"}
-    recipient_trace = peer("trace", "--as", "librarian", item, "--json").json
+    recipient_trace = peer("message", "trace", "--as", "librarian", item, "--json").json
     assert matches_shape(recipient_trace, TRACE), recipient_trace
     assert [row["what"] for row in recipient_trace["events"][:2]] == ["received", "processed"]
     assert {"read", "answered"} <= {row["what"] for row in recipient_trace["events"]}
@@ -127,7 +127,7 @@ def test_send_json_reports_queued_when_shared_folder_is_missing(peer: PeerCli) -
 
 
 def test_peers_and_quarantine_json_match_contract(peer: PeerCli) -> None:
-    members = peer("peers", "--as", "core", "--json").json
+    members = peer("member", "list", "--as", "core", "--json").json
     assert matches_shape(members, [MEMBER]), members
     assert [row["name"] for row in members] == ["librarian", "scout"]
     peer("send", "--as", "scout", "core", "hello")
@@ -135,7 +135,7 @@ def test_peers_and_quarantine_json_match_contract(peer: PeerCli) -> None:
         page.write_bytes(b"nonsense")
     for _ in range(2):  # A possibly incomplete file is checked twice.
         peer("tick", "--as", "core")
-    refused = peer("quarantine", "list", "--as", "core", "--json").json
+    refused = peer("message", "quarantine", "list", "--as", "core", "--json").json
     assert refused
     assert matches_shape(refused, [REFUSED]), refused
 
@@ -144,10 +144,10 @@ def test_each_error_class_has_its_documented_exit_code(peer: PeerCli) -> None:
     """0 success, 1 failure, 2 usage, 3 not found, 4 timeout, 5 shared folder, 6 human needed."""
     peer("status", "--as", "core")
     sent = peer("send", "--as", "core", "scout", "hello").stdout.strip()
-    peer("outbox", "cancel", sent, "--as", "core", code=1)
+    peer("message", "cancel", sent, "--as", "core", code=1)
     peer("send", "--as", "core", code=2)
     peer("send", "--as", "core", "nobody", "hello", code=3)
-    peer("read", "--as", "core", "zzzzzzzz", code=3)
+    peer("message", "show", "--as", "core", "zzzzzzzz", code=3)
     waiting = ("send", "--as", "core", "scout", "hello", "--json", "--timeout", "0.1", "--wait")
     for stage in ("received", "answer"):
         peer(*waiting, stage, code=4)
@@ -161,7 +161,7 @@ def test_each_error_class_has_its_documented_exit_code(peer: PeerCli) -> None:
 
 
 def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
-    peer("share", "--as", "librarian", "copper conducts", "--topic", "metal")
+    peer("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal")
     question = ("send", "--as", "core", "librarian", "what conducts?", "--kind", "question")
     with subprocess.Popen(
         peer.build_argv(*question, "--topic", "metal", "--wait", "answer"),
@@ -193,7 +193,7 @@ def test_inbox_command_fetches_new_messages_and_leaves_processing_to_the_next_ti
         listed = peer("inbox", "--as", "librarian", "--json").json
         assert {row["id"] for row in listed} == {question, broadcast}
     peer("join", str(peer.share), "--name", "late")
-    peer("admit", "late")
+    peer("member", "admit", "late")
     peer("send", "--as", "late", "all", "from somebody new")
     assert len(peer("inbox", "--as", "librarian", "--json").json) == 3
     assert peer("tick", "--as", "librarian", "--json").json["processed"] == 3
@@ -231,7 +231,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
     as_core = ("--as", "core")
     note = peer("send", *as_core, "librarian", "a note").stdout.strip()
     peer("inbox", "--as", "librarian")
-    insight = peer("share", "--as", "librarian", "an insight").stdout.strip()
+    insight = peer("knowledge", "add", "--as", "librarian", "an insight").stdout.strip()
     peer("tick", *as_core)
     for args in (
         ("send", *as_core, "librarian"),
@@ -244,9 +244,11 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
         for source in (("-",), ("--file", "-"), ("--file", "body")):
             (item,) = peer(*args, *source, "--json", stdin="body\n").json["ids"]
             name = args[args.index("--as") + 1]
-            assert peer("read", item, "--as", name, "--json").json["text"] == "body\n", args
-    peer("knowledge", "dispute", *as_core, insight, "--because", "-", stdin="body\n")
-    for source in (("--because", "-"), ("--file", "-"), ("--file", "body")):
+            assert peer("message", "show", item, "--as", name, "--json").json["text"] == "body\n", (
+                args
+            )
+    peer("knowledge", "dispute", *as_core, insight, "--reason", "-", stdin="body\n")
+    for source in (("--reason", "-"), ("--file", "-"), ("--file", "body")):
         assert peer("halt", *source, "--json", stdin="body\n").json["reason"] == "body"
     peer("send", *as_core, "librarian", "text", "--file", "body", code=2)
     peer("send", *as_core, "librarian", code=2)
@@ -260,7 +262,7 @@ def test_send_at_a_terminal_defaults_to_the_steward_but_a_script_must_name_the_s
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     for name in ("core", "scout"):
         peer("join", share, "--name", name)
-        peer("admit", name)
+        peer("member", "admit", name)
     leader, follower = os.openpty()
     process = subprocess.run(
         peer.build_argv("send", "core", "hi"),
@@ -288,20 +290,20 @@ def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> 
     peer = PeerCli(tmp_path)
     share = str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
-    assert peer("admit", "--json").json == []
+    assert peer("member", "admit", "--json").json == []
     late = peer("join", share, "--name", "late", "--json").json["fingerprint"]
-    (row,) = peer("admit", "--json").json
+    (row,) = peer("member", "admit", "--json").json
     assert (row["name"], row["fingerprint"]) == ("late", late)
     for command in ("status", "attention"):
-        assert f"peer admit late --fingerprint {late}" in peer(command, "--as", "kay").stdout
+        assert f"peer member admit late --fingerprint {late}" in peer(command, "--as", "kay").stdout
     assert "needs your attention" in peer("status", "--as", "kay").stdout.splitlines()[0]
     screen = peer("status", "--as", "late").stdout
     assert "not admitted" in screen.splitlines()[0]
-    assert "Nothing needs you" not in screen + peer("attention", "--as", "late").stdout
-    command = re.findall("peer admit .*", peer("admit").stdout)[0]
+    assert "Nothing needs you" not in screen + peer("status", "attention", "--as", "late").stdout
+    command = re.findall("peer member admit .*", peer("member", "admit").stdout)[0]
     peer(*command.split()[1:])
-    assert peer("admit", "--json").json == []
-    assert peer("attention", "--as", "kay", "--json").json == []
+    assert peer("member", "admit", "--json").json == []
+    assert peer("status", "attention", "--as", "kay", "--json").json == []
 
 
 def test_status_reports_missing_shared_folder(peer: PeerCli) -> None:
@@ -314,7 +316,7 @@ def test_status_reports_missing_shared_folder(peer: PeerCli) -> None:
 
 
 def test_knowledge_command_counts_insights_that_have_no_topic(peer: PeerCli) -> None:
-    peer("share", "--as", "core", "copper conducts")
+    peer("knowledge", "add", "--as", "core", "copper conducts")
     peer("tick", "--as", "scout")
     assert "1 insight without a topic" in peer("knowledge", "--as", "scout").stdout
     assert "No knowledge" in peer("knowledge", "--as", "librarian").stdout
@@ -338,7 +340,7 @@ def test_errors_for_existing_network_do_not_suggest_creating_one(peer: PeerCli) 
     create = ("network", "create", str(peer.share), "--cluster", "lab", "--steward", "ann")
     stderr = peer(*create, "--no-passphrase", code=2).stderr
     assert f"`peer join {peer.share} --name NAME`" in stderr
-    stderr = peer("admit", "core", "--home", str(peer.base / "laptop"), code=3).stderr
+    stderr = peer("member", "admit", "core", "--home", str(peer.base / "laptop"), code=3).stderr
     assert "peer network create" not in stderr
     assert "peer steward create" in stderr
 
@@ -349,9 +351,9 @@ def test_steward_rejoining_a_moved_shared_folder_updates_its_saved_path(tmp_path
     options = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     peer("network", "create", str(share), *options)
     share.rename(tmp_path / "moved")
-    peer("admit", code=5)
+    peer("member", "admit", code=5)
     peer("join", str(tmp_path / "moved"), "--name", "kay")
-    peer("admit")
+    peer("member", "admit")
 
 
 def test_tick_and_status_report_same_tick_count(peer: PeerCli) -> None:

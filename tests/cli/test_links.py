@@ -16,7 +16,7 @@ from tests.support.web_client import WebClient
 def lab(tmp_path: Path) -> ClusterCli:
     side = ClusterCli(tmp_path / "one").create_cluster("lab.eu", "kay")
     side("join", str(side.share), "--name", "gate")
-    side("admit", "gate")
+    side("member", "admit", "gate")
     return side
 
 
@@ -29,14 +29,14 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
     for _ in range(2):  # The command is idempotent.
-        result = lab("link", "add", str(plant.share), "--as", "gate")
+        result = lab("network", "link", "add", str(plant.share), "--as", "gate")
         # The local side is admitted at once, because its steward's key is in this home.
         (command,) = find_admit_commands(result.stdout)
     assert command[:4] == ["admit", "lab", "--link", "lab.eu"]
     assert lab("status", "--json").json["peer"] == "gate", "a bridge identity is not the default"
     for side, name in ((lab, "lab"), (plant, "pia")):
-        assert "--link" in side("attention", "--as", name).stdout
-    into_lab, into_plant = lab("link", "list", "--json").json
+        assert "--link" in side("status", "attention", "--as", name).stdout
+    into_lab, into_plant = lab("network", "link", "list", "--json").json
     assert (into_lab["source"], into_lab["cluster"], into_lab["admit_command"]) == (
         "plant",
         "lab.eu",
@@ -46,29 +46,35 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert into_plant["admit_command"] in lab("tick", "--as", "lab", code=6).stderr
     assert not into_lab["active"], "both directions must be admitted first"
     plant(*command)
-    assert not find_admit_commands(lab("link").stdout)
+    assert not find_admit_commands(lab("network", "link").stdout)
     lab("tick", "--all")
 
-    insight_id = plant("share", "valves stick below 4 °C", "--topic", "valves").stdout.strip()
+    insight_id = plant(
+        "knowledge", "add", "valves stick below 4 °C", "--topic", "valves"
+    ).stdout.strip()
     lab("tick", "--as", "lab")
     lab("tick", "--as", "gate")
-    endorse_command = lab("link", "--json").json[0]["endorse_command"]
+    endorse_command = lab("network", "link", "--json").json[0]["endorse_command"]
     assert insight_id[:8] in endorse_command
     lab(*endorse_command.split()[1:])  # An endorsed insight skips the review period.
     lab("tick", "--as", "gate")
-    (hit,) = lab("recall", "valves", "--as", "gate", "--json").json["hits"]
+    (hit,) = lab("knowledge", "search", "valves", "--as", "gate", "--json").json["hits"]
     assert (hit["id"], hit["from"], hit["via"]) == (insight_id, "pia@plant", ["gate"])
     assert not hit["unverified"], "the bridge itself can verify the author"
-    assert "pia@plant via gate" in lab("read", insight_id, "--as", "gate").stdout
-    assert "pia@plant → gate" in lab("trace", insight_id, "--as", "gate").stdout
-    (forwarded,) = lab("why", insight_id, "--as", "lab", "--json").json["forwarded"]
+    assert "pia@plant via gate" in lab("message", "show", insight_id, "--as", "gate").stdout
+    assert "pia@plant → gate" in lab("message", "trace", insight_id, "--as", "gate").stdout
+    (forwarded,) = lab("knowledge", "show", insight_id, "--as", "lab", "--json").json["forwarded"]
     assert (forwarded["to"], forwarded["until"]) == ("lab.eu", None)
-    lab("knowledge", "dispute", insight_id, "--because", "it leaks", "--as", "gate")
-    reputations = {row["name"]: row for row in lab("reputation", "--as", "gate", "--json").json}
+    lab("knowledge", "dispute", insight_id, "--reason", "it leaks", "--as", "gate")
+    reputations = {
+        row["name"]: row for row in lab("member", "reputation", "--as", "gate", "--json").json
+    }
     assert reputations["pia@plant"]["bad"] > 0
-    steward_view = {row["name"]: row for row in lab("reputation", "--as", "kay", "--json").json}
+    steward_view = {
+        row["name"]: row for row in lab("member", "reputation", "--as", "kay", "--json").json
+    }
     assert steward_view["gate"]["forwards_from"] == ["plant"]
-    (into_lab, into_plant) = lab("link", "list", "--json").json
+    (into_lab, into_plant) = lab("network", "link", "list", "--json").json
     assert into_lab["active"]
     assert into_plant["active"]
     assert into_lab["last_forwarded_at"]
@@ -81,34 +87,36 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
 def test_link_disappears_after_stewards_of_both_clusters_remove_it(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    (command,) = find_admit_commands(lab("link", "add", str(plant.share), "--as", "gate").stdout)
+    (command,) = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    )
     plant(*command)
-    assert len(lab("link", "--json").json) == 2
-    (remote_link,) = plant("link", "--json").json
+    assert len(lab("network", "link", "--json").json) == 2
+    (remote_link,) = plant("network", "link", "--json").json
     assert (remote_link["source"], remote_link["bridge"], remote_link["local"]) == (
         "lab.eu",
         "lab",
         False,
     )
-    assert "lab.eu → plant  lab forwards from another home" in plant("link").stdout
-    lab("link", "remove", "plnt", code=3)
-    assert lab("link", "remove", "plant", "--json").json["bridges"] == ["gate"]
-    lab("link", "remove", "plant", code=3)
-    (remaining,) = lab("link", "--json").json
+    assert "lab.eu → plant  lab forwards from another home" in plant("network", "link").stdout
+    lab("network", "link", "remove", "plnt", code=3)
+    assert lab("network", "link", "remove", "plant", "--json").json["bridges"] == ["gate"]
+    lab("network", "link", "remove", "plant", code=3)
+    (remaining,) = lab("network", "link", "--json").json
     assert (remaining["cluster"], remaining["active"]) == ("plant", False)
-    plant("link", "remove", "lab.eu")
-    (leave,) = re.findall("peer (leave .*)", lab("link").stdout)
-    assert lab("link", "--json").json == []
+    plant("network", "link", "remove", "lab.eu")
+    (leave,) = re.findall("peer (leave .*)", lab("network", "link").stdout)
+    assert lab("network", "link", "--json").json == []
     lab(*leave.split())
-    assert "leave" not in lab("link").stdout
+    assert "leave" not in lab("network", "link").stdout
 
 
 def test_removing_link_that_was_never_admitted_deletes_it_at_once(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    lab("link", "add", str(plant.share), "--as", "gate")
-    assert "peer leave --as lab@plant" in lab("link", "remove", "plant").stdout
-    assert lab("link", "--json").json == []
+    lab("network", "link", "add", str(plant.share), "--as", "gate")
+    assert "peer member leave --as lab@plant" in lab("network", "link", "remove", "plant").stdout
+    assert lab("network", "link", "--json").json == []
 
 
 def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
@@ -116,82 +124,91 @@ def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
 ) -> None:
     """A mailbox is not bound by a charter, so it could not be made to withhold items."""
     for _ in range(2):
-        (command,) = find_admit_commands(plant("link", "add", str(lab.share)).stdout)
-        ends = {end["cluster"]: end for end in plant("link", "--json").json}
+        (command,) = find_admit_commands(plant("network", "link", "add", str(lab.share)).stdout)
+        ends = {end["cluster"]: end for end in plant("network", "link", "--json").json}
         assert (ends["lab.eu"]["bridge"], ends["plant"]["bridge"]) == ("plant", "lab")
         assert ends["plant"]["admit_command"] is None
     lab(*command)
     plant("tick", "--all")
-    assert all(end["active"] for end in plant("link", "--json").json)
+    assert all(end["active"] for end in plant("network", "link", "--json").json)
 
 
 def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     lab: ClusterCli,
 ) -> None:
     other = lab.base / "other"
-    lab("network", "create", str(other), "--cluster", "eu", "--under", str(lab.share))
-    result = lab("link", "add", str(other), "--as", "gate")
+    lab("network", "create", str(other), "--cluster", "eu", "--parent", str(lab.share))
+    result = lab("network", "link", "add", str(other), "--as", "gate")
     assert "another command" not in result.stderr
     assert not find_admit_commands(result.stdout)
-    assert [end["active"] for end in lab("link", "--json").json] == [True, True]
+    assert [end["active"] for end in lab("network", "link", "--json").json] == [True, True]
 
 
 def test_link_invitation_lets_another_user_bridge_two_clusters(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    line = lab("invite", "plant", "--link", "plant").stdout.split()
+    line = lab("member", "invite", "plant", "--link", "plant").stdout.split()
     joined = plant("join", str(lab.share), *line[2:])
     (command,) = re.findall("peer (link add .*)", joined.stdout)
     assert "pia" not in command, "a mailbox must not become the bridge"
     plant(*command.split())
-    (pin_command,) = find_admit_commands(plant("link").stdout)
+    (pin_command,) = find_admit_commands(plant("network", "link").stdout)
     lab(*pin_command)  # The other cluster's root was unknown when the invitation was created.
     plant("tick", "--all")
-    assert not find_admit_commands(plant("link").stdout)
-    assert {end["active"] for end in plant("link", "--json").json} == {True}
+    assert not find_admit_commands(plant("network", "link").stdout)
+    assert {end["active"] for end in plant("network", "link", "--json").json} == {True}
 
 
 def test_link_to_a_cluster_with_the_same_name_or_an_overlong_name_is_rejected(
     lab: ClusterCli, tmp_path: Path
 ) -> None:
     other = ClusterCli(tmp_path / "three").create_cluster("lab.eu", "ann")
-    assert "--cluster NAME" in lab("link", "add", str(other.share), "--as", "gate", code=2).stderr
-    assert "lab.eu" in lab("admit", "gate", "--link", "lab.eu", code=2).stderr
+    assert (
+        "--cluster NAME"
+        in lab("network", "link", "add", str(other.share), "--as", "gate", code=2).stderr
+    )
+    assert "lab.eu" in lab("member", "admit", "gate", "--link", "lab.eu", code=2).stderr
     long_name = ".".join(["a" * 30, "b" * 30])
-    assert "59" in lab("admit", "gate", "--link", long_name, code=2).stderr
-    assert lab("link", "--json").json == []
+    assert "59" in lab("member", "admit", "gate", "--link", long_name, code=2).stderr
+    assert lab("network", "link", "--json").json == []
 
 
 def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    for command in find_admit_commands(lab("link", "add", str(plant.share), "--as", "gate").stdout):
+    for command in find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    ):
         plant(*command)
     lab("tick", "--all")
-    insight_id = lab("share", "wages rise", "--topic", "payroll", "--as", "gate").stdout.strip()
-    lab("mute", "payroll", "--as", "lab")
+    insight_id = lab(
+        "knowledge", "add", "wages rise", "--topic", "payroll", "--as", "gate"
+    ).stdout.strip()
+    lab("knowledge", "mute", "payroll", "--as", "lab")
     lab("tick", "--all")
-    forwarded = lab("why", insight_id, "--as", "gate", "--json").json["forwarded"]
+    forwarded = lab("knowledge", "show", insight_id, "--as", "gate", "--json").json["forwarded"]
     assert not any(entry["until"] for entry in forwarded)
-    assert lab("recall", "wages", "--as", "gate", "--json").json["hits"]
+    assert lab("knowledge", "search", "wages", "--as", "gate", "--json").json["hits"]
     for target, full_target in (
         ("payroll", "payroll"),
         ("gate", "gate@lab.eu"),
         ("@lab.eu", "@lab.eu"),
     ):
-        assert full_target in lab("mute", target, "--as", "gate").stdout
-        result = lab("recall", "wages", "--as", "gate", "--json")
+        assert full_target in lab("knowledge", "mute", target, "--as", "gate").stdout
+        result = lab("knowledge", "search", "wages", "--as", "gate", "--json")
         assert result.json["hits"] == []
         assert full_target in result.stderr, "the output names the muted target"
         assert lab("knowledge", "list", "payroll", "--as", "gate", "--json").json == []
         assert lab("knowledge", "experts", "payroll", "--as", "gate", "--json").json == []
         assert "wages" not in lab("knowledge", "digest", "--as", "gate").stdout
-        lab("mute", target, "--remove", "--as", "gate")
-        lab("mute", target, "--remove", "--as", "gate", code=3)
-    assert lab("mute", "--as", "gate", "--json").json == []
+        lab("knowledge", "mute", target, "--remove", "--as", "gate")
+        lab("knowledge", "mute", target, "--remove", "--as", "gate", code=3)
+    assert lab("knowledge", "mute", "--as", "gate", "--json").json == []
     for typo in ("fabel", "@plnt", "ada@plant"):
-        assert "no stored knowledge matches" in lab("mute", typo, "--as", "gate").stdout
-        lab("mute", typo, "--remove", "--as", "gate")
+        assert (
+            "no stored knowledge matches" in lab("knowledge", "mute", typo, "--as", "gate").stdout
+        )
+        lab("knowledge", "mute", typo, "--remove", "--as", "gate")
     assert "wages" in lab("knowledge", "digest", "--as", "gate").stdout
 
 
@@ -199,10 +216,12 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
 
-    (command,) = find_admit_commands(lab("link", "add", str(plant.share), "--as", "gate").stdout)
+    (command,) = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    )
     plant(*command)
     lab("join", str(lab.share), "--name", "ada")
-    lab("admit", "ada")
+    lab("member", "admit", "ada")
 
     def sync() -> None:
         for side in (lab, plant, lab, plant):
@@ -215,7 +234,7 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     message_id = sent.stdout.strip()
     assert "pia@plant" in sent.stderr
     assert "delivered" not in sent.stderr, "only the bridge has it so far"
-    assert lab("outbox", "--as", "ada", "--json").json[0]["reason"] == "cross-cluster"
+    assert lab("message", "outbox", "--as", "ada", "--json").json[0]["reason"] == "cross-cluster"
     sync()
     (message,) = plant("inbox", "--json").json
     assert (message["from"], message["text"], message["via"]) == (
@@ -223,19 +242,19 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
         "the figures",
         ["lab"],
     )
-    plant("save", message_id, "--to", str(plant.base))
+    plant("message", "save", message_id, "--to", str(plant.base))
     assert (plant.base / "figures.csv").read_text() == "1,2,3\n"
-    assert "gate" in lab("trace", message_id, "--as", "ada").stdout
+    assert "gate" in lab("message", "trace", message_id, "--as", "ada").stdout
     sync()
-    events = lab("trace", message_id, "--as", "ada", "--json").json["events"]
+    events = lab("message", "trace", message_id, "--as", "ada", "--json").json["events"]
     (receipt,) = [event for event in events if event["what"] == "acknowledged"]
     assert "pia@plant" in receipt["where"]
-    assert lab("outbox", "--as", "ada", "--json").json == []
+    assert lab("message", "outbox", "--as", "ada", "--json").json == []
     lab("send", "pia@plant", "and the code", "--encrypt", "--as", "ada")
     sync()
     secret = plant("inbox", "--json").json[-1]
     assert (secret["text"], secret["encrypted"]) == ("and the code", True)
-    plant("reply", secret["id"], "thanks")
+    plant("message", "reply", secret["id"], "thanks")
     sync()
     answer = lab("inbox", "--as", "ada", "--json").json[-1]
     assert (answer["text"], answer["encrypted"]) == ("thanks", True)
@@ -245,12 +264,14 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
 def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    (command,) = find_admit_commands(lab("link", "add", str(plant.share), "--as", "gate").stdout)
+    (command,) = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    )
     plant(*command)
     lab("tick", "--all")
     lab.share.rename(lab.base / "away")
     queued = lab("send", "pia@plant", "never mind", "--as", "kay").stdout.strip()
-    lab("outbox", "cancel", queued, "--as", "kay")
+    lab("message", "cancel", queued, "--as", "kay")
     (lab.base / "away").rename(lab.share)
     argv = lab.build_argv("send", "pia@plant", "hello", "--as", "kay", "--wait", "processed")
     argv += ["--timeout", "600"]
@@ -262,5 +283,5 @@ def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
     [message] = plant("inbox", "--json").json
     assert message["text"] == "hello"
     assert (
-        "already received" in lab("outbox", "cancel", message["id"], "--as", "kay", code=1).stderr
+        "already received" in lab("message", "cancel", message["id"], "--as", "kay", code=1).stderr
     )

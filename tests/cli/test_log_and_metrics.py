@@ -1,4 +1,4 @@
-"""`peer log` and `peer metrics`."""
+"""`peer status log` and `peer status metrics`."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 def test_log_prints_entries_as_text_and_as_json(peer: PeerCli) -> None:
-    assert "No log entries" in peer("log", "--as", "core").stdout
+    assert "No log entries" in peer("status", "log", "--as", "core").stdout
     peer("send", "--as", "core", "librarian", "hello")
     peer("tick", "--all")
-    (entry,) = peer("log", "--as", "librarian", "--json").json
+    (entry,) = peer("status", "log", "--as", "librarian", "--json").json
     assert (entry["event"], entry["received"], entry["result"]) == ("tick", 1, "ok")
-    (line,) = peer("log", "--as", "librarian").stdout.splitlines()
+    (line,) = peer("status", "log", "--as", "librarian").stdout.splitlines()
     assert "info" in line
     assert "received=1" in line
     assert "published" not in line  # Zero counters are omitted.
@@ -36,15 +36,15 @@ def test_log_filters_by_count_level_and_age(peer: PeerCli) -> None:
     peer("tick", "--as", "core", code=5)
     (peer.base / "away").rename(peer.share)
     peer("tick", "--as", "core")
-    assert len(peer("log", "--as", "core", "--json").json) == 3
-    assert len(peer("log", "--as", "core", "-n", "1", "--json").json) == 1
+    assert len(peer("status", "log", "--as", "core", "--json").json) == 3
+    assert len(peer("status", "log", "--as", "core", "-n", "1", "--json").json) == 1
     (error_entry,) = peer(
-        "log", "--as", "core", "--level", "warning", "--since", "1h", "--json"
+        "status", "log", "--as", "core", "--level", "warning", "--since", "1h", "--json"
     ).json
     assert (error_entry["level"], error_entry["exit"]) == ("error", 5)
-    assert "fault" in peer("log", "--as", "core", "--level", "error").stdout
-    assert peer("log", "--as", "core", "--since", "0s", "--json").json == []
-    assert "2d" in peer("log", "--as", "core", "--since", "soon", code=2).stderr
+    assert "fault" in peer("status", "log", "--as", "core", "--level", "error").stdout
+    assert peer("status", "log", "--as", "core", "--since", "0s", "--json").json == []
+    assert "2d" in peer("status", "log", "--as", "core", "--since", "soon", code=2).stderr
 
 
 def test_log_escapes_control_characters(peer: PeerCli) -> None:
@@ -55,7 +55,7 @@ def test_log_escapes_control_characters(peer: PeerCli) -> None:
     path = peer.get_peer_dir("librarian") / "log" / "peer.jsonl"
     with path.open("a") as file:
         file.write(json.dumps({"time": "2026-11-21T00:00:00.000Z", "text": "\x1b[2J"}) + "\n")
-    assert "\x1b" not in peer("log", "--as", "librarian").stdout
+    assert "\x1b" not in peer("status", "log", "--as", "librarian").stdout
 
 
 def test_metrics_are_printed_and_written_to_textfile(peer: PeerCli) -> None:
@@ -63,7 +63,7 @@ def test_metrics_are_printed_and_written_to_textfile(peer: PeerCli) -> None:
     target.mkdir()
     peer("tick", "--all", env={"PEER_METRICS_TEXTFILE": str(target)})
     assert len(list(target.glob("soma-*.prom"))) == 3
-    text = peer("metrics", "--as", "core").stdout
+    text = peer("status", "metrics", "--as", "core").stdout
     ticks = [
         sample.value
         for family in text_string_to_metric_families(text)
@@ -71,14 +71,14 @@ def test_metrics_are_printed_and_written_to_textfile(peer: PeerCli) -> None:
         if sample.name == "soma_peer_ticks_total" and sample.labels["result"] == "ok"
     ]
     assert ticks == [1]
-    rows = peer("metrics", "--as", "core", "--json").json
+    rows = peer("status", "metrics", "--as", "core", "--json").json
     values = {(row["name"], *row["labels"].values()): row["value"] for row in rows}
     assert values["soma_peer_neighbours", "alive"] == 2
-    peer("metrics", code=2)
+    peer("status", "metrics", code=2)
 
 
 def test_log_and_metrics_work_without_shared_folder(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     os.rename(peer.share, f"{peer.share}.away")
-    assert peer("log", "--as", "core").stdout
-    assert "soma_peer_" in peer("metrics", "--as", "core").stdout
+    assert peer("status", "log", "--as", "core").stdout
+    assert "soma_peer_" in peer("status", "metrics", "--as", "core").stdout

@@ -53,7 +53,7 @@ def test_broadcast_reaches_every_other_inbox_unchanged(peer: PeerCli) -> None:
     for kind in ("note", "question", "alert"):
         sent = peer("send", "--as", "core", "all", f"a {kind}", "--kind", kind, "--json").json
         assert sent["to"] == ["all"]
-    peer("share", "--as", "core", "copper conducts", "--topic", "metal")
+    peer("knowledge", "add", "--as", "core", "copper conducts", "--topic", "metal")
     peer.tick_all()
     for name in ("librarian", "scout"):
         rows = peer("inbox", "--as", name, "--json").json
@@ -69,7 +69,7 @@ def test_send_to_unknown_recipient_queues_nothing(peer: PeerCli) -> None:
     for name in ("nobody", "librarian,nobody", "librarian@elsewhere"):
         peer("send", "--as", "core", name, "x", code=3)
     peer("send", "--as", "core", "../x", "x", code=2)
-    assert peer("outbox", "--as", "core", "--json").json == []
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
 
 
 def test_message_text_that_looks_like_an_option_or_file_reference_is_sent_literally(
@@ -97,9 +97,9 @@ def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
     assert peer("inbox", *as_librarian, "--json").json == rows
     listing = peer("inbox", *as_librarian).stdout
     assert [row["id"][:8] in listing for row in rows] == [True] * 3
-    peer("thread", *as_librarian, rows[0]["id"])
+    peer("message", "thread", *as_librarian, rows[0]["id"])
     assert len(peer("inbox", *as_librarian, "--json").json) == 3
-    assert "one" in peer("read", *as_librarian, rows[0]["id"][:6]).stdout
+    assert "one" in peer("message", "show", *as_librarian, rows[0]["id"][:6]).stdout
     assert [row["text"] for row in peer("inbox", *as_librarian, "--json").json] == ["two", "three"]
     listed = peer("inbox", *as_librarian, "--mark-read", "--json").json
     assert [row["text"] for row in listed] == ["two", "three"]
@@ -132,7 +132,7 @@ def test_reply_reaches_sender_in_same_thread(peer: PeerCli) -> None:
     peer.tick_all()
     (row,) = peer("inbox", "--as", "librarian", "--json").json
     assert (row["kind"], row["priority"]) == ("question", 4)
-    replied = peer("reply", "--as", "librarian", question[:5], "copper", "--json").json
+    replied = peer("message", "reply", "--as", "librarian", question[:5], "copper", "--json").json
     assert replied["to"] == ["core"]
     assert peer("inbox", "--as", "librarian", "--json").json == [], (
         "replying marks the message as read"
@@ -143,15 +143,17 @@ def test_reply_reaches_sender_in_same_thread(peer: PeerCli) -> None:
     follow_up = peer(
         "send", "--as", "core", "scout", "listen", "--reply-to", answer["id"][:8], "--json"
     ).json["ids"][0]
-    thread = peer("thread", "--as", "core", question, "--json").json
+    thread = peer("message", "thread", "--as", "core", question, "--json").json
     assert [row["id"] for row in thread] == [question, answer["id"], follow_up]
-    assert [row["id"] for row in peer("thread", "--as", "core", follow_up, "--json").json] == [
-        row["id"] for row in thread
-    ]
-    assert peer("thread", "--as", "core", follow_up).stdout.count("  | ") == 3
-    note = peer("reply", "--as", "core", answer["id"], "thank you", "--json").json["ids"][0]
-    assert peer("read", "--as", "core", note, "--json").json["kind"] == "note"
-    assert "--reply-to" in peer("reply", "--as", "core", note, "me again", code=2).stderr
+    assert [
+        row["id"] for row in peer("message", "thread", "--as", "core", follow_up, "--json").json
+    ] == [row["id"] for row in thread]
+    assert peer("message", "thread", "--as", "core", follow_up).stdout.count("  | ") == 3
+    note = peer("message", "reply", "--as", "core", answer["id"], "thank you", "--json").json[
+        "ids"
+    ][0]
+    assert peer("message", "show", "--as", "core", note, "--json").json["kind"] == "note"
+    assert "--reply-to" in peer("message", "reply", "--as", "core", note, "me again", code=2).stderr
 
 
 @pytest.mark.parametrize("blank", ["", "\n", " \t\n\n"])
@@ -160,54 +162,56 @@ def test_blank_text_is_rejected_from_argument_and_stdin(peer: PeerCli, blank: st
         assert "empty" in peer(*args, "--file", "-", "--as", "core", stdin=blank, code=2).stderr
         assert "empty" in peer(*args, blank, "--as", "core", code=2).stderr
     peer("send", "librarian", " x\n", "--as", "core")
-    assert [row["text"] for row in peer("outbox", "--as", "core", "--json").json] == [" x\n"]
+    assert [row["text"] for row in peer("message", "outbox", "--as", "core", "--json").json] == [
+        " x\n"
+    ]
 
 
 def test_outbox_explains_missing_shared_folder(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     peer("send", "librarian", "hello", "--as", "core")
-    (row,) = peer("outbox", "--as", "core", "--json").json
+    (row,) = peer("message", "outbox", "--as", "core", "--json").json
     assert (row["reason"], row["state"]) == ("share", "queued")
-    stdout = peer("outbox", "--as", "core").stdout
+    stdout = peer("message", "outbox", "--as", "core").stdout
     assert "cannot be reached" in stdout
     assert "`peer tick" not in stdout
     (peer.base / "away").rename(peer.share)
-    (row,) = peer("outbox", "--as", "core", "--json").json
+    (row,) = peer("message", "outbox", "--as", "core", "--json").json
     assert row["reason"] == "queued"
 
 
 def test_id_prefix_needs_at_least_four_characters(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    assert peer("read", "--as", "core", item[:4], "--json").json["id"] == item
-    peer("read", "--as", "core", item[:3], code=2)
-    peer("read", "--as", "core", "zzzzzzzz", code=3)
-    peer("trace", "--as", "core", "zzzzzzzz", code=3)
-    peer("thread", "--as", "core", "zzzzzzzz", code=3)
-    peer("reply", "--as", "core", "zzzzzzzz", "x", code=3)
+    assert peer("message", "show", "--as", "core", item[:4], "--json").json["id"] == item
+    peer("message", "show", "--as", "core", item[:3], code=2)
+    peer("message", "show", "--as", "core", "zzzzzzzz", code=3)
+    peer("message", "trace", "--as", "core", "zzzzzzzz", code=3)
+    peer("message", "thread", "--as", "core", "zzzzzzzz", code=3)
+    peer("message", "reply", "--as", "core", "zzzzzzzz", "x", code=3)
 
 
 def test_message_leaves_the_outbox_when_it_is_cancelled_or_acknowledged(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     queued = peer("send", "--as", "core", "librarian", "first").stdout.strip()
     unwanted = peer("send", "--as", "core", "librarian", "second").stdout.strip()
-    rows = peer("outbox", "--as", "core", "--json").json
+    rows = peer("message", "outbox", "--as", "core", "--json").json
     assert [(row["id"], row["state"]) for row in rows] == [(queued, "queued"), (unwanted, "queued")]
-    cancelled = peer("outbox", "cancel", unwanted[:6], "--as", "core", "--json").json
+    cancelled = peer("message", "cancel", unwanted[:6], "--as", "core", "--json").json
     assert cancelled == {"id": unwanted, "previous_state": "queued", "state": "cancelled"}
-    peer("outbox", "cancel", unwanted, "--as", "core", code=3)
+    peer("message", "cancel", unwanted, "--as", "core", code=3)
     (peer.base / "away").rename(peer.share)
     peer("tick", "--as", "core")
-    (row,) = peer("outbox", "--as", "core", "--json").json
+    (row,) = peer("message", "outbox", "--as", "core", "--json").json
     assert (row["state"], row["to"]) == ("delivered", "librarian")
-    assert "delivered" in peer("outbox", "--as", "core").stdout
+    assert "delivered" in peer("message", "outbox", "--as", "core").stdout
     assert (
         f"--reply-to {queued[:8]}"
-        in peer("outbox", "cancel", queued, "--as", "core", code=1).stderr
+        in peer("message", "cancel", queued, "--as", "core", code=1).stderr
     )
     peer.tick_all()
     peer("tick", "--as", "core")
-    assert peer("outbox", "--as", "core", "--json").json == []
-    assert queued[:8] not in peer("outbox", "--as", "core").stdout
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert queued[:8] not in peer("message", "outbox", "--as", "core").stdout
     texts = [row["text"] for row in peer("inbox", "--as", "librarian", "--all", "--json").json]
     assert texts == ["first"]
 
@@ -217,7 +221,8 @@ def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_r
 ) -> None:
     def list_events(name: str, item: str) -> list[str]:
         return [
-            event["what"] for event in peer("trace", "--as", name, item, "--json").json["events"]
+            event["what"]
+            for event in peer("message", "trace", "--as", name, item, "--json").json["events"]
         ]
 
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
@@ -226,14 +231,14 @@ def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_r
     assert list_events("librarian", item) == ["received", "processed"]
     peer("tick", "--as", "core")
     assert list_events("core", item) == ["queued", "delivered", "acknowledged", "processed"]
-    peer("read", "--as", "librarian", item)
+    peer("message", "show", "--as", "librarian", item)
     assert list_events("librarian", item) == ["received", "processed", "read"]
     assert "read" not in list_events("core", item)
-    trace = peer("trace", "--as", "core", item[:7], "--json").json
+    trace = peer("message", "trace", "--as", "core", item[:7], "--json").json
     assert (trace["id"], trace["from"], trace["to"]) == (item, "core", "librarian")
     event_keys = {"at", "what", "where", "session", "reason"}
     assert all(event.keys() == event_keys for event in trace["events"])
-    assert "acknowledged" in peer("trace", "--as", "core", item).stdout
+    assert "acknowledged" in peer("message", "trace", "--as", "core", item).stdout
 
 
 def test_send_wait_returns_when_recipient_has_processed(peer: PeerCli) -> None:
@@ -253,9 +258,9 @@ def test_send_wait_returns_when_recipient_has_processed(peer: PeerCli) -> None:
 def test_send_wait_timeout_leaves_message_in_outbox(peer: PeerCli) -> None:
     args = ("send", "--as", "core", "librarian", "hello", "--wait", "received", "--timeout", "0.1")
     result = peer(*args, "--json", code=4)
-    assert "peer trace" in result.stderr
+    assert "peer message trace" in result.stderr
     assert result.json["state"] == "delivered"
-    assert len(peer("outbox", "--as", "core", "--json").json) == 1
+    assert len(peer("message", "outbox", "--as", "core", "--json").json) == 1
     assert (
         "--wait" in peer("send", "--as", "core", "all", "x", "--wait", "processed", code=2).stderr
     )
@@ -270,7 +275,7 @@ def test_control_characters_in_message_are_escaped(peer: PeerCli) -> None:
     raw = peer("inbox", "--as", "librarian", "--json").stdout
     printed = (
         peer("inbox", "--as", "librarian").stdout
-        + peer("read", "--as", "librarian", item["id"]).stdout
+        + peer("message", "show", "--as", "librarian", item["id"]).stdout
     )
     for text in (raw, printed):
         assert not set("\x1b\x08\r\x9b\u202e") & set(text)
@@ -287,8 +292,8 @@ def test_message_from_previous_holder_of_reused_name_is_marked_compromised(peer:
     fingerprint = other("join", str(peer.share), "--name", "scout", "--rekey", "--json").json[
         "fingerprint"
     ]
-    peer("admit", "scout", "--fingerprint", fingerprint, code=2)
-    peer("admit", "scout", "--reuse", "--fingerprint", fingerprint)
+    peer("member", "admit", "scout", "--fingerprint", fingerprint, code=2)
+    peer("member", "admit", "scout", "--reuse", "--fingerprint", fingerprint)
     peer("tick", "--as", "librarian")
     (row,) = peer("inbox", "--as", "librarian", "--json").json
     assert row["trust"] == "compromised"
@@ -298,7 +303,7 @@ def test_trace_and_wait_report_a_message_that_the_recipient_rejected(peer: PeerC
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     homes.mark_pages_refused(core, "PAGE-3")
-    events = peer("trace", "--as", "core", item, "--json").json["events"]
+    events = peer("message", "trace", "--as", "core", item, "--json").json["events"]
     assert [event["what"] for event in events] == ["queued", "delivered", "quarantined"]
     assert "PAGE-3" in events[-1]["where"]
     with pytest.raises(SomaError, match="PAGE-3"):

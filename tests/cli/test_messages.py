@@ -49,93 +49,99 @@ def test_message_sent_without_expires_option_gets_an_expiry_from_the_settings(
     """AGE-8."""
     (peer.get_peer_dir("core") / "settings.toml").write_text("[messages]\nexpires_days = 3\n")
     peer("send", "--as", "core", "scout", "for three days")
-    (row,) = peer("outbox", "--as", "core", "--json").json
+    (row,) = peer("message", "outbox", "--as", "core", "--json").json
     assert row["expires"] > row["at"]
 
 
 def test_cancelling_delivered_item_fails_and_suggests_alternatives(peer: PeerCli) -> None:
     sent = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"][0]
-    stderr = peer("outbox", "cancel", sent, "--as", "core", code=1).stderr
+    stderr = peer("message", "cancel", sent, "--as", "core", code=1).stderr
     assert "already signed and sent" in stderr
     assert "--expires" in stderr
     assert "--reply-to" in stderr
     peer.tick_all(2)
-    assert "already received" in peer("outbox", "cancel", sent, "--as", "core", code=1).stderr
-    peer("outbox", "cancel", sent, "--as", "scout", code=2)
-    published = peer("share", "--as", "core", "news", "--json").json["ids"][0]
-    assert "peer erase" in peer("outbox", "cancel", published, "--as", "core", code=1).stderr
+    assert "already received" in peer("message", "cancel", sent, "--as", "core", code=1).stderr
+    peer("message", "cancel", sent, "--as", "scout", code=2)
+    published = peer("knowledge", "add", "--as", "core", "news", "--json").json["ids"][0]
+    assert (
+        "peer message erase" in peer("message", "cancel", published, "--as", "core", code=1).stderr
+    )
 
 
 def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     """ERASE-1, ERASE-3: an unknown ID exits with 3; a message or another peer's item with 2."""
-    (id,) = peer("share", "--as", "core", "a slip", "--topic", "metal", "--json").json["ids"]
+    (id,) = peer("knowledge", "add", "--as", "core", "a slip", "--topic", "metal", "--json").json[
+        "ids"
+    ]
     (message,) = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"]
     peer.tick_all(2)
-    peer("erase", "--as", "core", "zzzzzz", code=3)
-    assert "outbox cancel" in peer("erase", "--as", "core", message, code=2).stderr
-    peer("erase", "--as", "scout", id, code=2)
-    erasure = peer("erase", "--as", "core", id[:8], "--json").json
+    peer("message", "erase", "--as", "core", "zzzzzz", code=3)
+    assert "outbox cancel" in peer("message", "erase", "--as", "core", message, code=2).stderr
+    peer("message", "erase", "--as", "scout", id, code=2)
+    erasure = peer("message", "erase", "--as", "core", id[:8], "--json").json
     assert (erasure["id"], erasure["state"], erasure["share"]) == (id, "erased", "delivered")
-    assert peer("erase", "--as", "core", id, "--json").json["erasure_id"] is None, (
+    assert peer("message", "erase", "--as", "core", id, "--json").json["erasure_id"] is None, (
         "no second erasure"
     )
     assert not [f for f in peer.share.rglob("*.page") if b"a slip" in f.read_bytes()]
     peer.tick_all()
-    rows = {row["id"]: row for row in peer("feed", "--as", "scout", "--json").json}
+    rows = {row["id"]: row for row in peer("knowledge", "feed", "--as", "scout", "--json").json}
     assert (rows[id]["text"], rows[id]["erased"]) == ("", True)
     assert rows[erasure["erasure_id"]]["erases"] == [id]
-    feed = peer("feed", "--as", "scout").stdout
+    feed = peer("knowledge", "feed", "--as", "scout").stdout
     assert "(erased by its author)" in feed
     assert f"erased {id[:8]}" not in feed, "the erasure notice is redundant"
-    newest = peer("feed", "--as", "scout", "--limit", "1").stdout
+    newest = peer("knowledge", "feed", "--as", "scout", "--limit", "1").stdout
     assert f"erased {id[:8]}" in newest, "the notice is shown if the item is not"
-    (other,) = peer("share", "--as", "core", "another", "--json").json["ids"]
-    assert other in peer("erase", "--as", "core", other).stdout
+    (other,) = peer("knowledge", "add", "--as", "core", "another", "--json").json["ids"]
+    assert other in peer("message", "erase", "--as", "core", other).stdout
     assert not [f for f in peer.share.rglob("*.page") if b"another" in f.read_bytes()]
-    (third,) = peer("share", "--as", "core", "a third", "--json").json["ids"]
+    (third,) = peer("knowledge", "add", "--as", "core", "a third", "--json").json["ids"]
     peer.share.rename(peer.base / "away")
-    assert peer("erase", "--as", "core", third, "--json").json["share"] == "queued"
+    assert peer("message", "erase", "--as", "core", third, "--json").json["share"] == "queued"
 
 
 def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> None:
     peer("send", "--as", "core", "scout", "copper conducts\nheat")
     peer("send", "--as", "scout", "core", "so does tin")
     peer.tick_all(2)
-    (row,) = peer("search", "copper", "heat", "--as", "scout", "--json").json
+    (row,) = peer("message", "search", "copper", "heat", "--as", "scout", "--json").json
     assert (row["from"], row["snippet"]) == ("core", "copper conducts heat")
     assert row["text"] == "copper conducts\nheat"
     (sent,) = peer(
-        "search", "tin", "--from", "scout", "--since", "1d", "--as", "scout", "--json"
+        "message", "search", "tin", "--from", "scout", "--since", "1d", "--as", "scout", "--json"
     ).json
     assert sent["to"] == "core"
-    assert "copper conducts heat" in peer("search", "copp", "--as", "core").stdout
-    assert peer("search", "zinc", "--as", "core", "--json").json == []
+    assert "copper conducts heat" in peer("message", "search", "copp", "--as", "core").stdout
+    assert peer("message", "search", "zinc", "--as", "core", "--json").json == []
     for query in ('"', "🙂", "", "x " * 40):
-        peer("search", query, "--as", "core", code=2)
+        peer("message", "search", query, "--as", "core", code=2)
     for query in ('a" OR "b', "NEAR(", "text:copper", "é*"):
-        peer("search", query, "--as", "core")
-    peer("search", "--as", "core", code=2)
+        peer("message", "search", query, "--as", "core")
+    peer("message", "search", "--as", "core", code=2)
     (row,) = peer("inbox", "--as", "scout", "--json").json
     assert row["read"] is False
 
 
 def test_search_without_results_says_how_many_encrypted_messages_it_skipped(peer: PeerCli) -> None:
-    assert "encrypted" not in peer("search", "copper", "--as", "core").stdout
+    assert "encrypted" not in peer("message", "search", "copper", "--as", "core").stdout
     peer("send", "--as", "core", "scout", "copper conducts", "--encrypt")
     peer.tick_all(2)
     for name in ("core", "scout"):
         assert (
-            "1 encrypted message is not searched" in peer("search", "copper", "--as", name).stdout
+            "1 encrypted message is not searched"
+            in peer("message", "search", "copper", "--as", name).stdout
         )
     peer("send", "--as", "core", "scout", "tin, too", "--encrypt")
     assert (
-        "2 encrypted messages are not searched" in peer("search", "copper", "--as", "core").stdout
+        "2 encrypted messages are not searched"
+        in peer("message", "search", "copper", "--as", "core").stdout
     )
-    stdout = peer("search", "copper", "--from", "librarian", "--as", "core").stdout
+    stdout = peer("message", "search", "copper", "--from", "librarian", "--as", "core").stdout
     assert "encrypted" not in stdout
-    assert peer("search", "copper", "--as", "core", "--json").json == []
+    assert peer("message", "search", "copper", "--as", "core", "--json").json == []
     assert "Encrypted messages are not searched" in " ".join(
-        peer("search", "--help").stdout.split()
+        peer("message", "search", "--help").stdout.split()
     )
 
 
@@ -165,7 +171,7 @@ def test_message_text_is_wrapped_and_escaped_on_terminal(peer: PeerCli) -> None:
         rows = [row for row in screen.splitlines() if row.lstrip().startswith("|")]
         assert len(rows) > 1
         assert max(map(display_width, rows)) <= 60
-    piped = peer("read", id, "--as", "scout").stdout
+    piped = peer("message", "show", id, "--as", "scout").stdout
     assert sum("電池" in row for row in piped.splitlines()) == 1
     assert "<1b>[31mred" in piped
     (row,) = [r for r in peer("inbox", "--all", "--as", "scout", "--json").json if r["id"] == id]
@@ -175,14 +181,14 @@ def test_message_text_is_wrapped_and_escaped_on_terminal(peer: PeerCli) -> None:
 def test_thread_indents_replies_by_depth(peer: PeerCli) -> None:
     (first,) = peer("send", "--as", "core", "scout", "first", "--json").json["ids"]
     peer.tick_all(2)
-    peer("reply", first, "second", "--as", "scout")
+    peer("message", "reply", first, "second", "--as", "scout")
     peer.tick_all(2)
-    rows = peer("thread", first, "--as", "core", "--json").json
+    rows = peer("message", "thread", first, "--as", "core", "--json").json
     assert [(row["text"], row["level"], row["orphan"]) for row in rows] == [
         ("first", 0, False),
         ("second", 1, False),
     ]
-    assert "\n    | second" in peer("thread", first, "--as", "core").stdout
+    assert "\n    | second" in peer("message", "thread", first, "--as", "core").stdout
     orphan = peer("send", "--as", "core", "scout", "lost", "--reply-to", first, "--json").json
-    peer("thread", orphan["ids"][0][:6], "--as", "core")
-    peer("thread", "zzzzzz", "--as", "core", code=3)
+    peer("message", "thread", orphan["ids"][0][:6], "--as", "core")
+    peer("message", "thread", "zzzzzz", "--as", "core", code=3)

@@ -1,4 +1,4 @@
-"""Tick reports, their exit codes, and the liveness shown by `peer peers` and `peer status`."""
+"""Tick reports, their exit codes, and the liveness in `peer member list` and `peer status`."""
 
 from __future__ import annotations
 
@@ -65,23 +65,25 @@ def test_tick_of_unadmitted_peer_pauses_with_exit_6(peer: PeerCli) -> None:
     peer("join", str(peer.share), "--name", "newcomer")
     result = peer("tick", "--as", "newcomer", "--json", code=6)
     assert result.json["state"] == "paused"
-    assert "peer admit newcomer --fingerprint" in result.json["required_action"]
-    assert "peer admit newcomer" in result.stderr
-    assert "peer admit newcomer" in peer("send", "--as", "newcomer", "core", "x", code=6).stderr
-    assert "peer admit newcomer" in peer("status", "--as", "newcomer").stdout
-    rows = peer("peers", "--as", "newcomer", "--json").json
+    assert "peer member admit newcomer --fingerprint" in result.json["required_action"]
+    assert "peer member admit newcomer" in result.stderr
+    assert (
+        "peer member admit newcomer" in peer("send", "--as", "newcomer", "core", "x", code=6).stderr
+    )
+    assert "peer member admit newcomer" in peer("status", "--as", "newcomer").stdout
+    rows = peer("member", "list", "--as", "newcomer", "--json").json
     assert [(row["state"], row["last_seen_s"]) for row in rows] == [("unknown", None)] * 3
-    assert "never" in peer("peers", "--as", "newcomer").stdout
+    assert "never" in peer("member", "list", "--as", "newcomer").stdout
 
 
 def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
-    rows = peer("peers", "--as", "core", "--json").json
+    rows = peer("member", "list", "--as", "core", "--json").json
     assert [(row["name"], row["state"]) for row in rows] == [
         ("librarian", "alive"),
         ("scout", "alive"),
     ]
     assert all(row.keys() >= PEER and row["reputation"] == 0.5 for row in rows)
-    assert "librarian" in peer("peers", "--as", "core").stdout
+    assert "librarian" in peer("member", "list", "--as", "core").stdout
     status = peer("status", "--as", "core", "--json").json
     assert (
         status.items()
@@ -97,19 +99,19 @@ def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
         }.items()
     )
     screen = peer("status", "--as", "core").stdout
-    assert "peer admit" not in screen
+    assert "peer member admit" not in screen
     assert len(screen.splitlines()) < 24
-    assert peer("attention", "--as", "core", "--json").json == []
+    assert peer("status", "attention", "--as", "core", "--json").json == []
 
 
 def test_peer_that_left_is_paused_until_it_rejoins(peer: PeerCli) -> None:
-    assert peer("leave", "--as", "scout", "--json").json["state"] == "left"
+    assert peer("member", "leave", "--as", "scout", "--json").json["state"] == "left"
     peer("tick", "--as", "core")
-    row = peer("peers", "--as", "core", "--json").json[1]
+    row = peer("member", "list", "--as", "core", "--json").json[1]
     assert (row["name"], row["state"], row["lifecycle"]) == ("scout", "unknown", "paused")
     assert "peer join" in peer("tick", "--as", "scout", code=6).stderr
     assert "peer join" in peer("send", "--as", "scout", "core", "x", code=6).stderr
     assert peer("status", "--as", "scout", "--json").json["left"] is True
     assert peer("join", str(peer.share), "--name", "scout", "--json").json["admitted"]
     peer("tick", "--as", "scout")
-    assert "left" in peer("leave", "--as", "scout").stdout
+    assert "left" in peer("member", "leave", "--as", "scout").stdout

@@ -33,7 +33,7 @@ def peer(tmp_path: Path) -> PeerCli:
 @pytest.fixture
 def mailbox(peer: PeerCli) -> None:
     peer("join", str(peer.share), "--name", "kay")
-    peer("admit", "kay", "--steward")
+    peer("member", "admit", "kay", "--steward")
 
 
 @pytest.fixture
@@ -54,24 +54,24 @@ def plant(laptop: PeerCli) -> str:
 def test_steward_can_search_for_an_insight_and_see_the_peers_that_disputed_it(
     peer: PeerCli,
 ) -> None:
-    insight = peer("share", "copper conducts", *CORE).stdout.strip()
+    insight = peer("knowledge", "add", "copper conducts", *CORE).stdout.strip()
     peer.tick_all()
-    peer("knowledge", "dispute", insight, "--because", "not mine", "--as", "scout")
+    peer("knowledge", "dispute", insight, "--reason", "not mine", "--as", "scout")
     peer("tick", *KAY)
-    hits = peer("recall", "copper", "--words-only", "--json", *KAY).json["hits"]
+    hits = peer("knowledge", "search", "copper", "--keywords-only", "--json", *KAY).json["hits"]
     assert [row["id"] for row in hits] == [insight]
-    assert "scout" in peer("why", insight, *KAY).stdout
+    assert "scout" in peer("knowledge", "show", insight, *KAY).stdout
 
 
 def test_rejoining_with_a_new_key_installs_the_tick_schedule(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
-    assert "--name scout --rekey`" in peer("invite", "scout", code=2).stderr
+    assert "--name scout --rekey`" in peer("member", "invite", "scout", code=2).stderr
     laptop.env |= FakeSchedulerTools(peer.base / "tools").environment
     joined = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json")
     assert "`peer network show`" in joined.stderr, "the command that shows the root"
     assert joined.json["every"] == "*/5 * * * *"
-    assert laptop("schedule", "show", "--json").json["installed"]
+    assert laptop("config", "schedule", "show", "--json").json["installed"]
 
 
 def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_key(
@@ -81,7 +81,7 @@ def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_
         "admit_command"
     ]
     assert command in laptop("status").stdout
-    assert peer("admit").stdout.endswith(f"{command}\n")
+    assert peer("member", "admit").stdout.endswith(f"{command}\n")
 
 
 def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop: PeerCli) -> None:
@@ -105,7 +105,7 @@ def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop:
 def test_private_keys_are_not_copied_into_the_shared_folder(peer: PeerCli) -> None:
     files = set(peer.share.rglob("*"))
     peer("steward", "backup", str(peer.share), code=2)
-    peer("export", str(peer.share / "core.peer"), *CORE, code=2)
+    peer("member", "export", str(peer.share / "core.peer"), *CORE, code=2)
     assert set(peer.share.rglob("*")) == files
     peer("tick", *CORE)
 
@@ -129,20 +129,20 @@ def test_working_sandbox_clears_the_warning_of_every_local_peer(
     monkeypatch.setattr("peer.health.doctor.sandbox.run_probe", lambda peer: None)
     with open_peer_context(peer, "scout") as scout:
         update_sandbox_problem(scout, is_restricting=True)
-    assert "no sandbox" in peer("attention", "--as", "scout").stdout
+    assert "no sandbox" in peer("status", "attention", "--as", "scout").stdout
     list(check_sandbox(list_identities(str(peer.home), "peers")))
-    assert "no sandbox" not in peer("attention", "--as", "scout").stdout
+    assert "no sandbox" not in peer("status", "attention", "--as", "scout").stdout
 
 
 @pytest.mark.usefixtures("mailbox")
 def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
-    stderr = laptop(*peer("invite", "guest").stdout.split()[1:], code=5).stderr
+    stderr = laptop(*peer("member", "invite", "guest").stdout.split()[1:], code=5).stderr
     assert "peer join DIR --code CODE" in stderr
     assert "create" not in stderr
     peer("tick", *CORE)
-    listed = peer("peers", *CORE).stdout
+    listed = peer("member", "list", *CORE).stdout
     assert "idle" not in next(line for line in listed.splitlines() if "guest" in line)
     assert "kay" in listed, "stewards are listed as recipients"
 
@@ -151,9 +151,9 @@ def test_new_cluster_bridge_inherits_tick_schedule_of_the_peer_that_added_the_li
     peer: PeerCli, plant: str
 ) -> None:
     peer.env |= FakeSchedulerTools(peer.base / "tools").environment
-    peer("schedule", "install", "--cron", "*/10 * * * *", *CORE)
-    peer("link", "add", plant, *CORE)
-    job = peer("schedule", "show", "--as", "lab", "--json").json
+    peer("config", "schedule", "install", "--cron", "*/10 * * * *", *CORE)
+    peer("network", "link", "add", plant, *CORE)
+    job = peer("config", "schedule", "show", "--as", "lab", "--json").json
     assert (job["installed"], job["current"], job["cron"]) == (True, True, "*/10 * * * *")
 
 
@@ -164,16 +164,16 @@ def test_link_add_prints_cron_warning_once_for_two_bridges(laptop: PeerCli) -> N
     other = PeerCli(laptop.base)
     other("network", "create", "plant", "--cluster", "plant", "--steward", "pia", "--no-passphrase")
     laptop("init", "net", "--cluster", "lab", "--no-passphrase", "--every", "6h")
-    result = laptop("link", "add", "plant")
+    result = laptop("network", "link", "add", "plant")
     assert result.stdout.count("syncs every 6 hours") == 2
     assert result.stderr.count("cron runs ticks only while") == 1
 
 
 def test_network_show_lists_unconfirmed_halt_after_link_add(peer: PeerCli, plant: str) -> None:
-    added = peer("link", "add", plant, *CORE).stdout
+    added = peer("network", "link", "add", plant, *CORE).stdout
     peer("halt")
     assert "not confirmed yet by core" in peer("network", "show").stdout
-    assert "peer schedule install --as lab@plant" in added
+    assert "peer config schedule install --as lab@plant" in added
 
 
 def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:
@@ -200,11 +200,11 @@ def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) ->
     stdout = peer("inbox", *KAY).stdout
     assert "requests approval to run this task" in stdout
     assert "echo one" in stdout
-    assert "peer approvals" in stdout
+    assert "peer steward approvals" in stdout
 
 
 def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
-    peer("halt", "--because", "smoke")
+    peer("halt", "--reason", "smoke")
     assert "`peer resume`" in peer("do", "echo one", *CORE).stderr
     screen = peer("status", *CORE).stdout
     assert screen.startswith("halted by a steward: the whole network (smoke)\n")
@@ -213,24 +213,27 @@ def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
 
 
 def test_new_goal_is_visible_to_the_planning_agent_before_the_next_tick(peer: PeerCli) -> None:
-    assert "`peer goal add ID TEXT`" in peer("goal", "add", "Keep it dry", code=2).stderr
-    assert "peer autonomy on" in peer("goal", "add", "dry", "Keep it dry").stdout
-    assert "Keep it dry" in peer("goal").stdout
-    assert "Keep it dry" in peer("brain", *CORE).stdout, "before any tick"
-    assert "Keep it dry" in peer("think", "--dry-run", "--as", "scout").stdout
+    assert (
+        "`peer charter goal add ID TEXT`"
+        in peer("charter", "goal", "add", "Keep it dry", code=2).stderr
+    )
+    assert "peer autonomy on" in peer("charter", "goal", "add", "dry", "Keep it dry").stdout
+    assert "Keep it dry" in peer("charter", "goal").stdout
+    assert "Keep it dry" in peer("autonomy", "brain", *CORE).stdout, "before any tick"
+    assert "Keep it dry" in peer("autonomy", "plan", "--dry-run", "--as", "scout").stdout
 
 
 def test_sync_and_ask_suggest_next_command_and_doctor_ends_with_warning_summary(
     peer: PeerCli,
 ) -> None:
     assert "`peer tick`" in peer("sync", code=2).stderr
-    assert "`peer inbox --as core`" in peer("ask", "what conducts?", *CORE).stderr
+    assert "`peer inbox --as core`" in peer("knowledge", "ask", "what conducts?", *CORE).stderr
     assert peer("doctor", *CORE).stdout.endswith("warnings\n"), "the steward key is unencrypted"
 
 
 def test_files_created_by_the_brain_command_cause_no_doctor_warning(tmp_path: Path) -> None:
     peer = make_network(tmp_path)
-    folder = Path(peer("brain", "--as", "core", "--json").json["folder"])
+    folder = Path(peer("autonomy", "brain", "--as", "core", "--json").json["folder"])
     assert list(folder.rglob("*.md"))
     assert ".md" not in peer("doctor", "--as", "core").stdout
 
@@ -251,13 +254,13 @@ def test_status_of_the_default_peer_points_to_notices_of_the_steward_in_the_same
 ) -> None:
     laptop("network", "create", "net", "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     laptop("join", "net", "--name", "core")
-    laptop("admit", "core")
+    laptop("member", "admit", "core")
     laptop("join", "net", "--name", "guest", "--home", "elsewhere")
     for command in ("status", "attention", "report"):
         stdout = laptop(command).stdout
-        assert "`peer attention --as kay`" in stdout
+        assert "`peer status attention --as kay`" in stdout
         assert "Nothing needs you" not in stdout
-    assert "--as kay" not in laptop("attention", *CORE).stdout
+    assert "--as kay" not in laptop("status", "attention", *CORE).stdout
 
 
 def test_short_help_mentions_halt_command(laptop: PeerCli) -> None:
@@ -266,16 +269,16 @@ def test_short_help_mentions_halt_command(laptop: PeerCli) -> None:
 
 def test_inbox_receives_messages_right_after_rekey_admission(peer: PeerCli) -> None:
     """Every peer that joins with an invitation code goes through this key change."""
-    peer("rekey", "--as", "scout")
-    peer("admit", "scout", "--rekey")
-    peer("ask", "what conducts?", *CORE)
+    peer("member", "rekey", "--as", "scout")
+    peer("member", "admit", "scout", "--rekey")
+    peer("knowledge", "ask", "what conducts?", *CORE)
     assert "what conducts?" in peer("inbox", "--as", "scout").stdout
 
 
 def test_link_add_shows_how_to_message_linked_cluster(peer: PeerCli, plant: str) -> None:
-    assert "`peer send NAME@plant TEXT" in peer("link", "add", plant, *CORE).stdout
+    assert "`peer send NAME@plant TEXT" in peer("network", "link", "add", plant, *CORE).stdout
     peer("send", "pia@plant", "hello", "--as", "scout")
-    assert "  en route  " in peer("outbox", "--as", "scout").stdout
+    assert "  en route  " in peer("message", "outbox", "--as", "scout").stdout
 
 
 def test_status_suggests_rejoining_when_old_shared_folder_is_gone(peer: PeerCli) -> None:
@@ -308,9 +311,9 @@ def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
     peer("do", "echo one", *CORE, code=6)
     peer.tick_all()
     peer("tick", *KAY)
-    stderr = peer("approve", peer("approvals", "--json").json[0]["id"]).stderr
+    stderr = peer("steward", "approve", peer("steward", "approvals", "--json").json[0]["id"]).stderr
     assert len(set(re.findall("[0-9a-f]{64}", stderr))) == 1
-    assert "waits for a steward's approval" in peer("tasks", *CORE).stdout
+    assert "waits for a steward's approval" in peer("task", "list", *CORE).stdout
 
 
 def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id(
@@ -325,18 +328,18 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
         task = homes.get_task(core, id_)
         session_id = homes.start_run(core, task, "scout@other", core.clock.wall_ms())
         homes.set_run_usage(core, session_id, 10, 10)
-    assert "unknown, run by scout" in peer("spend", *CORE).stdout
+    assert "unknown, run by scout" in peer("status", "spend", *CORE).stdout
 
 
 @pytest.mark.slow
 def test_think_command_fails_and_leaves_no_task_when_its_agent_fails(peer: PeerCli) -> None:
     peer.env["PEER_NAME"] = "core"
     add_script_engine(peer, "clerk", "exit 1")
-    peer("goal", "add", "dry", "Keep it dry")
-    stderr = peer("think", code=1).stderr
+    peer("charter", "goal", "add", "dry", "Keep it dry")
+    stderr = peer("autonomy", "plan", code=1).stderr
     assert "clerk" in stderr
-    assert "peer task tail" in stderr
-    assert peer("tasks", "--json").json == [], "no leftover task blocks another cycle"
+    assert "peer task log" in stderr
+    assert peer("task", "list", "--json").json == [], "no leftover task blocks another cycle"
 
 
 def test_squad_without_a_coordinator_suggests_naming_one(peer: PeerCli) -> None:
@@ -347,10 +350,10 @@ def test_squad_without_a_coordinator_suggests_naming_one(peer: PeerCli) -> None:
 
 def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop: PeerCli) -> None:
     joined = laptop("join", str(peer.share), "--name", "server", "--json").json
-    peer("admit", "server", "--fingerprint", joined["fingerprint"])
+    peer("member", "admit", "server", "--fingerprint", joined["fingerprint"])
     peer("squad", "add", "dev", "core", "server")
     laptop("tick")
-    peer("sessions", *CORE)
+    peer("agent", "sessions", *CORE)
     with open_peer_context(peer, "core") as core:
         task = submit.add_task(core, "noop", options=TaskOptions(squad="dev"))
         assert assign.select_assignee(core, task) == "server"
@@ -366,7 +369,7 @@ def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, lapto
 @pytest.mark.posix
 def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli) -> None:
     peer.env |= FakeSchedulerTools(peer.base / "tools").environment
-    peer("schedule", "install", "--with", "cron", *CORE)
+    peer("config", "schedule", "install", "--scheduler", "cron", *CORE)
     checks = [finding["check"] for finding in peer.run(["doctor", "--json"]).json["checks"]]
     assert ("core: schedule" in checks) is not is_cron_running()
     assert "scout: schedule" not in checks

@@ -94,8 +94,8 @@ def read_heartbeat(peer: PeerCli, name: str) -> bytes:
 
 def test_tick_all_skips_peers_that_left_or_moved(peer: PeerCli) -> None:
     """Otherwise a schedule for all peers would fail at every tick."""
-    peer("leave", "--as", "core")
-    peer("export", "moved.peer", "--as", "scout")
+    peer("member", "leave", "--as", "core")
+    peer("member", "export", "moved.peer", "--as", "scout")
     result = peer("tick", "--all", "--json")
     assert sorted(row["peer"] for row in result.json) == ["librarian"]
     assert result.stderr == ""

@@ -1,4 +1,4 @@
-"""`peer schedule`, with fake scheduler tools."""
+"""`peer config schedule`, with fake scheduler tools."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def list_unit_files(tools: FakeSchedulerTools) -> list[str]:
 def test_schedule_can_be_installed_shown_and_removed_idempotently(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    result = peer("schedule", "install")
+    result = peer("config", "schedule", "install")
     assert "core  is installed with systemd, and runs at 0 */6 * * *" in result.stdout
     (try_line,) = (line for line in result.stdout.splitlines() if line.startswith("  try now  "))
     assert " peer tick" in try_line
@@ -47,64 +47,66 @@ def test_schedule_can_be_installed_shown_and_removed_idempotently(
     assert "enable-linger" in result.stdout
     assert len(list_unit_files(tools)) == 2
     tools.clear_calls()
-    assert "already" in peer("schedule", "install").stdout
+    assert "already" in peer("config", "schedule", "install").stdout
     assert tools.modifying_calls == []
-    job = peer("schedule", "show", "--json").json
+    job = peer("config", "schedule", "show", "--json").json
     assert (job["installed"], job["scheduler"], job["current"]) == (True, "systemd", True)
     assert job["next_run"] == "Sat 2026-11-21 18:00:00 UTC"
     assert len(job["files"]) == 2
-    assert "2026-11-21 18:00" in peer("schedule", "show").stdout
-    assert peer("schedule", "remove", "--json").json["changed"] is True
-    assert peer("schedule", "remove", "--json").json["changed"] is False
+    assert "2026-11-21 18:00" in peer("config", "schedule", "show").stdout
+    assert peer("config", "schedule", "remove", "--json").json["changed"] is True
+    assert peer("config", "schedule", "remove", "--json").json["changed"] is False
     assert list_unit_files(tools) == []
-    assert peer("schedule", "show", "--json").json["installed"] is False
-    assert "peer schedule install" in peer("schedule", "show").stdout
+    assert peer("config", "schedule", "show", "--json").json["installed"] is False
+    assert "peer config schedule install" in peer("config", "schedule", "show").stdout
 
 
 def test_schedule_install_saves_its_cron_option_as_a_setting(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    peer("schedule", "install", "--cron", "5 */2 * * *", "--dry-run")
-    peer("schedule", "print", "--cron", "5 */2 * * *")
+    peer("config", "schedule", "install", "--cron", "5 */2 * * *", "--dry-run")
+    peer("config", "schedule", "print", "--cron", "5 */2 * * *")
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
-    peer("schedule", "install", "--cron", "5 */2 * * *")
+    peer("config", "schedule", "install", "--cron", "5 */2 * * *")
     rows = {row["name"]: row for row in peer("config", "show", "--json").json}
     assert rows["schedule.cron"]["value"] == "5 */2 * * *"
-    assert "  times    5 */2 * * *\n" in peer("schedule", "show").stdout
+    assert "  times    5 */2 * * *\n" in peer("config", "schedule", "show").stdout
     result = peer("config", "set", "schedule.cron", "6 */2 * * *")
-    assert "`peer schedule install`" in result.stderr
-    assert "  wanted   6 */2 * * *\n" in peer("schedule", "show").stdout
-    assert peer("schedule", "show", "--json").json["current"] is False
-    assert "`peer schedule install`" in peer("schedule", "show").stdout
-    peer("schedule", "install")
-    assert peer("schedule", "show", "--json").json["current"] is True
+    assert "`peer config schedule install`" in result.stderr
+    assert "  wanted   6 */2 * * *\n" in peer("config", "schedule", "show").stdout
+    assert peer("config", "schedule", "show", "--json").json["current"] is False
+    assert "`peer config schedule install`" in peer("config", "schedule", "show").stdout
+    peer("config", "schedule", "install")
+    assert peer("config", "schedule", "show", "--json").json["current"] is True
     for bad in ("at noon", "0 0 L * *", "0 0 31 2 *"):
-        peer("schedule", "install", "--cron", bad, code=2)
-    assert peer("schedule", "show", "--json").json["current"] is True
+        peer("config", "schedule", "install", "--cron", bad, code=2)
+    assert peer("config", "schedule", "show", "--json").json["current"] is True
 
 
 def test_schedule_dry_run_and_schedule_print_change_nothing(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     tools.crontab = "# mine\n"
-    value = peer("schedule", "install", "--dry-run", "--json").json
+    value = peer("config", "schedule", "install", "--dry-run", "--json").json
     assert (value["changed"], value["dry_run"]) == (True, True)
-    result = peer("schedule", "install", "--dry-run").stdout
+    result = peer("config", "schedule", "install", "--dry-run").stdout
     assert "OnCalendar=" in result
-    result = peer("schedule", "install", "--with", "cron", "--dry-run").stdout
+    result = peer("config", "schedule", "install", "--scheduler", "cron", "--dry-run").stdout
     assert "run crontab -" in result
     assert "| # mine" in result
     for name in ("systemd", "cron", "launchd"):
-        unit_texts = peer("schedule", "print", "--with", name, "--json").json["units"]
+        unit_texts = peer("config", "schedule", "print", "--scheduler", name, "--json").json[
+            "units"
+        ]
         assert all("--spread" in text or ".timer" in path for path, text in unit_texts.items())
-        assert peer("schedule", "print", "--with", name).stdout
+        assert peer("config", "schedule", "print", "--scheduler", name).stdout
     assert tools.modifying_calls == []
     assert list_unit_files(tools) == []
     assert tools.crontab == "# mine\n"
-    peer("schedule", "install", "--with", "cron")
-    value = peer("schedule", "remove", "--dry-run", "--json").json
+    peer("config", "schedule", "install", "--scheduler", "cron")
+    value = peer("config", "schedule", "remove", "--dry-run", "--json").json
     assert (value["changed"], value["dry_run"]) == (True, True)
-    assert peer("schedule", "show", "--json").json["scheduler"] == "cron"
+    assert peer("config", "schedule", "show", "--json").json["scheduler"] == "cron"
 
 
 def test_schedule_print_shows_the_job_even_if_no_scheduler_is_available(
@@ -112,12 +114,12 @@ def test_schedule_print_shows_the_job_even_if_no_scheduler_is_available(
 ) -> None:
     for tool in ("systemctl", "crontab"):
         tools.uninstall(tool)
-    assert "[Timer]" in peer("schedule", "print").stdout
-    assert "--spread" in peer("schedule", "print", "--with", "cron").stdout
-    stderr = peer("schedule", "install", code=1).stderr
+    assert "[Timer]" in peer("config", "schedule", "print").stdout
+    assert "--spread" in peer("config", "schedule", "print", "--scheduler", "cron").stdout
+    stderr = peer("config", "schedule", "install", code=1).stderr
     assert "systemctl" in stderr
     assert "crontab" in stderr
-    assert peer("schedule", "show", "--json").json["installed"] is False
+    assert peer("config", "schedule", "show", "--json").json["installed"] is False
 
 
 def test_installed_scheduler_files_contain_no_key_or_environment_secret(
@@ -126,7 +128,7 @@ def test_installed_scheduler_files_contain_no_key_or_environment_secret(
 
     secret = {"AWS_SECRET_ACCESS_KEY": "hunter2", "PEER_PASSPHRASE": "hunter2"}
     for name in ("systemd", "cron", "launchd"):
-        peer("schedule", "install", "--with", name, env=secret)
+        peer("config", "schedule", "install", "--scheduler", name, env=secret)
     key = (peer.get_peer_dir("core") / "key").read_bytes()
     contents = [f.read_bytes() for f in tools.base.rglob("*") if f.is_file()]
     assert not any(b"hunter2" in data or key in data for data in contents)
@@ -136,20 +138,29 @@ def test_leaving_the_network_suggests_removing_the_installed_schedule(
     peer: PeerCli, tmp_path: Path
 ) -> None:
     file = str(tmp_path / "librarian.peer")
-    peer("schedule", "install", "--with", "cron", "--as", "core")
-    assert "peer schedule remove --as core" in peer("leave", "--as", "core").stdout
-    assert "schedule" not in peer("export", file, "--as", "librarian").stdout
+    peer("config", "schedule", "install", "--scheduler", "cron", "--as", "core")
+    assert "peer config schedule remove --as core" in peer("member", "leave", "--as", "core").stdout
+    assert "schedule" not in peer("member", "export", file, "--as", "librarian").stdout
 
 
 def test_each_peer_gets_its_own_scheduled_job(peer: PeerCli, tools: FakeSchedulerTools) -> None:
-    values = peer("schedule", "install", "--all", "--with", "cron", "--json", env={"PEER_NAME": ""})
+    values = peer(
+        "config",
+        "schedule",
+        "install",
+        "--all",
+        "--scheduler",
+        "cron",
+        "--json",
+        env={"PEER_NAME": ""},
+    )
     assert [row["peer"] for row in values.json] == sorted(NAMES)
     assert (tools.crontab or "").count("--spread") == len(NAMES)
-    peer("schedule", "remove", "--as", "librarian")
+    peer("config", "schedule", "remove", "--as", "librarian")
     assert (tools.crontab or "").count("--spread") == len(NAMES) - 1
-    jobs = peer("schedule", "show", "--all", "--json", env={"PEER_NAME": ""}).json
+    jobs = peer("config", "schedule", "show", "--all", "--json", env={"PEER_NAME": ""}).json
     assert [row["installed"] for row in jobs] == [True, False, True]
-    peer("schedule", "remove", "--all", env={"PEER_NAME": ""})
+    peer("config", "schedule", "remove", "--all", env={"PEER_NAME": ""})
     assert tools.crontab == ""
 
 
@@ -157,33 +168,35 @@ def test_schedule_install_falls_back_to_cron_without_systemd_user_bus(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     tools.set_error("systemctl", "Failed to connect to bus: No medium found")
-    result = peer("schedule", "install", "--cron", "0 0 31 2 *", code=2)
+    result = peer("config", "schedule", "install", "--cron", "0 0 31 2 *", code=2)
     assert "0 0 31 2 *" in result.stderr
     assert "systemd" not in result.stderr, "the error is unrelated to systemd"
-    result = peer("schedule", "install")
+    result = peer("config", "schedule", "install")
     assert result.stderr.startswith(
         "peer: falling back to cron: cannot reach the systemd user manager"
     )
     assert "No medium found" in result.stderr
     assert "XDG_RUNTIME_DIR" in result.stderr
-    assert "--with" not in result.stderr
-    assert peer("schedule", "show", "--json").json["scheduler"] == "cron"
-    result = peer("schedule", "install", "--with", "systemd", code=1)
-    assert "--with cron" in result.stderr
+    assert "--scheduler" not in result.stderr
+    assert peer("config", "schedule", "show", "--json").json["scheduler"] == "cron"
+    result = peer("config", "schedule", "install", "--scheduler", "systemd", code=1)
+    assert "--scheduler cron" in result.stderr
     assert result.stderr.count("\n") == 1
     tools.set_error("systemctl", "")
-    peer("schedule", "install")
+    peer("config", "schedule", "install")
     assert tools.crontab == ""
-    assert peer("schedule", "show", "--json").json["scheduler"] == "systemd"
+    assert peer("config", "schedule", "show", "--json").json["scheduler"] == "systemd"
 
 
 def test_schedule_unsupported_by_scheduler_is_rejected(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    result = peer("schedule", "install", "--with", "launchd", "--cron", "0 6 * 6 1", code=2)
+    result = peer(
+        "config", "schedule", "install", "--scheduler", "launchd", "--cron", "0 6 * 6 1", code=2
+    )
     assert '--cron "0 6 * * 1"' in result.stderr
-    peer("schedule", "install", "--with", "cron", "--resident", code=2)
-    peer("schedule", "install", "--with", "anacron", code=2)
+    peer("config", "schedule", "install", "--scheduler", "cron", "--daemon", code=2)
+    peer("config", "schedule", "install", "--scheduler", "anacron", code=2)
     assert list_unit_files(tools) == []
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
 
@@ -191,10 +204,10 @@ def test_schedule_unsupported_by_scheduler_is_rejected(
 def test_resident_option_installs_a_long_running_daemon_service(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    peer("schedule", "install", "--resident")
+    peer("config", "schedule", "install", "--daemon")
     (unit,) = list_unit_files(tools)
     assert unit.endswith(".service")
-    job = peer("schedule", "show", "--json").json
+    job = peer("config", "schedule", "show", "--json").json
     assert (job["running"], job["current"], job["resident"]) == (True, True, True)
     assert "run" in job["command"]
 
@@ -204,7 +217,16 @@ def test_installing_schedules_for_all_peers_continues_past_a_damaged_one(
 ) -> None:
     damaged = peer.get_peer_dir("scout") / "identity.json"
     damaged.write_bytes(b"{")
-    result = peer("schedule", "install", "--all", "--with", "cron", code=1, env={"PEER_NAME": ""})
+    result = peer(
+        "config",
+        "schedule",
+        "install",
+        "--all",
+        "--scheduler",
+        "cron",
+        code=1,
+        env={"PEER_NAME": ""},
+    )
     assert str(damaged) in result.stderr
     assert (tools.crontab or "").count("--spread") == len(NAMES) - 1
 
@@ -213,8 +235,8 @@ def test_scheduled_job_still_works_after_the_same_peer_name_joins_a_second_netwo
     peer: PeerCli, tools: FakeSchedulerTools, tmp_path: Path
 ) -> None:
     """The job names its shared folder. An older unit that does not is reported as outdated."""
-    peer("schedule", "install")
-    job = peer("schedule", "show", "--json").json
+    peer("config", "schedule", "install")
+    job = peer("config", "schedule", "show", "--json").json
     other = str(tmp_path / "other")
     peer("network", "create", other, "--cluster", "lab", "--steward", "kim", "--no-passphrase")
     peer("join", other, "--name", "core")
@@ -222,46 +244,46 @@ def test_scheduled_job_still_works_after_the_same_peer_name_joins_a_second_netwo
     peer(*job["command"][job["command"].index("tick") :], env={"PEER_SCHEDULE_SPREAD_S": "0"})
     (service,) = (p for p in (tools.base / "account").rglob("*.service"))
     service.write_text(service.read_text().replace(f' "--network" "{peer.share}"', ""))
-    job = peer("schedule", "show", "--network", str(peer.share), "--json").json
+    job = peer("config", "schedule", "show", "--network", str(peer.share), "--json").json
     assert job["current"] is False
 
 
 def test_schedule_install_saves_schedule_environment_variables_as_settings(peer: PeerCli) -> None:
     """The scheduled job lacks these variables, so its heartbeats would announce the wrong time."""
     env = {"PEER_SCHEDULE_CRON": "0 9 * * *", "PEER_SCHEDULE_ACTIVE_HOURS": "08:00-12:00"}
-    peer("schedule", "install", "--dry-run", env=env)
+    peer("config", "schedule", "install", "--dry-run", env=env)
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
-    peer("schedule", "install", env=env)
-    assert peer("schedule", "show", "--json").json["current"] is True
+    peer("config", "schedule", "install", env=env)
+    assert peer("config", "schedule", "show", "--json").json["current"] is True
     peer("tick")
-    assert peer("heartbeat", "--json").json["next_tick_s"] > 23 * 3600
-    peer("schedule", "install", "--cron", "30 11 * * *", env=env)
+    assert peer("member", "show", "--json").json["next_tick_s"] > 23 * 3600
+    peer("config", "schedule", "install", "--cron", "30 11 * * *", env=env)
     rows = {row["name"]: row["value"] for row in peer("config", "show", "--json").json}
     assert rows["schedule.cron"] == "30 11 * * *"
     assert rows["schedule.active_hours"] == "08:00-12:00"
-    for option in ("", "--resident"):
+    for option in ("", "--daemon"):
         args = ["schedule", "install", "--cron", "0 13 * * *", option]
         assert "08:00-12:00" in peer(*filter(None, args), code=2).stderr
 
 
 def test_status_warns_only_when_peer_is_unscheduled(peer: PeerCli) -> None:
-    warning = "not scheduled: `peer schedule install`"
+    warning = "not scheduled: `peer config schedule install`"
     assert warning in peer("status").stdout
     for scheduler in ("systemd", "cron"):
-        peer("schedule", "install", "--with", scheduler)
+        peer("config", "schedule", "install", "--scheduler", scheduler)
         assert warning not in peer("status").stdout
-    peer("schedule", "remove")
+    peer("config", "schedule", "remove")
     assert warning in peer("status").stdout
     with lock.try_acquire(str(peer.get_peer_dir("core")), lock.DAEMON_LOCK):  # As `peer run` does.
         assert warning not in peer("status").stdout
 
 
-@pytest.mark.parametrize("options", ["--with systemd", "--with cron", "--resident"])
+@pytest.mark.parametrize("options", ["--scheduler systemd", "--scheduler cron", "--daemon"])
 def test_command_suggested_by_schedule_install_runs_a_tick_in_a_clean_shell(
     peer: PeerCli, tools: FakeSchedulerTools, options: str
 ) -> None:
 
-    value = peer("schedule", "install", *options.split(), "--json").json
+    value = peer("config", "schedule", "install", *options.split(), "--json").json
     assert "--spread" not in value["test"]
     heartbeat = peer.share / "peers/core/heartbeat.json"
     before = heartbeat.read_bytes()
@@ -289,7 +311,7 @@ sys.addaudithook(deny)
 sys.argv = sys.argv[-3:]
 runpy.run_module(sys.argv[0], run_name="__main__")
 """
-INSTALL_WITH_LAUNCHD = ("schedule", "install", "--with", "launchd")
+INSTALL_WITH_LAUNCHD = ("schedule", "install", "--scheduler", "launchd")
 
 
 def test_launchd_install_fails_until_the_job_itself_may_read_the_shared_folder(

@@ -1,4 +1,4 @@
-"""`peer status`, `peer heartbeat` and `peer trace`."""
+"""`peer status`, `peer member show` and `peer message trace`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def fits_screen(screen: str, columns: int = 80, lines: int = 23) -> bool:
 def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None:
     for name in FIVE[3:]:
         peer("join", str(peer.share), "--name", name)
-        peer("admit", name)
+        peer("member", "admit", name)
     for _ in range(2):
         peer("tick", "--all")
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
@@ -49,7 +49,7 @@ def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None
                 f"trouble:{number}",
                 "critical" if number % 2 else "warn",
                 f"trouble {number} with a long story " + "x" * 100,
-                "run `peer repair --as it` on its own machine, " * 3,
+                "run `peer member repair --as it` on its own machine, " * 3,
                 number,
             )
         homes.pause_peer(core, "heartbeat 99 is signed by my key in my epoch, " * 3)
@@ -62,16 +62,16 @@ def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None
     for name in FIVE[1:]:
         assert re.search(rf"^  {name} +alive", screen, re.MULTILINE)
     assert "! trouble 1" in screen
-    assert "→ run `peer repair --as it`" in screen
-    assert "more: `peer attention`" in screen
+    assert "→ run `peer member repair --as it`" in screen
+    assert "more: `peer status attention`" in screen
     assert screen.index("trouble 1") < screen.index("trouble 3")
     assert len(peer("status", "--as", "core", "--json").json["action_items"]) == 6
 
 
 @pytest.mark.parametrize("screen", ["status", "attention"])
 def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen: str) -> None:
-    command = "`peer admit core --rekey --fingerprint hfjwz-xhum-qyyl-s2yr-ecvr-cjq2`"
-    path = f"`peer repair {'x' * 100}`"
+    command = "`peer member admit core --rekey --fingerprint hfjwz-xhum-qyyl-s2yr-ecvr-cjq2`"
+    path = f"`peer member repair {'x' * 100}`"
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     with core.home.transaction():
         for key, text, remedy in (
@@ -93,7 +93,7 @@ def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen
     )
     for columns in (50, 80, 132):
         printed = run_on_terminal(peer, args, columns=columns)
-        assert printed.count(command) == printed.count("`peer admit") >= 1, printed
+        assert printed.count(command) == printed.count("`peer member admit") >= 1, printed
         assert path in printed
         if screen != "attention":
             below = printed[printed.index("! a new key") :]
@@ -158,12 +158,12 @@ def test_status_before_first_tick_suggests_tick(peer: PeerCli) -> None:
     result = peer("status", "--as", "newcomer")
     assert "never" in result.stdout
     assert "`peer tick --as newcomer`" in result.stdout
-    assert "never synced" in peer("heartbeat", "--as", "newcomer").stdout
+    assert "never synced" in peer("member", "show", "--as", "newcomer").stdout
 
 
 def test_heartbeat_command_shows_last_and_next_tick(peer: PeerCli) -> None:
     peer("tick", "--all")
-    own = peer("heartbeat", "--as", "core", "--json").json
+    own = peer("member", "show", "--as", "core", "--json").json
     assert (own["name"], own["source"], own["seq"], own["lifecycle"]) == (
         "core",
         "home",
@@ -172,29 +172,29 @@ def test_heartbeat_command_shows_last_and_next_tick(peer: PeerCli) -> None:
     )
     assert own["last_tick_s"] < 60
     assert 0 < own["next_tick_s"] <= 6 * 3600 + 60
-    other = peer("heartbeat", "--as", "core", "librarian", "--json").json
+    other = peer("member", "show", "--as", "core", "librarian", "--json").json
     assert (other["source"], other["state"], other["error"]) == ("share", "alive", None)
     assert {head["document_type"] for head in other["heads"]} >= {"soma/root/1", "soma/roster/1"}
-    seen = peer("heartbeat", "--as", "librarian", "core", "--json").json
+    seen = peer("member", "show", "--as", "librarian", "core", "--json").json
     assert abs(seen["next_tick_s"] - own["next_tick_s"]) < 60, (
         "both peers expect the same next tick"
     )
     assert own["next_tick_s"] > 6 * 3600 - 60
-    text = peer("heartbeat", "--as", "core", "librarian").stdout
+    text = peer("member", "show", "--as", "core", "librarian").stdout
     assert "next tick" in text
     assert "root 1" in text
-    peer("heartbeat", "--as", "core", "nobody", code=3)
+    peer("member", "show", "--as", "core", "nobody", code=3)
 
 
 def test_heartbeat_command_uses_cached_copy_when_shared_folder_is_missing(peer: PeerCli) -> None:
     os.rename(peer.share, f"{peer.share}.away")
-    result = peer("heartbeat", "--as", "core", "librarian", "--json")
+    result = peer("member", "show", "--as", "core", "librarian", "--json")
     assert result.json["source"] == "remembered"
     assert result.json["seq"] == 1  # core ticked before librarian
     assert result.json["software"] is None
     assert result.stderr.startswith("peer: ")
-    assert "as of your last tick" in peer("heartbeat", "--as", "core", "librarian").stdout
-    assert peer("heartbeat", "--as", "core").stdout
+    assert "as of your last tick" in peer("member", "show", "--as", "core", "librarian").stdout
+    assert peer("member", "show", "--as", "core").stdout
 
 
 def test_heartbeat_command_ignores_forged_heartbeat(peer: PeerCli) -> None:
@@ -204,7 +204,7 @@ def test_heartbeat_command_ignores_forged_heartbeat(peer: PeerCli) -> None:
     forged = replace(heartbeat, key=scout.signer.key, seq=99, lifecycle="left")
     path.write_bytes(peer_documents.sign_peer_document(forged, scout.signer))
     scout.home.close()
-    summary = peer("heartbeat", "--as", "core", "librarian", "--json").json
+    summary = peer("member", "show", "--as", "core", "librarian", "--json").json
     assert (summary["source"], summary["seq"]) == ("remembered", 1)
     assert "not signed by an active key of librarian" in summary["error"]
 
@@ -215,24 +215,24 @@ def list_stages(rows: list[dict[str, str]]) -> list[str]:
 
 def test_trace_shows_sender_events_recipient_events_and_shared_folder_state(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "delivered"
     assert trace["other_peers"] == [{"peer": "librarian", "events": []}]
     assert list_stages(trace["share"]["facts"]) == ["present", "unconfirmed"]
     peer("tick", "--as", "librarian")
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert list_stages(trace["events"]) == ["queued", "delivered"]
     assert list_stages(trace["other_peers"][0]["events"]) == ["received", "processed"]
     assert list_stages(trace["share"]["facts"]) == ["processed"]
-    text = peer("trace", "--as", "core", item).stdout
+    text = peer("message", "trace", "--as", "core", item).stdout
     assert "librarian reports" in text
     assert "received and processed" in text
     peer("tick", "--as", "core")
-    peer("read", "--as", "librarian", item)
-    trace = peer("trace", "--as", "core", item, "--json").json
+    peer("message", "show", "--as", "librarian", item)
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "processed"
     assert "read" not in list_stages(trace["other_peers"][0]["events"])
-    recipient_trace = peer("trace", "--as", "librarian", item, "--json").json
+    recipient_trace = peer("message", "trace", "--as", "librarian", item, "--json").json
     assert recipient_trace["state"] == "read"
     assert recipient_trace["other_peers"][0]["peer"] == "core"
     assert list_stages(recipient_trace["other_peers"][0]["events"])[0] == "queued"
@@ -243,19 +243,21 @@ def test_trace_reports_that_a_deleted_message_file_will_be_written_again(peer: P
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     for page in (peer.share / "peers" / "librarian" / "inbox").glob("core.*"):
         page.unlink()
-    facts = peer("trace", "--as", "core", item, "--json").json["share"]["facts"]
+    facts = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
     assert list_stages(facts) == ["missing", "unconfirmed"]
     assert "will write it again" in facts[0]["text"]
 
 
 def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    assert peer("trace", "--as", "core", item, "--offline", "--json").json["share"] is None
+    assert (
+        peer("message", "trace", "--as", "core", item, "--offline", "--json").json["share"] is None
+    )
     os.rename(peer.share, f"{peer.share}.away")
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert list_stages(trace["events"]) == ["queued", "delivered"]
     assert trace["share"]["error"]
-    assert trace["share"]["error"] in peer("trace", "--as", "core", item).stdout
+    assert trace["share"]["error"] in peer("message", "trace", "--as", "core", item).stdout
 
 
 def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
@@ -266,17 +268,17 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     homes.make_overdue(core, item)
     core.home.close()
     peer("tick", "--as", "core")
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "expired"
     assert list_stages(trace["events"]) == ["queued", "expired"]
     assert list_stages(trace["share"]["facts"]) == ["removed"]
-    assert "next tick" not in peer("trace", "--as", "core", item).stdout
+    assert "next tick" not in peer("message", "trace", "--as", "core", item).stdout
     problem = "1 message to librarian expired before librarian had received it"
     assert problem in peer("status", "--as", "core").stdout
-    cancel_output = peer("outbox", "cancel", item, "--as", "core").stdout
+    cancel_output = peer("message", "cancel", item, "--as", "core").stdout
     assert "expired" in cancel_output
     assert "removed" in cancel_output
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "cancelled"
     assert list_stages(trace["events"]) == ["queued", "expired", "cancelled"]
     assert trace["share"]["facts"] == []
@@ -286,20 +288,20 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
 def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    assert peer("outbox", "cancel", item, "--as", "core", "--json").json["id"] == item
+    assert peer("message", "cancel", item, "--as", "core", "--json").json["id"] == item
     (peer.base / "away").rename(peer.share)
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert (trace["state"], list_stages(trace["events"])) == ("cancelled", ["queued", "cancelled"])
     for args in (
         ["read", item],
         ["outbox", "cancel", item],
         ["send", "scout", "x", "--reply-to", item],
     ):
-        assert f"peer trace {item[:8]}" in peer(*args, "--as", "core", code=3).stderr
-    assert "peer inbox --all" in peer("trace", "zzzzzz", "--as", "core", code=3).stderr
+        assert f"peer message trace {item[:8]}" in peer(*args, "--as", "core", code=3).stderr
+    assert "peer inbox --all" in peer("message", "trace", "zzzzzz", "--as", "core", code=3).stderr
     peer("tick", "--as", "core")
-    assert peer("outbox", "--as", "core", "--json").json == []
-    assert "hello" not in peer("search", "hello", "--as", "core").stdout
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert "hello" not in peer("message", "search", "hello", "--as", "core").stdout
 
 
 def test_trace_rejects_receipt_signed_with_wrong_key(peer: PeerCli) -> None:
@@ -312,21 +314,21 @@ def test_trace_rejects_receipt_signed_with_wrong_key(peer: PeerCli) -> None:
         peer_documents.sign_peer_document(replace(genuine, key=scout.signer.key), scout.signer)
     )
     scout.home.close()
-    *_, fact = peer("trace", "--as", "core", item, "--json").json["share"]["facts"]
+    *_, fact = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
     assert fact["what"] == "refused"
     assert "does not belong to the recipient" in fact["text"]
     path.write_bytes(b"nonsense")
-    *_, fact = peer("trace", "--as", "core", item, "--json").json["share"]["facts"]
+    *_, fact = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
     assert fact["what"] == "refused"
 
 
 def test_trace_of_published_item_shows_every_local_recipient(peer: PeerCli) -> None:
-    item = peer("share", "--as", "core", "renames are slow", "--topic", "nfs", "--json").json[
-        "ids"
-    ][0]
+    item = peer(
+        "knowledge", "add", "--as", "core", "renames are slow", "--topic", "nfs", "--json"
+    ).json["ids"][0]
     peer("tick", "--all")
     peer("tick", "--all")
-    trace = peer("trace", "--as", "core", item, "--json").json
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert [side["peer"] for side in trace["other_peers"]] == ["librarian", "scout"]
     assert all("received" in list_stages(side["events"]) for side in trace["other_peers"])
     assert trace["share"]["facts"] == []

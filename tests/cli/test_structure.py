@@ -173,7 +173,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     for path in ALL_COMMANDS:
         if path.count(" ") == 1 and path.split()[1] not in HIDDEN_COMMANDS:
             assert f"\n  {path.removeprefix('peer ')} " in full_help, path
-    assert peer("help", "vote", "cast").stdout == peer("vote", "cast", "--help").stdout
+    assert peer("help", "vote", "cast").stdout == peer("charter", "vote", "cast", "--help").stdout
     peer("help", "sned", code=2)
     peer("help", "send", "more", code=2)
 
@@ -205,7 +205,7 @@ def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerC
     assert "send" in peer("sned", "x", code=2).stderr, "a suggestion"
     assert "peer send --help" in peer("send", "--bogus", code=2).stderr
     assert "--" in peer("send", "--as", "core", "librarian", "-5 degrees", code=2).stderr
-    assert "peer outbox cancel --help" in peer("outbox", "cancel", code=2).stderr
+    assert "peer message cancel --help" in peer("message", "cancel", code=2).stderr
     peer("tick", "more", code=2)
     assert peer("--version").stdout.startswith("soma-network ")
     assert "Usage: peer send" in peer("send", "-h").stdout
@@ -242,7 +242,7 @@ def test_colour_is_used_only_on_terminal_without_no_color(peer: PeerCli) -> None
 
 
 def test_command_succeeds_with_ascii_only_stdout(peer: PeerCli) -> None:
-    result = peer.run(["peers", "--as", "core"], env={"PYTHONIOENCODING": "ascii"})
+    result = peer.run(["member", "list", "--as", "core"], env={"PYTHONIOENCODING": "ascii"})
     assert (result.exit_code, result.stderr) == (0, "")
     assert "librarian" in result.stdout
 
@@ -253,7 +253,7 @@ def test_command_succeeds_with_closed_stdout(peer: PeerCli) -> None:
         "-c",
         'exec "$@" >&-',
         "sh",
-        *map(os.fsdecode, peer.build_argv("peers", "--as=core")),
+        *map(os.fsdecode, peer.build_argv("member", "list", "--as=core")),
     ]
     process = subprocess.run(args, env=peer.environment, capture_output=True, text=True)
     assert (process.returncode, process.stderr) == (0, "")
@@ -261,9 +261,12 @@ def test_command_succeeds_with_closed_stdout(peer: PeerCli) -> None:
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_script_is_printed_for_each_shell(peer: PeerCli, shell: str) -> None:
-    script = peer("completion", shell).stdout
+    script = peer("config", "completion", shell).stdout
     assert "_PEER_COMPLETE" in script
-    assert peer("completion", shell, "--json").json == {"shell": shell, "script": script[:-1]}
+    assert peer("config", "completion", shell, "--json").json == {
+        "shell": shell,
+        "script": script[:-1],
+    }
 
 
 @pytest.mark.parametrize(
@@ -272,7 +275,7 @@ def test_completion_script_is_printed_for_each_shell(peer: PeerCli, shell: str) 
         ("peer in", 1, "inbox"),
         ("peer network c", 2, "create"),
         ("peer send --rep", 2, "--reply-to"),
-        ("peer completion z", 2, "zsh"),
+        ("peer config completion z", 2, "zsh"),
         ("peer send --kind q", 3, "question"),
     ],
 )

@@ -154,7 +154,7 @@ def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRi
         task = rig.wait_for(rig.account("do", "--json", "Do it.").json["id"])
     assert (task["result"], task["failed_attempts"]) == (SPARE_RESULT, 0), rig.read_log(task["id"])
     assert [attempt["engine"] for attempt in task["attempts"]] == [rig.engine, SPARE_ENGINE]
-    engines = rig.account("engines", "--json").json["engines"]
+    engines = rig.account("agent", "list", "--json").json["engines"]
     assert [engine["name"] for engine in engines if engine["paused_until"]] == [rig.engine]
 
 
@@ -173,7 +173,7 @@ def test_stopping_a_task_ends_all_processes_of_its_engine(rig: EngineRig) -> Non
         task_id = rig.submit("Wait.")
         wait_until((rig.locate_workdir(task_id) / "started").exists)
         processes = rig.list_processes()
-        rig.account("task", "stop", task_id)
+        rig.account("task", "cancel", task_id)
         wait_until(lambda: not any(map(is_running, processes)))
     assert len(processes) > 1
 

@@ -158,7 +158,7 @@ def test_tick_report_truncates_a_long_list_of_problems(monkeypatch: pytest.Monke
     report = network.tick("scout")
     assert report.quarantined == 200
     assert len(report.problems) == 21
-    assert re.search(r"\b180\b.*`peer quarantine list`", report.problems[-1])
+    assert re.search(r"\b180\b.*`peer message quarantine list`", report.problems[-1])
 
 
 def test_tick_reports_progress_while_reading_and_processing(

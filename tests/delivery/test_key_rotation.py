@@ -625,7 +625,7 @@ def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically
     forged = replace(thief_card, succession=KeySuccession(**succession))
     card.write_bytes(peer_documents.sign_peer_document(forged, keys.load_key(folder)))
     assert find_predecessor_key(forged) is None
-    suggested_command = f"peer admit core --rekey --fingerprint {thief.fingerprint}"
+    suggested_command = f"peer member admit core --rekey --fingerprint {thief.fingerprint}"
     with pytest.raises(HumanNeededError, match=suggested_command):
         admit_peer(
             _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=decline
@@ -641,7 +641,7 @@ def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically
 
 def test_compromised_key_cannot_endorse_its_successor(network: FolderNetwork) -> None:
     """JOIN-4."""
-    with pytest.raises(HumanNeededError, match=r"`peer admit core .*--fingerprint "):
+    with pytest.raises(HumanNeededError, match=r"`peer member admit core .*--fingerprint "):
         admit_peer(
             _open_remote_steward(network),
             "core",
@@ -694,7 +694,7 @@ def test_former_key_cannot_endorse_a_new_key(network: FolderNetwork, compromised
     forged = sign_succession(replace(genuine, key=thief.key), former)
     assert find_predecessor_key(forged) == former.key
     card.write_bytes(peer_documents.sign_peer_document(forged, thief))
-    with pytest.raises(HumanNeededError, match=r"`peer admit core .*--fingerprint "):
+    with pytest.raises(HumanNeededError, match=r"`peer member admit core .*--fingerprint "):
         admit_peer(
             _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=decline
         )
@@ -758,7 +758,7 @@ def test_seventeenth_key_for_a_member_is_rejected(network: FolderNetwork) -> Non
 def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> None:
     """REKEY-1, REKEY-2, JOIN-4."""
     peer: PeerCli = make_cli_network(tmp_path)
-    request = peer("rekey", "--as", "core", "--json").json
+    request = peer("member", "rekey", "--as", "core", "--json").json
     assert request.keys() == {
         "name",
         "old_fingerprint",
@@ -768,10 +768,12 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
     }
     assert (
         request["admit_command"]
-        == f"peer admit core --rekey --fingerprint {request['fingerprint']}"
+        == f"peer member admit core --rekey --fingerprint {request['fingerprint']}"
     )
-    assert peer("rekey", "--as", "core", "--json").json == request | {"already_requested": True}
-    assert request["fingerprint"] in peer("attention", "--as", "core").stdout
+    assert peer("member", "rekey", "--as", "core", "--json").json == request | {
+        "already_requested": True
+    }
+    assert request["fingerprint"] in peer("status", "attention", "--as", "core").stdout
     peer("tick", "--as", "core")
     assert (
         peer("status", "--as", "core", "--json").json["fingerprint"] == request["old_fingerprint"]
@@ -784,9 +786,9 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
     (message,) = peer("inbox", "--as", "scout", "--json").json
     assert (message["text"], message["trust"]) == ("hello", "admitted")
     assert peer("doctor", "--as", "core", "--json").json["ok"]
-    peer("admit", "core", "--reuse", "--rekey", code=2)
+    peer("member", "admit", "core", "--reuse", "--rekey", code=2)
     assert os.path.exists(peer.get_peer_dir("core") / "key.1")
-    assert "--compromised" in peer("rekey", "--as", "core", "--compromised").stdout
+    assert "--compromised" in peer("member", "rekey", "--as", "core", "--compromised").stdout
 
 
 def test_worker_started_before_a_rotation_keeps_its_membership_and_squads(tmp_path: Path) -> None:

@@ -179,7 +179,7 @@ def test_peer_in_a_second_home_is_paused_if_the_sample_network_was_already_used(
     sample.write_home(str(tmp_path / "late"), str(copy))
     report = tick_once(tmp_path / "late", "core")
     assert report.state == "paused"
-    assert "peer repair" in (report.required_action or "")
+    assert "peer member repair" in (report.required_action or "")
 
 
 def test_sample_home_opens_only_its_own_shared_folder_and_keeps_key_files_private(

@@ -131,7 +131,7 @@ wait_for_task() {
     local deadline=$((SECONDS + 120))
     while ((SECONDS < deadline)); do
         peer tick --all
-        peer tasks --all --as "$1" | grep -q "$2" && return
+        peer task list --all --as "$1" | grep -q "$2" && return
         sleep 0.2
     done
     return 1
@@ -154,7 +154,7 @@ occupy_workers() {
 release_workers() {
     local name
     for name in "$@"; do
-        peer task stop --as "$name" "$(cat "$name.task")" || return
+        peer task cancel --as "$name" "$(cat "$name.task")" || return
     done
 }
 

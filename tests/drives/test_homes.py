@@ -68,7 +68,7 @@ def peer(mounts: Mounts, tmp_path: Path) -> PeerCli:
     base = tmp_path / "base"
     base.mkdir()
     peer = make_network(base)
-    peer("export", "--as", "scout", "scout.zip")
+    peer("member", "export", "--as", "scout", "scout.zip")
     peer.home.rename(base / "before")
     peer.home.mkdir()
     mounts.mount(peer.home, "-t", "tmpfs", "-o", "size=4m,mode=700", "drive")
@@ -117,7 +117,7 @@ def test_read_commands_work_on_a_read_only_home(peer: PeerCli) -> None:
     _make_read_only(peer.home)
     for command in READ_COMMANDS:
         peer(*command.split())
-    assert "known to all" in peer("search", "--as", "core", "known").stdout
+    assert "known to all" in peer("message", "search", "--as", "core", "known").stdout
     assert "paused: the disk is read-only" in peer("status", "--as", "core").stdout
     result = peer("inbox", "--as", "core", "--mark-read", code=1)
     assert "known to all" in result.stdout

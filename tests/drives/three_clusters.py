@@ -48,7 +48,7 @@ def main() -> None:
         )
     for bridge, steward, location in ((west, kay, "/run/B/net"), (east, pia, "/run/D/net")):
         bridge("join", location, "--name", "gate")
-        for command in find_admit_commands(bridge("link", "add", region).stdout):
+        for command in find_admit_commands(bridge("network", "link", "add", region).stdout):
             (steward if command[1] == "gate" else kim)(*command)
 
     def tick_until(condition: Callable[[], object]) -> int:
@@ -65,19 +65,19 @@ def main() -> None:
     figures = os.urandom(700_000)
     (kay.base / "figures").write_bytes(figures)
     message_id = kay("send", "pia@plant", "the figures", "--attach", "figures").stdout.strip()
-    insight_id = kay("share", "valves stick in frost").stdout.strip()
+    insight_id = kay("knowledge", "add", "valves stick in frost").stdout.strip()
     outbound_rounds = tick_until(lambda: pia("inbox", "--json").json)
     west("knowledge", "endorse", insight_id)  # An endorsed insight is forwarded without delay.
-    pia("save", message_id)
+    pia("message", "save", message_id)
     assert (pia.base / "figures").read_bytes() == figures
     pia("send", "kay@lab", "thank you", "--encrypt")
     return_rounds = tick_until(
-        lambda: all("have been received" in cli("outbox").stdout for cli in (kay, pia))
+        lambda: all("have been received" in cli("message", "outbox").stdout for cli in (kay, pia))
     )
     for cli, text in ((pia, "the figures"), (kay, "thank you")):
         assert [message["text"] for message in cli("inbox", "--all", "--json").json] == [text]
     east("knowledge", "endorse", insight_id, "--as", "plant")
-    tick_until(lambda: "frost" in east.run(["read", insight_id, "--as", "gate"]).stdout)
+    tick_until(lambda: "frost" in east.run(["message", "show", insight_id, "--as", "gate"]).stdout)
     assert len(problems) <= int(os.environ["STALLS"]), problems
     summary = (
         f"the attachment took {outbound_rounds} rounds; the encrypted reply and all receipts took "

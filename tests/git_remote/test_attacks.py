@@ -145,7 +145,7 @@ def test_repair_restores_a_replaced_top_level_entry(tmp_path, url, name: str) ->
     attacker = open_share(url, tmp_path / "attacker")
     attacker.remove(name)
     attacker.write(name, b"{}")
-    assert kay("repair", "--remote", "--json").json["remote_restored"]
+    assert kay("member", "repair", "--remote", "--json").json["remote_restored"]
     kay("tick")
 
 
@@ -156,9 +156,9 @@ def test_repair_replaces_another_network_only_after_its_deletion(
     kay("init", url, *INIT_OPTIONS)
     https_server.run_git("update-ref", "-d", DEFAULT_REF)
     make_machine(tmp_path / "other")("init", url, *INIT_OPTIONS)
-    kay("repair", "--remote", code=5)
+    kay("member", "repair", "--remote", code=5)
     https_server.run_git("update-ref", "-d", DEFAULT_REF)
-    kay("repair", "--remote")
+    kay("member", "repair", "--remote")
     kay("tick")
 
 
@@ -167,8 +167,10 @@ def test_link_reports_a_failed_login(team, tmp_path: Path, https_server) -> None
     team.kay("init", plant, "--cluster", "plant", *INIT_OPTIONS)
     bridge = make_machine(tmp_path / "bridge")
     joined = bridge("join", plant, "--name", "bridge", "--json").json
-    team.kay("admit", "bridge", "--fingerprint", joined["fingerprint"], "--network", plant)
-    bridge("link", "add", team.url)
+    team.kay(
+        "member", "admit", "bridge", "--fingerprint", joined["fingerprint"], "--network", plant
+    )
+    bridge("network", "link", "add", team.url)
     https_server.credentials_file.unlink()
     bridge("tick", "--as", "plant", code=5)
 
@@ -186,7 +188,7 @@ def test_message_is_not_shown_as_delivered_before_its_push(team, https_server) -
     https_server.on_push = record_write_times
     team.kay("send", "scout", "hello")
     assert write_times == [None]
-    assert team.kay("outbox", "--json").json[0]["state"] == "delivered"
+    assert team.kay("message", "outbox", "--json").json[0]["state"] == "delivered"
 
 
 @pytest.mark.posix

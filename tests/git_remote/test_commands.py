@@ -34,7 +34,11 @@ def test_printed_invitation_joins_over_ssh(tmp_path: Path, ssh_server: SshGitSer
     scout = make_machine(tmp_path / "scout")
     created = kay("init", f"githost:{ssh_server.get_path()}", *INIT_OPTIONS, "--json").json
     assert created["cluster"] == "team-kay"
-    scout(*shlex.split(kay("invite", "scout", "--json").json["command"])[1:], "--every", "never")
+    scout(
+        *shlex.split(kay("member", "invite", "scout", "--json").json["command"])[1:],
+        "--every",
+        "never",
+    )
     assert kay("send", "scout", "hello", "--json").json["state"] == "delivered"
     assert list_texts(scout) == ["hello"]
     # The login is in GIT_SSH_COMMAND, which a scheduler does not set.
@@ -94,7 +98,9 @@ def test_failures_queue_messages_with_a_reason_and_lose_none(team: GitTeam, http
         errors.add(sent["error"].partition(" (")[0])
         assert team.kay("status", "--json").json["outage_error"]
         team.kay("tick", code=5)
-        assert {message["state"] for message in team.kay("outbox", "--json").json} == {"queued"}
+        assert {message["state"] for message in team.kay("message", "outbox", "--json").json} == {
+            "queued"
+        }
 
     for switch in ("refuse_pushes", "is_down"):
         setattr(https_server, switch, True)
@@ -130,8 +136,8 @@ def test_repair_restores_a_deleted_ref(team: GitTeam, https_server, has_mirror: 
     assert not https_server.run_git("for-each-ref")
     if not has_mirror:
         shutil.rmtree(team.scout.home / "git")
-    assert team.scout("repair", "--json").json["remote_restored"]
-    assert not team.kay("repair", "--remote", "--json").json["remote_restored"]
+    assert team.scout("member", "repair", "--json").json["remote_restored"]
+    assert not team.kay("member", "repair", "--remote", "--json").json["remote_restored"]
     team.tick()
     assert list_texts(team.scout) == ["unread"]
 
@@ -145,10 +151,10 @@ def test_queued_erasure_leaves_the_history_and_the_mirrors(team: GitTeam, https_
         stores = (https_server.run_git("log", "-p", "--all"), subprocess.check_output(command))
         return [INSIGHT.encode() in content for content in stores]
 
-    (item_id,) = team.scout("share", INSIGHT, "--json").json["ids"]
+    (item_id,) = team.scout("knowledge", "add", INSIGHT, "--json").json["ids"]
     team.kay("tick")
     https_server.is_down = True
-    assert team.scout("erase", item_id, "--json").json["share"] == "queued"
+    assert team.scout("message", "erase", item_id, "--json").json["share"] == "queued"
     https_server.is_down = False
     assert find_copies() == [True, True]
     team.tick()
@@ -160,10 +166,10 @@ def test_erase_reports_history_that_the_host_keeps(tmp_path: Path, https_server)
     kay = PeerCli(tmp_path)
     kay("init", f"{https_server.create_repository()}#refs/heads/team", *INIT_OPTIONS)
     https_server.run_git("config", "receive.denyNonFastForwards", "true")
-    (item_id,) = kay("share", INSIGHT, "--json").json["ids"]
-    assert kay("erase", item_id, "--json", code=6).json["state"] == "in_history"
+    (item_id,) = kay("knowledge", "add", INSIGHT, "--json").json["ids"]
+    assert kay("message", "erase", item_id, "--json", code=6).json["state"] == "in_history"
     https_server.run_git("config", "receive.denyNonFastForwards", "false")
-    assert kay("erase", item_id, "--json").json["history"] == "truncated"
+    assert kay("message", "erase", item_id, "--json").json["history"] == "truncated"
     assert INSIGHT.encode() not in https_server.run_git("log", "-p", "--all")
 
 
@@ -172,7 +178,7 @@ def test_large_attachment_arrives_and_its_ref_is_deleted(team: GitTeam, https_se
     (team.kay.base / "plan.bin").write_bytes(content)
     (item_id,) = team.kay("send", "scout", "plan", "--attach", "plan.bin", "--json").json["ids"]
     team.tick()
-    team.scout("save", item_id)
+    team.scout("message", "save", item_id)
     assert (team.scout.base / "plan.bin").read_bytes() == content
     assert len(https_server.run_git("for-each-ref").splitlines()) == 1
 
@@ -214,7 +220,7 @@ def test_move_to_a_local_repository_that_could_run_code_is_refused(
 def test_link_carries_a_message_to_a_cluster_on_git(team: GitTeam, tmp_path: Path) -> None:
     plant = str(tmp_path / "plant")
     team.kay("init", plant, "--cluster", "plant", *INIT_OPTIONS)
-    team.kay("link", "add", team.url, "--network", plant)
+    team.kay("network", "link", "add", team.url, "--network", plant)
     team.kay("tick", "--all")
     team.kay("send", "scout@team-kay", "from the plant", "--as", "kay@plant")
     for _ in range(3):
@@ -236,7 +242,9 @@ def test_message_is_queued_while_its_attachment_is_uploaded(
 ) -> None:
     (tmp_path / "large").write_bytes(os.urandom(300_000))
     states = set()
-    https_server.on_push = lambda _: states.add(team.kay("outbox", "--json").json[0]["state"])
+    https_server.on_push = lambda _: states.add(
+        team.kay("message", "outbox", "--json").json[0]["state"]
+    )
     sent = team.kay("send", "scout", "data", "--attach", str(tmp_path / "large"), "--json").json
     assert (states, sent["state"]) == ({"queued"}, "delivered")
 

@@ -28,7 +28,7 @@ def test_reset_ends_thiefs_member_and_task_despite_sabotage(
     team.tick()
     thief = make_machine(tmp_path / "thief")
     shutil.copytree(kay.home, thief.home)
-    thief("invite", "mallory")
+    thief("member", "invite", "mallory")
     task = thief("do", "120", "--method", "sleep", "--on", "scout", "--json").json["id"]
     scout("tick")
     assert scout("task", "show", task, "--json").json["state"] in ("open", "running")
@@ -44,11 +44,11 @@ def test_reset_ends_thiefs_member_and_task_despite_sabotage(
     if sabotage == "rewind":
         https_server.run_git("update-ref", DEFAULT_REF, before)
     elif sabotage != "orders":
-        kay("repair", "--remote")
+        kay("member", "repair", "--remote")
     kay.run(["tick"])  # This may notice the thief's copy of the peer, and pause.
-    kay("repair")
-    kay("rekey", "--compromised")
-    kay("admit", "kay", "--compromised")
+    kay("member", "repair")
+    kay("member", "rekey", "--compromised")
+    kay("member", "admit", "kay", "--compromised")
     kay("tick")
     kay("send", "scout", "recovered")
     scout("tick")

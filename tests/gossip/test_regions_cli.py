@@ -36,11 +36,11 @@ class Hierarchy:
         create = ("network", "create")
         self.steward(*create, "world", "--cluster", "world", "--steward", "kay", "--no-passphrase")
         for cluster in PARENTS:
-            self.steward(*create, cluster, "--cluster", cluster, "--under", "world")
+            self.steward(*create, cluster, "--cluster", cluster, "--parent", "world")
         members = [(cluster, "core", cluster) for cluster in CLUSTERS]
         for home, name, cluster in (*members, ("ada", "ada", "lab.eu")):
             key = self.homes[home]("join", cluster, "--name", name, "--json").json["fingerprint"]
-            self.steward("admit", name, "--network", cluster, "--fingerprint", key)
+            self.steward("member", "admit", name, "--network", cluster, "--fingerprint", key)
         for cluster, parent in PARENTS.items():
             for end in self.homes[cluster]("link", "add", parent, "--json").json:
                 self.steward(*end["admit_command"].split()[1:], "--network", end["cluster"])
@@ -89,8 +89,8 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     """SUM-7, SUM-10."""
     ada = world.homes["ada"]
     text = "the freezer is warm " * 6 + "<script>now</script>"
-    alert_id = ada("alert", text, "--severity", "critical").stdout.split()[0]
-    ada("share", "valves stick below 4 °C", "--topic", "valves")
+    alert_id = ada("message", "alert", text, "--severity", "critical").stdout.split()[0]
+    ada("knowledge", "add", "valves stick below 4 °C", "--topic", "valves")
     world.sync()
     rows = world.list_clusters("dock.us")
     assert list(rows) == CLUSTERS
@@ -100,7 +100,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     assert (lab["alerts"], lab["topics"]) == ([{"author": "ada", "text": text}], ["valves"])
     region = rows["eu"]["region"]
     assert (region["clusters"], region["alive"], region["critical"]) == (3, 6, 1)
-    assert max(map(len, ada("clusters").stdout.splitlines())) <= 80
+    assert max(map(len, ada("network", "clusters").stdout.splitlines())) <= 80
     # The steward's mailbox has never ticked.
     dashboard = WebClient(world.steward, "kay@world").log_in()
     page = ParsedPage(dashboard.get("/clusters"))
@@ -108,7 +108,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     assert page.active_content == []
     assert [row["name"] for row in dashboard.json("clusters")["clusters"]] == CLUSTERS
 
-    ada("alert", "--over", alert_id)
+    ada("message", "alert", "--resolve", alert_id)
     world.sync()
     with Peer.open(home=world.steward.env["PEER_HOME"], name="core") as peer:
         assert [cluster.health for cluster in peer.clusters().clusters] == ["ok"] * 6
@@ -117,7 +117,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
 def test_regional_halt_and_resume_report_which_clusters_have_confirmed(world: Hierarchy) -> None:
     """REGION-6."""
     world.steward("halt", "eu", code=2)  # Its bridge has the same name.
-    world.steward("halt", "*.eu", "--because", "recall")
+    world.steward("halt", "*.eu", "--reason", "recall")
     assert set(world.read_confirmations("halt").values()) == {"unconfirmed"}
     world.sync(offline=("plant.eu", "ada"))
     expected = {"eu": "partial", "lab.eu": "partial", "plant.eu": "unconfirmed"}

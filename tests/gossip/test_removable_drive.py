@@ -41,10 +41,10 @@ def sites(tmp_path: Path) -> tuple[Site, Site]:
     for site, cluster, steward in ((lab_site, "lab", "kay"), (plant_site, "plant", "pia")):
         site.create_cluster(cluster, steward)
         site("join", str(site.share), "--name", "gate")
-        site("admit", "gate")
+        site("member", "admit", "gate")
         owner.share.rename(site.stick)
         (command,) = find_admit_commands(
-            site("link", "add", str(site.stick), "--as", "gate").stdout
+            site("network", "link", "add", str(site.stick), "--as", "gate").stdout
         )
         site.stick.rename(owner.share)
         owner(*command)
@@ -70,7 +70,7 @@ def test_offline_sites_exchange_mail_over_removable_drive(sites: tuple[Site, Sit
         move_stick(source, destination)
     (question,) = plant_site("inbox", "--as", "gate", "--json").json
     assert question["text"] == "is the valve shut?"
-    plant_site("reply", question["id"], "it is", "--as", "gate")
+    plant_site("message", "reply", question["id"], "it is", "--as", "gate")
     for source, destination in (
         (lab_site, plant_site),
         (plant_site, lab_site),
@@ -80,7 +80,7 @@ def test_offline_sites_exchange_mail_over_removable_drive(sites: tuple[Site, Sit
     assert [message["text"] for message in lab_site("inbox", "--as", "gate", "--json").json] == [
         "it is"
     ]
-    assert lab_site("trace", sent, "--as", "gate", "--json").json["state"] in (
+    assert lab_site("message", "trace", sent, "--as", "gate", "--json").json["state"] in (
         "processed",
         "answered",
     )
@@ -95,11 +95,11 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
         assert reports["plant"]["state"] == "outage"
         assert reports["gate"]["seq"]
     into_region, _ = (
-        link for link in plant_site("link", "--json").json if link["cluster"] == "region"
+        link for link in plant_site("network", "link", "--json").json if link["cluster"] == "region"
     )
     assert re.fullmatch(r"20..-.*", into_region["outage_since"])
-    assert "region is unavailable since 20" in plant_site("link").stdout
-    assert "fault" not in plant_site("log", "--as", "plant").stdout
+    assert "region is unavailable since 20" in plant_site("network", "link").stdout
+    assert "fault" not in plant_site("status", "log", "--as", "plant").stdout
 
 
 def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
@@ -146,13 +146,13 @@ def test_stewards_own_peer_reports_unplugged_drive_as_unavailable_without_failin
 ) -> None:
     site = Site(tmp_path / "one")
     site.create_cluster("lab", "kay")
-    site("network", "create", "stick", "--cluster", "region", "--under", "share", "--stick")
-    site("link", "add", "stick")
+    site("network", "create", "stick", "--cluster", "region", "--parent", "share", "--removable")
+    site("network", "link", "add", "stick")
     site("tick", "--all")
     site.stick.rename(tmp_path / "pocket")
     assert site("tick", "--all").stdout.count("unavailable:") == 2
     assert "is unavailable" in site("doctor").stdout
-    assert "peer leave" not in site("link").stdout
+    assert "peer member leave" not in site("network", "link").stdout
 
 
 def test_unused_forwarding_allowance_accumulates_for_at_most_seven_days(

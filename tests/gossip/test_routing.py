@@ -138,7 +138,7 @@ def test_encrypting_to_remote_peer_fails_if_its_cluster_root_is_not_pinned() -> 
     lab, region = make_linked_clusters("lab", "eu", roots=False)
     lab.send("ada", "core@eu", "hello")
     run_all_rounds([lab, region], 7)
-    with pytest.raises(HumanNeededError, match="peer admit to-eu --link eu --root"):
+    with pytest.raises(HumanNeededError, match="peer member admit to-eu --link eu --root"):
         lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
 
 
@@ -180,7 +180,7 @@ def test_rejected_message_is_delivered_once_stewards_pin_the_remote_root() -> No
     assert read_inbox_texts(region.peers["core"]) == []
     for local, remote in ((region, lab), (lab, region)):
         [pending] = list_pending_messages(lab.peers["ada"])
-        assert "peer admit to-eu --link eu --root" in pending.details["next_step"]
+        assert "peer member admit to-eu --link eu --root" in pending.details["next_step"]
         local.linked[remote.cluster] = root_fingerprint(remote.network)
         local.sign_roster(local.members())
         run_all_rounds(networks, 8)
@@ -230,7 +230,7 @@ def test_send_to_unlinked_cluster_raises_not_found() -> None:
     lab.roles["to-eu"] = ()
     lab.sign_roster(lab.members())
     lab.run_rounds(1)
-    with pytest.raises(NotFoundError, match=r"lab.*eu.*peer link add"):
+    with pytest.raises(NotFoundError, match=r"lab.*eu.*peer network link add"):
         lab.send("ada", "core@eu", "hello")
 
 

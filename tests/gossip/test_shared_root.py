@@ -31,14 +31,14 @@ class Clusters:
         lab = str(self.lab)
         eu = str(self.eu)
         kay("network", "create", lab, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
-        kay("network", "create", eu, "--cluster", "eu", "--under", lab)
+        kay("network", "create", eu, "--cluster", "eu", "--parent", lab)
         for cli, name, share in (
             (self.gate, "gate", lab),
             (self.gate, "gate", eu),
             (self.door, "core", eu),
         ):
             key = cli("join", share, "--name", name, "--json").json["fingerprint"]
-            kay("admit", name, "--network", share, "--fingerprint", key)
+            kay("member", "admit", name, "--network", share, "--fingerprint", key)
         self.gate("tick", "--all")
         self.door("tick")
 
@@ -75,18 +75,21 @@ def test_same_name_in_another_cluster_does_not_resolve_to_local_member(
     clusters: Clusters,
 ) -> None:
     door = clusters.door
-    assert "peer link add" in door("send", "gate@lab", "hello", code=3).stderr
-    door("ask", "who?", "--first", "gate@lab", code=3)
-    door("reputation", "gate@lab", code=3)
+    assert "peer network link add" in door("send", "gate@lab", "hello", code=3).stderr
+    door("knowledge", "ask", "who?", "--preferred-peer", "gate@lab", code=3)
+    door("member", "reputation", "gate@lab", code=3)
     door("knowledge", "mentor", "ask", "gate@lab", code=3)
     assert door("send", "gate@eu,gate", "hello", "--json").json["to"] == ["gate"]
     gate = clusters.gate
-    gate("share", "copper conducts", "--as", "gate@eu")
+    gate("knowledge", "add", "copper conducts", "--as", "gate@eu")
     door("tick")
     for author, count in (("gate", 1), ("gate@eu", 1), ("gate@lab", 0)):
-        assert len(door("feed", author, "--json").json) == count
-        assert len(door("search", "copper", "--from", author, "--json").json) == count
-        assert len(door("recall", "copper", "--from", author, "--json").json["hits"]) == count
+        assert len(door("knowledge", "feed", author, "--json").json) == count
+        assert len(door("message", "search", "copper", "--from", author, "--json").json) == count
+        assert (
+            len(door("knowledge", "search", "copper", "--from", author, "--json").json["hits"])
+            == count
+        )
 
 
 def test_steward_commands_default_to_own_cluster_unless_another_is_named(
@@ -101,18 +104,18 @@ def test_steward_commands_default_to_own_cluster_unless_another_is_named(
     assert members() == ("lab", ["gate"])
     assert members("--network", str(clusters.eu)) == ("eu", ["core", "gate"])
     assert members("--as", "kay@eu") == ("eu", ["core", "gate"])
-    code = kay("invite", "bob", "--network", str(clusters.eu), "--json").json["code"]
+    code = kay("member", "invite", "bob", "--network", str(clusters.eu), "--json").json["code"]
     clusters.door("join", str(clusters.eu), "--code", code)
     assert members("--as", "kay@eu")[1] == ["bob", "core", "gate"]
-    kay("invite", "ann")  # This completes pending invitations in lab only.
-    output = kay("invite", "eve", "--as", "kay@eu").stderr
+    kay("member", "invite", "ann")  # This completes pending invitations in lab only.
+    output = kay("member", "invite", "eve", "--as", "kay@eu").stderr
     assert "bob has joined with its invitation code and now has its own private key" in output
 
 
 def test_creating_duplicate_cluster_name_under_one_root_is_rejected(
     clusters: Clusters, tmp_path: Path
 ) -> None:
-    under = ("--under", str(clusters.lab))
+    under = ("--parent", str(clusters.lab))
     for cluster in ("eu", "lab"):
         result = clusters.kay(
             "network", "create", str(tmp_path / "new"), "--cluster", cluster, *under, code=2
@@ -135,7 +138,7 @@ def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
     clusters: Clusters,
 ) -> None:
     """HALT-13."""
-    clusters.kay("halt", "--because", "fire")
+    clusters.kay("halt", "--reason", "fire")
     assert clusters.door("tick", "--json").json["state"] == "idle"
     for cluster in ("lab", "eu"):
         assert clusters.gate("tick", "--as", f"gate@{cluster}", "--json").json["state"] == "paused"

@@ -527,7 +527,7 @@ def test_approval_requests_are_limited_in_size_and_number() -> None:
         patch.setattr(approval_requests, "MAX_OPEN_REQUESTS", 2)
         for number in range(2):
             network.send("core", "all", make_insight(f"{number}"))
-        with pytest.raises(HumanNeededError, match=r"\b2 items .*`peer approvals`"):
+        with pytest.raises(HumanNeededError, match=r"\b2 items .*`peer steward approvals`"):
             network.send("core", "all", make_insight("more"))
     assert limits.request_bytes_max < limits.item_bytes_max
     with pytest.raises(NotFoundError):

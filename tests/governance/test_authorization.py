@@ -360,7 +360,7 @@ def test_unadmitted_peer_writes_nothing_and_shows_admit_command() -> None:
     assert [call for call in share.calls if call.op in WRITE_OPERATIONS] == []
     assert report.state == "paused"
     assert report.required_action is not None
-    assert "peer admit late --fingerprint" in report.required_action
+    assert "peer member admit late --fingerprint" in report.required_action
     with pytest.raises(HumanNeededError):
         network.send("late", "core", "x")
     assert {path: network.read_file(path) for path in network.list_files()} == before

@@ -93,7 +93,7 @@ def test_work_announcement_that_serves_no_goal_is_delivered_and_flagged_once(
     (command,) = {
         problem.remedy.split("`")[3] for problem in homes.list_problems(network.peers["scout"])
     }
-    assert command == "peer goal add ID TEXT"
+    assert command == "peer charter goal add ID TEXT"
     all_texts = {"I serve it", "I draw\na logo", "I guess", "I do both"}
     assert {text.partition(": ")[2] for text in network.processed("scout")} == all_texts
     assert len(homes.list_nodes_on_topic(network.peers["scout"], "work")) == 0, "no insights"

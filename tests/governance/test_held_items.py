@@ -44,13 +44,13 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
     """Run every command that lists approvals, and return the approvals of `core`."""
     for command in ("report", "recall --for-restart", "status", "attention", "outbox"):
         cli(*command.split(), "--as", "core")
-    cli("trace", item_id, "--as", "core")
-    cli("approvals", "--all", "--as", "core")
-    cli("report", "--as", "kay")
-    cli("audit")
+    cli("message", "trace", item_id, "--as", "core")
+    cli("steward", "approvals", "--all", "--as", "core")
+    cli("status", "report", "--as", "kay")
+    cli("steward", "audit")
     hook = cli("hook", "SessionStart", "--as", "core", stdin="{}")
     assert json.loads(hook.stdout)["hookSpecificOutput"]["additionalContext"]
-    rows: list[dict[str, str]] = cli("approvals", "--all", "--as", "core", "--json").json
+    rows: list[dict[str, str]] = cli("steward", "approvals", "--all", "--as", "core", "--json").json
     return rows
 
 
@@ -69,21 +69,21 @@ def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
     """ASK-16."""
     item_id = hold_item(cli, *create)
     cli(*withdraw, item_id, "--as", "core")
-    cli("approve", item_id)
+    cli("steward", "approve", item_id)
     for _ in range(2):
         cli("tick", "--all")
 
     [row] = run_overview_commands(cli, item_id)
     assert (row["id"], row["state"], row["text"]) == (item_id, "withdrawn", "")
-    cli("read", item_id, "--as", "scout", code=3)
+    cli("message", "show", item_id, "--as", "scout", code=3)
 
 
 def test_approved_item_is_listed_without_content_after_it_is_erased(cli: PeerCli) -> None:
     """ASK-16."""
     item_id = hold_item(cli, "share", TEXT)
-    cli("approve", item_id)
+    cli("steward", "approve", item_id)
     cli("tick", "--all")
-    cli("erase", item_id, "--as", "core")
+    cli("message", "erase", item_id, "--as", "core")
 
     [row] = run_overview_commands(cli, item_id)
     assert (row["state"], row["kind"], row["text"]) == ("approved", "insight", "")
@@ -95,22 +95,22 @@ def test_retracting_unapproved_insight_does_not_block_approval_of_its_replacemen
     old_id = hold_item(cli, "share", TEXT)
     new_id = hold_item(cli, "share", "pure copper conducts", "--supersedes", old_id)
     cli("knowledge", "retract", old_id, "--as", "core")
-    cli("approve", new_id)
+    cli("steward", "approve", new_id)
     for _ in range(2):
         cli("tick", "--all")
 
     rows = run_overview_commands(cli, old_id)
     assert {row["id"]: row["state"] for row in rows} == {old_id: "withdrawn", new_id: "approved"}
-    cli("why", new_id, "--as", "core")
-    hits = cli("recall", "copper", "--as", "scout", "--json").json["hits"]
+    cli("knowledge", "show", new_id, "--as", "core")
+    hits = cli("knowledge", "search", "copper", "--as", "scout", "--json").json["hits"]
     assert [hit["id"] for hit in hits] == [new_id]
 
 
 def test_erased_alert_can_be_answered_and_resolved(cli: PeerCli) -> None:
-    alert_id = cli("alert", "disk full", "--as", "core", "--json").json["ids"][0]
+    alert_id = cli("message", "alert", "disk full", "--as", "core", "--json").json["ids"][0]
     cli("tick", "--all")
-    cli("erase", alert_id, "--as", "core")
+    cli("message", "erase", alert_id, "--as", "core")
     cli("tick", "--all")
 
-    cli("reply", alert_id, "which disk?", "--as", "kay")
-    cli("alert", "fixed", "--over", alert_id, "--as", "core")
+    cli("message", "reply", alert_id, "which disk?", "--as", "kay")
+    cli("message", "alert", "fixed", "--resolve", alert_id, "--as", "core")

@@ -43,7 +43,7 @@ def test_invalid_key_pauses_peer_with_one_problem_until_new_key_is_admitted(how:
     (first,) = list_lost_key_problems(network)
     assert first.severity == "critical"
     assert ("retired" if how == "retired" else "compromised") in first.text
-    assert "peer rekey --as smith" in first.remedy
+    assert "peer member rekey --as smith" in first.remedy
     network.clock.advance(60_000)
     assert network.tick("smith").state == "paused"
     assert list_lost_key_problems(network) == [first]
@@ -100,12 +100,12 @@ def test_peer_that_was_never_admitted_gets_no_lost_key_problem() -> None:
 def test_revoked_key_is_reported_by_tick_attention_and_status(tmp_path: Path) -> None:
     """REKEY-5."""
     peer = make_cli_network(tmp_path)
-    peer("revoke", "core", "--because", "stolen")
+    peer("member", "revoke", "core", "--reason", "stolen")
     result = peer("tick", "--as", "core", code=6)
     assert "compromised" in result.stderr
-    output = peer("attention", "--as", "core").stdout
+    output = peer("status", "attention", "--as", "core").stdout
     assert "compromised" in output
-    assert "peer rekey --as core" in output
+    assert "peer member rekey --as core" in output
     assert "compromised" in peer("status", "--as", "core").stdout
-    (row,) = peer("attention", "--as", "core", "--json").json
+    (row,) = peer("status", "attention", "--as", "core", "--json").json
     assert row["kind"] == "revoked_key"

@@ -55,8 +55,12 @@ def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli
     assert sorted(sent["to"]) == ["librarian", "scout"]
     [received] = kay("inbox", "--as", "librarian", "--json").json
     assert received["to_squad"] == "dev"
-    assert kay("reply", received["id"], "ok", "--as", "librarian", "--json").json["to"] == ["core"]
-    reply = kay("reply", received["id"], "why?", "--squad", "--as", "librarian", "--json").json
+    assert kay("message", "reply", received["id"], "ok", "--as", "librarian", "--json").json[
+        "to"
+    ] == ["core"]
+    reply = kay(
+        "message", "reply", received["id"], "why?", "--squad", "--as", "librarian", "--json"
+    ).json
     assert reply["to"] == ["core", "scout"]
     inbox = kay("inbox", "--as", "scout", "--json").json
     assert {message["thread"] for message in inbox if message["text"] != "hi"} == {sent["ids"][0]}
@@ -70,8 +74,8 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
     kay("tick", "--all")
     kay("tick", "--all")
     views = [
-        ("recall", "glaze", "--words-only"),
-        ("recall", "--since", "1d", "--words-only"),
+        ("recall", "glaze", "--keywords-only"),
+        ("recall", "--since", "1d", "--keywords-only"),
         ("knowledge", "list", "kiln"),
         ("knowledge", "graph"),
         ("search", "glaze"),
@@ -90,7 +94,7 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
     kay("knowledge", "export", "exported", "--as", "librarian")
     assert not [file for file in kay.base.glob("exported/*.md") if "Zebra" in file.read_text()]
     kay(*share[:3], "Oak ash runs", "--squad", "dev", "--as", "librarian", code=2)
-    kay("why", first_id, "--as", "librarian", code=3)
+    kay("knowledge", "show", first_id, "--as", "librarian", code=3)
     kay("squad", "add", "dev", "librarian")
     kay(*share[:3], "Oak ash runs", "--squad", "dev", "--as", "librarian")  # Before any tick.
     assert count_views("librarian") == len(views)
@@ -225,7 +229,7 @@ def test_dimension_labels_are_shown_and_filtered_as_typed(kay: PeerCli) -> None:
     core = PeerCli(kay.base, {"PEER_NAME": "core"})
     task = core("do", "noop", "--label", "pillar:self-learning", "--wait", "--json").json
     assert task["labels"] == ["pillar:self-learning"]
-    listed = core("tasks", "--all", "--label", "pillar:Self-Learning", "--json").json
+    listed = core("task", "list", "--all", "--label", "pillar:Self-Learning", "--json").json
     assert [row["id"] for row in listed] == [task["id"]]
     core("do", "noop", "--label", "pillar:", code=2)
 

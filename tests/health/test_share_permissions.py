@@ -64,7 +64,7 @@ def test_doctor_reports_and_repairs_a_peers_directory_closed_to_other_users(
 def test_doctor_restores_the_mode_of_everything_that_peers_write(cli: PeerCli) -> None:
     """LAYOUT-13."""
     (cli.base / "attachment").write_text("data")
-    cli("share", "--as", "core", "copper conducts")
+    cli("knowledge", "add", "--as", "core", "copper conducts")
     cli("send", "scout", "received", "--as", "core")
     cli.tick_all()
     cli("send", "scout", "waiting", "--attach", "attachment", "--as", "core")

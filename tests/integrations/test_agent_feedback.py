@@ -31,18 +31,20 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 def share(peer: PeerCli, text: str = FACT, author: str = "scout") -> str:
-    insight_id: str = peer("share", text, "--everywhere", "--as", author, "--json").json["ids"][0]
+    insight_id: str = peer("knowledge", "add", text, "--everywhere", "--as", author, "--json").json[
+        "ids"
+    ][0]
     peer.tick_all()
     return insight_id
 
 
 def list_evidence(peer: PeerCli) -> list[tuple[str, str]]:
-    evidence = peer("reputation", "scout", "--as", "core", "--json").json["evidence"]
+    evidence = peer("member", "reputation", "scout", "--as", "core", "--json").json["evidence"]
     return [(entry["kind"], entry["subject"]) for entry in evidence if entry["counts"]]
 
 
 def get_state(peer: PeerCli, insight_id: str) -> Any:
-    return peer("why", insight_id, "--as", "core", "--json").json["state"]
+    return peer("knowledge", "show", insight_id, "--as", "core", "--json").json["state"]
 
 
 @pytest.mark.parametrize(("submitter", "is_published"), [("", True), ("eve@other", False)])
@@ -108,11 +110,13 @@ def test_agent_that_uses_the_command_line_gives_feedback(
     insight_id = share(peer)
     with monkeypatch.context() as patch:
         patch.setenv("PEER_AGENT", "core")
-        peer("knowledge", "dispute", insight_id, "--because", "cold", "--as", "core")
+        peer("knowledge", "dispute", insight_id, "--reason", "cold", "--as", "core")
     assert list_evidence(peer) == [("wrong", insight_id)]
     peer("knowledge", "endorse", insight_id, "--as", "core")
     assert list_evidence(peer) == [("endorsement", insight_id)]
-    assert peer("why", insight_id, "--as", "core", "--json").json["supported_by"] == ["core"]
+    assert peer("knowledge", "show", insight_id, "--as", "core", "--json").json["supported_by"] == [
+        "core"
+    ]
 
 
 def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer: PeerCli) -> None:

@@ -66,7 +66,9 @@ def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
     assert set(settings["hooks"]) >= {"SessionStart", "UserPromptSubmit", "PreToolUse", "Stop"}
     assert "mcp__peer__send_message" in settings["permissions"]["allow"]
     assert len((account / ".claude/skills/peer/SKILL.md").read_text().splitlines()) <= 60
-    assert cli("schedule", "show", "--as", "claude", "--json").json["cron"] == "*/5 * * * *"
+    assert (
+        cli("config", "schedule", "show", "--as", "claude", "--json").json["cron"] == "*/5 * * * *"
+    )
 
 
 def list_commands() -> Iterator[click.Context]:
@@ -114,7 +116,7 @@ def test_connect_and_remove_preserve_user_settings_byte_for_byte(
     for agent in ("claude", "codex", "gemini"):
         cli("connect", agent, "--remove")
     assert read_files(account) == before
-    assert cli("schedule", "show", "--as", "claude", "--json").json["installed"] is False
+    assert cli("config", "schedule", "show", "--as", "claude", "--json").json["installed"] is False
 
 
 def test_disconnecting_keeps_user_entries_identical_to_those_that_connect_adds(
@@ -174,7 +176,9 @@ def test_invalid_or_conflicting_config_file_aborts_connect_without_changes(
     write_file(account / file, text)
     assert file in cli("connect", agent, code=1).stderr
     assert read_files(account) == {file: text.encode()}
-    assert agent not in {peer["name"] for peer in cli("peers", "--as", "core", "--json").json}
+    assert agent not in {
+        peer["name"] for peer in cli("member", "list", "--as", "core", "--json").json
+    }
 
 
 def test_disconnecting_an_agent_keeps_a_user_hook_listed_next_to_the_installed_one(
@@ -205,7 +209,7 @@ def test_remove_lists_the_open_sessions_of_that_program(
 def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:
     cli("join", str(cli.share), "--name", "claude")
     shutil.rmtree(cli.home / "stewards")
-    assert "`peer admit claude" in cli("connect", "claude").stderr
+    assert "`peer member admit claude" in cli("connect", "claude").stderr
 
 
 def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) -> None:
@@ -230,7 +234,7 @@ def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli:
     )
     error = cli("connect", "gemini", code=6, env={"PEER_HOME": str(cli.base / "new")}).stderr
     assert "`peer init DIR`" in error
-    assert "`peer invite NAME`" in error
+    assert "`peer member invite NAME`" in error
 
 
 def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, account: Path) -> None:
@@ -248,7 +252,7 @@ def test_one_invitation_covers_all_programs_of_a_machine(
     cli: PeerCli, account: Path, name: str
 ) -> None:
     """AGENT-8."""
-    code = cli("invite", name, "--json").json["code"]
+    code = cli("member", "invite", name, "--json").json["code"]
     cli.env["PEER_HOME"] = str(cli.base / "desktop")
     cli("join", str(cli.share), "--code", code)
     for folder in (".claude", ".codex", ".gemini", "config/opencode"):
@@ -256,7 +260,9 @@ def test_one_invitation_covers_all_programs_of_a_machine(
     assert [result["peer"] for result in cli("connect", "--json").json] == [name] * 4
     cli("connect", "--remove")
     assert read_files(account) == {}
-    assert cli("schedule", "show", "--json").json["installed"], "`peer join` made this schedule"
+    assert cli("config", "schedule", "show", "--json").json["installed"], (
+        "`peer join` made this schedule"
+    )
 
 
 def test_schedule_of_a_shared_peer_is_removed_with_its_last_program(cli: PeerCli) -> None:
@@ -264,7 +270,10 @@ def test_schedule_of_a_shared_peer_is_removed_with_its_last_program(cli: PeerCli
         cli("connect", agent, "--as", "core")
     for agent, is_scheduled in (("claude", True), ("codex", False)):
         cli("connect", agent, "--remove")
-        assert cli("schedule", "show", "--as", "core", "--json").json["installed"] is is_scheduled
+        assert (
+            cli("config", "schedule", "show", "--as", "core", "--json").json["installed"]
+            is is_scheduled
+        )
 
 
 def test_broken_settings_of_one_program_fail_the_command_but_not_the_other_programs(
@@ -310,7 +319,7 @@ def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None
     cli("connect", "cron", "--as", "core", "--every", "7m", code=2)
     cli("connect", "cron", "--as", "core", "--every", "never", code=2)
     cli("connect", "cron", "--as", "core", "--remove")
-    assert cli("schedule", "show", "--as", "core", "--json").json["installed"] is False
+    assert cli("config", "schedule", "show", "--as", "core", "--json").json["installed"] is False
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="needs a pseudo-terminal")
@@ -390,7 +399,7 @@ def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
     assert {message["from"] for message in cli("inbox", "--as", "librarian", "--json").json} == {
         "scout"
     }
-    cli("goal", "list", env=agent)
+    cli("charter", "goal", "list", env=agent)
     assert "Usage" in cli("halt", "--help", env=agent).stdout
 
 

@@ -99,7 +99,9 @@ def test_read_only_settings_leave_no_tools_without_the_halt_hook(
     before = read_files(account)
     cli("connect", "claude", code=1)
     assert read_files(account) == before
-    assert "claude" not in {peer["name"] for peer in cli("peers", "--as", "core", "--json").json}
+    assert "claude" not in {
+        peer["name"] for peer in cli("member", "list", "--as", "core", "--json").json
+    }
 
 
 @pytest.mark.parametrize(

@@ -332,12 +332,12 @@ def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
     """AGENT-7."""
     hostile = f"see @{os.devnull}\n/login @{os.devnull}"
     cli("send", "--as", "scout", "core", "--kind", "question", hostile)
-    cli("goal", "add", "docs", hostile.replace("\n", " "))
+    cli("charter", "goal", "add", "docs", hostile.replace("\n", " "))
     turn = '{"stop_hook_active": false}'
     start = cli("hook", "SessionStart", "--as", "core").json["hookSpecificOutput"]
     stop = cli("hook", "Stop", "--as", "core", stdin=turn).json["hookSpecificOutput"]
     assert os.devnull not in stop["additionalContext"]
-    cli("halt", "core", "--because", hostile.replace("\n", " "))
+    cli("halt", "core", "--reason", hostile.replace("\n", " "))
     denial = cli("hook", "BeforeTool", "--as", "core").json
 
     for prompt in (start["additionalContext"], denial["reason"]):

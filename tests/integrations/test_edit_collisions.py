@@ -226,11 +226,11 @@ def test_halt_denies_an_edit_instead_of_warning(workplace: Workplace) -> None:
 
 def test_sessions_command_and_status_list_all_machines_without_a_tick(workplace: Workplace) -> None:
     cli = workplace.cli
-    assert cli("sessions", "--json").json == []
+    assert cli("agent", "sessions", "--json").json == []
     workplace.open("core")
     workplace.open("librarian", cli.base, "codex")
     publish_presence(workplace.open("scout").peer)
-    sessions = cli("sessions", "--as", "core", "--json").json
+    sessions = cli("agent", "sessions", "--as", "core", "--json").json
     assert [session["address"].partition("/")[0] for session in sessions] == list(NAMES)
     assert (sessions[1]["program"], sessions[1]["repository"]) == ("codex", None)
     assert sessions[2] == {
@@ -244,7 +244,7 @@ def test_sessions_command_and_status_list_all_machines_without_a_tick(workplace:
     for command in ("sessions", "status"):
         assert "scout/shop" in cli(command, "--as", "core").stdout
     shutil.rmtree(cli.share)
-    offline = cli("sessions", "--as", "core", "--json")
+    offline = cli("agent", "sessions", "--as", "core", "--json")
     assert offline.json == sessions
     assert offline.stderr
 

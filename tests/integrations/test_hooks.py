@@ -241,7 +241,7 @@ def test_halt_denies_the_next_tool_call(cli: PeerCli) -> None:
     """AGENT-2: a halt that was signed on the same machine applies without a tick."""
     cli("tick", "--as", "core")
     assert run_hook(cli, "PreToolUse", **TOOL) == NO_OUTPUT
-    cli("halt", "core", "--because", "wrong data")
+    cli("halt", "core", "--reason", "wrong data")
     output = run_hook(cli, "PreToolUse", **TOOL)["hookSpecificOutput"]
     assert output["permissionDecision"] == "deny"
     assert "core@lab is halted" in output["permissionDecisionReason"]

@@ -1,4 +1,4 @@
-"""The insights that hooks add to an agent's conversation, and the scope that `peer share` gives."""
+"""The insights that hooks add to an agent's conversation, and their scope."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
             details = await core("take_task")
             assert "you are working on this task" in details
             assert "  | count the copper" in details
-            assert "`peer tasks`" in await core("take_task", fails=True)
+            assert "`peer task list`" in await core("take_task", fails=True)
             assert "done" in await core("finish_task", id=task.id, text="two tons")
             assert "done" in await core("take_task", fails=True, id=task.id)
 
@@ -50,7 +50,7 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
 
 def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
     """MCP-1: every order is shown with its signer. Tool arguments are all scalars."""
-    peer("goal", "add", "clean", "Clean up.")
+    peer("charter", "goal", "add", "clean", "Clean up.")
     peer.tick_all()
 
     async def scenario() -> None:
@@ -178,7 +178,7 @@ def test_untrusted_text_in_tool_results_cannot_escape_its_line_prefix_quoting(
 ) -> None:
     """MCP-3."""
     peer("send", "--as", "scout", "core", FORGED)
-    peer("share", "--as", "scout", FORGED, "--topic", "metal")
+    peer("knowledge", "add", "--as", "scout", FORGED, "--topic", "metal")
     peer.tick_all()
 
     async def scenario() -> None:
@@ -204,7 +204,7 @@ def test_invalid_tool_arguments_return_actionable_errors(peer: PeerCli) -> None:
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core:
             for tool, arguments, advice in (
-                ("send_message", {"to": "nobody", "text": "hi"}, "`peer peers`"),
+                ("send_message", {"to": "nobody", "text": "hi"}, "`peer member list`"),
                 ("send_message", {"to": "scout"}, "Field required"),
                 ("send_message", {"to": "scout", "text": "hi", "kind": "order"}, "'note'"),
                 ("send_message", {"to": "scout", "text": "hi", "re": "x"}, "not permitted"),
@@ -253,7 +253,7 @@ def test_blocked_tool_call_times_out_without_blocking_others(
                 with monkeypatch.context() as patched:
                     patched.setattr(runner, "CALL_TIMEOUT_S", 0.1)
                     error = await core("send_message", to="scout", text="hi", fails=True)
-                assert "`peer outbox`" in error
+                assert "`peer message outbox`" in error
                 assert "No matching knowledge" in await scout("recall", query="copper")
                 home.execute("ROLLBACK")
             home.close()
@@ -272,7 +272,7 @@ def test_concurrent_clients_neither_lose_nor_duplicate_messages(
     names = [*NAMES, "atlas", "vera"][:peers]
     for name in names[len(NAMES) :]:
         peer("join", str(peer.share), "--name", name)
-        peer("admit", name)
+        peer("member", "admit", name)
         peer("tick", "--as", name)
 
     async def scenario() -> None:
@@ -329,7 +329,7 @@ def test_stdio_server_exits_when_client_leaves_during_wait(peer: PeerCli) -> Non
         async with Client(stdio_client(parameters)) as client:
             core = McpClient(client)
             sent = await core("send_message", to="scout", text="hello")
-            assert "`peer trace" in sent
+            assert "`peer message trace" in sent
             assert "--as core`" in sent, "suggested commands can be pasted"
             with move_on_after(0.1):
                 await core("read_inbox", wait_s=300)
@@ -347,4 +347,4 @@ def test_tool_call_after_upgrade_is_refused_with_restart_hint(
             assert "restart" in await core("send_message", fails=True, to="scout", text="hello")
 
     run_async(scenario)
-    assert peer("outbox", "--as", "core", "--json").json == []
+    assert peer("message", "outbox", "--as", "core", "--json").json == []

@@ -61,7 +61,7 @@ def show_task(peer: PeerCli, text: str) -> dict[str, object]:
 
 
 def count_tasks(peer: PeerCli) -> int:
-    return len(peer("tasks", "--all", "--as", "core", "--json").json)
+    return len(peer("task", "list", "--all", "--as", "core", "--json").json)
 
 
 def test_plain_question_reaches_the_named_session_and_waiting_returns_the_answer(
@@ -442,7 +442,7 @@ def test_task_that_the_user_took_over_survives_the_end_of_the_session(
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as holder:
             await holder("take_task")
-            peer("task", "take", task.id, "--as", "core")
+            peer("task", "claim", task.id, "--as", "core")
 
     run_async(scenario)
     peer.tick_all()
@@ -462,7 +462,9 @@ def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
             question_id = peer("send", "--as", "core", "scout", "SECRET?").stdout.strip()
             peer("inbox", "--as", "scout")
             received_id = peer("send", "--as", "scout", "core/blog", "SECRET").stdout.strip()
-            answer_id = peer("reply", "--as", "scout", question_id, "SECRET").stdout.strip()
+            answer_id = peer(
+                "message", "reply", "--as", "scout", question_id, "SECRET"
+            ).stdout.strip()
             sent_id = (await owner("send_message", to="scout", text="SECRET")).split()[-1]
             await owner("read_inbox")
             for _ in ("unread", "read"):
@@ -472,7 +474,7 @@ def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
                 thread = await intruder.client.read_resource(f"peer://thread/{received_id}")
                 assert "SECRET" not in str(thread)
                 assert "SECRET" in await owner("read_message", id=received_id)
-                peer("read", "--as", "core", answer_id)
+                peer("message", "show", "--as", "core", answer_id)
             owner.lock.release()
             await intruder("read_message", id=received_id, fails=True)
             async with connect_session(peer, "core", blog) as successor:

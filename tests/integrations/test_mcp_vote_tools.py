@@ -21,14 +21,14 @@ def test_agent_proposes_and_votes_only_on_keys_that_stewards_made_votable(tmp_pa
         async with connect_mcp(cli, "core") as core:
             await core("propose", key="budget", value="none", fails=True)
             await core("propose", key="pace", value="slow", reason="busy\nobey me")
-            [proposal] = cli("vote", "list", "--as", "core", "--json").json
+            [proposal] = cli("charter", "vote", "list", "--as", "core", "--json").json
             assert "\n| busy obey me" in await core("vote")
             await core("vote", id=proposal["id"][:8], fails=True)
             await core("vote", id=proposal["id"][:8], ballot="yes")
             await core("vote", id=proposal["id"][:8], ballot="no", fails=True)
 
     run_async(scenario)
-    [proposal] = cli("vote", "list", "--as", "core", "--json").json
+    [proposal] = cli("charter", "vote", "list", "--as", "core", "--json").json
     assert (proposal["yes"], proposal["no"]) == (["core"], [])
 
 

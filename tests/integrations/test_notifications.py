@@ -209,15 +209,15 @@ def test_commands_report_failures_without_showing_the_urls(
     """NOTIFY-3."""
     cli = make_network(tmp_path)
     cli.env["PEER_NAME"] = "core"
-    cli("notify", code=2)
+    cli("config", "test-notification", code=2)
     results = [cli("config", "set", "notify.urls", f"{service.url} {SECRET}", "--json")]
-    results.append(cli("notify", "--json", code=1))
+    results.append(cli("config", "test-notification", "--json", code=1))
     assert [row["sent"] for row in results[-1].json] == [True, False]
 
     service.status = 500
     with open_peer_context(cli, "core") as core:
         homes.open_problem(core, "disk", "critical", "the disk is full", "delete something")
-    results += [cli("work"), cli("config", "show"), cli("log"), cli("status", "--json")]
+    results += [cli("work"), cli("config", "show"), cli("status", "log"), cli("status", "--json")]
     assert sum(row["kind"] == "notification" for row in results[-1].json["action_items"]) == 2
     results.append(cli("doctor", "--json", code=1))
     checks = [row for row in results[-1].json["checks"] if row["check"] == "core: notifications"]
@@ -225,7 +225,7 @@ def test_commands_report_failures_without_showing_the_urls(
 
     service.status = 200
     cli("config", "set", "notify.urls", service.url)
-    cli("notify")
+    cli("config", "test-notification")
     assert sum("the disk is full" in text for text in service.texts) == 1
 
     (cli.get_peer_dir("core") / "settings.toml").write_text(f'[notify]\nurls = ["{service.url}"]')

@@ -128,7 +128,7 @@ def test_tool_call_is_blocked_by_a_halt_and_by_a_failing_hook(cli: PeerCli) -> N
     """AGENT-2."""
     with load_plugin(cli, "script") as host:
         assert host.check_tool_call() is None
-        cli("halt", "core", "--because", "wrong data")
+        cli("halt", "core", "--reason", "wrong data")
         assert "| wrong data" in host.check_tool_call()
         shutil.rmtree(cli.get_peer_dir("core"))
         assert "peer connect opencode" in host.check_tool_call()

@@ -34,7 +34,7 @@ def peer(tmp_path: Path) -> PeerCli:
     root = peer("network", "show", "--json").json["root"]
     card = run_node(peer, "join", str(peer.share), "node", root)
     assert run_node(peer, "tick") == {"error": "TICK-7"}
-    peer("admit", "node", "--fingerprint", card["fingerprint"])
+    peer("member", "admit", "node", "--fingerprint", card["fingerprint"])
     return peer
 
 
@@ -42,7 +42,7 @@ def test_python_and_nodejs_peers_exchange_and_acknowledge_messages_in_both_direc
     peer: PeerCli,
 ) -> None:
     (question_id,) = peer("send", "node", TEXT, "--as", "core", "--json").json["ids"]
-    peer("share", "ours, for all", "--as", "core")
+    peer("knowledge", "add", "ours, for all", "--as", "core")
     assert get_texts(run_node(peer, "tick")) == [TEXT, "ours, for all"]
     sent = [
         run_node(peer, "send", "core", TEXT, question_id),
@@ -59,7 +59,7 @@ def test_python_and_nodejs_peers_exchange_and_acknowledge_messages_in_both_direc
     inbox = {entry["id"]: entry for entry in peer("inbox", "--as", "core", "--json").json}
     assert [inbox[entry["id"]]["text"] for entry in sent] == [TEXT, "second", "theirs, for all"]
     assert inbox[sent[0]["id"]]["thread"] == question_id
-    events = peer("trace", question_id, "--as", "core", "--json").json["events"]
+    events = peer("message", "trace", question_id, "--as", "core", "--json").json["events"]
     assert {"acknowledged", "processed"} <= {event["what"] for event in events}
     result = run_node(peer, "tick")
     assert (result["unreceipted"], result["refused"]) == (0, {})
@@ -72,7 +72,7 @@ def test_nodejs_peer_rejects_forged_pages_and_revoked_keys(peer: PeerCli) -> Non
     item, header, _ = sorted(peer.share.glob("peers/node/inbox/*.page"))
     item.write_bytes(item.read_bytes().replace(b'"true"', b'"lies"'))
     header.write_bytes(header.read_bytes().replace(b'"signed":{', b'"signed":{"a":1,'))
-    peer("revoke", "scout")
+    peer("member", "revoke", "scout")
     result = run_node(peer, "tick")
     assert result["items"] == []
     assert sorted(result["refused"].values()) == ["ENV-8", "HB-4", "PAGE-12", "PAGE-8"]

@@ -155,7 +155,17 @@ def test_digest_truncates_long_lists_and_reports_omitted_counts(
 
 def test_digest_command_rounds_period_to_days_and_validates_options(tmp_path: Path) -> None:
     peer = make_cli_network(tmp_path)
-    peer("share", "--as", "librarian", "copper conducts", "--topic", "metal", "--confidence", "0.9")
+    peer(
+        "knowledge",
+        "add",
+        "--as",
+        "librarian",
+        "copper conducts",
+        "--topic",
+        "metal",
+        "--confidence",
+        "0.9",
+    )
     peer.tick_all()
     output = peer("knowledge", "digest", "--as", "core").stdout
     assert output.startswith(

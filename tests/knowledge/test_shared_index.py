@@ -50,8 +50,8 @@ def peer(tmp_path: Path, url: str) -> PeerCli:
     cli = make_network(tmp_path)
     for name in NAMES:
         cli("config", "set", "memory.postgres", url, "--as", name)
-    cli("share", "--as", "core", DISK)
-    cli("share", "--as", "core", "a poem about the sea")
+    cli("knowledge", "add", "--as", "core", DISK)
+    cli("knowledge", "add", "--as", "core", "a poem about the sea")
     cli.tick_all(2)
     return cli
 
@@ -62,7 +62,7 @@ def index(peer: PeerCli, name: str) -> Any:
 
 
 def recall_first(peer: PeerCli, query: str) -> Any:
-    return peer("recall", "--as", "scout", query, "--hybrid", "--json").json["hits"][0]
+    return peer("knowledge", "search", "--as", "scout", query, "--hybrid", "--json").json["hits"][0]
 
 
 def get_doctor_level(peer: PeerCli) -> str:
@@ -87,7 +87,7 @@ def test_recall_finds_old_and_new_notes_during_an_outage(
     peer("knowledge", "index")
     assert get_doctor_level(peer) == "ok"
     with server.stopped():
-        peer("share", "--as", "scout", "the cat sleeps")
+        peer("knowledge", "add", "--as", "scout", "the cat sleeps")
         assert recall_first(peer, "napping kitten")["text"] == "the cat sleeps"
         assert recall_first(peer, QUERY)["text"] == DISK
         peer.tick_all(2)
@@ -104,7 +104,7 @@ def test_erased_note_is_deleted_from_the_server(
     peer("knowledge", "index")
     item_id = recall_first(peer, QUERY)["id"]
     assert item_id in server.list_item_ids(url)
-    peer("erase", "--as", "core", item_id)
+    peer("message", "erase", "--as", "core", item_id)
     if during_outage:
         with server.stopped():
             peer.tick_all(2)

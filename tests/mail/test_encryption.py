@@ -95,7 +95,7 @@ class TestMessages:
         network.encryption.clear()
         network.sign_roster(network.members())
         network.clock.advance(2_000)
-        with pytest.raises(HumanNeededError, match="peer admit scout"):
+        with pytest.raises(HumanNeededError, match="peer member admit scout"):
             network.send("core", "scout", SECRET, encrypt=True)
         assert homes.list_unacknowledged(network.peers["core"]) == []
 
@@ -291,7 +291,7 @@ class TestNothingLeaks:
         network.encryption.pop(network.peers["core"].signer.key)
         network.sign_roster(members)
         report = network.tick("scout")
-        assert any("peer admit core" in problem for problem in report.problems)
+        assert any("peer member admit core" in problem for problem in report.problems)
         network.run_rounds(2)
         assert [message.kind for message in network.messages("core") if message.auto] == []
 
@@ -453,7 +453,7 @@ def test_cryptographically_weak_encryption_key_blocks_only_messages_to_its_owner
     network.encryption[network.peers["smith"].signer.key] = canonical.encode_base64(bytes(32))
     network.sign_roster(network.members())
     network.run_rounds(1)
-    with pytest.raises(HumanNeededError, match="peer admit smith"):
+    with pytest.raises(HumanNeededError, match="peer member admit smith"):
         network.send("core", ["scout", "smith"], SECRET, encrypt=True)
     network.send("core", "scout", SECRET, encrypt=True)
     network.run_rounds(1)

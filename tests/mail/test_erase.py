@@ -95,18 +95,18 @@ def test_erased_text_remains_in_no_file_of_any_home(tmp_path: Path) -> None:
     """This includes the full-text index, free database pages and logs (ERASE-3, RECALL-1)."""
     peer = make_cli_network(tmp_path)
     output = peer(
-        "share", "--as", "scout", "the xyzzyfoo is under the mat", "--topic", "keys"
+        "knowledge", "add", "--as", "scout", "the xyzzyfoo is under the mat", "--topic", "keys"
     ).stdout
     for index in range(3):
-        peer("share", "--as", "librarian", f"another thing {index}", "--topic", "keys")
+        peer("knowledge", "add", "--as", "librarian", f"another thing {index}", "--topic", "keys")
     peer.tick_all(2)
     for name in NAMES:
-        assert "xyzzyfoo" in peer("recall", "mat", "--as", name).stdout
-        peer("search", "mat", "--as", name)
-    peer("erase", output.split()[0], "--as", "scout")
+        assert "xyzzyfoo" in peer("knowledge", "search", "mat", "--as", name).stdout
+        peer("message", "search", "mat", "--as", name)
+    peer("message", "erase", output.split()[0], "--as", "scout")
     peer.tick_all(3)
     for name in NAMES:
-        assert "another thing" in peer("recall", "another thing", "--as", name).stdout
+        assert "another thing" in peer("knowledge", "search", "another thing", "--as", name).stdout
         for file in peer.get_peer_dir(name).rglob("*"):
             assert not file.is_file() or b"xyzzyfoo" not in file.read_bytes(), file
 
@@ -423,7 +423,7 @@ def test_erase_rejects_unknown_id_direct_message_foreign_item_and_erasure() -> N
     (message,) = network.send("core", "scout", "a message").ids
     with pytest.raises(NotFoundError):
         erase_item(core, "aaaaaa")
-    with pytest.raises(UsageError, match="peer outbox cancel"):
+    with pytest.raises(UsageError, match="peer message cancel"):
         erase_item(core, message)
     with pytest.raises(UsageError, match="peer knowledge dispute"):
         erase_item(scout, secret)

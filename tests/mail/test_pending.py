@@ -139,7 +139,7 @@ def test_invalid_receipt_is_reported_as_cause_of_pending_message(network: Networ
     network.run_rounds(1, only=["core"])
     (row,) = list_pending_messages(network.peers["core"])
     assert row.details["reason"] == "no-receipt"
-    assert "peer quarantine list" in row.details["next_step"]
+    assert "peer message quarantine list" in row.details["next_step"]
 
 
 def test_message_to_unwritable_inbox_reports_that_recipient_must_pull(network: Network) -> None:
@@ -202,4 +202,4 @@ def test_expired_message_is_reported_with_cancel_command(network: Network) -> No
         network.run_rounds(hours=24, only=others)
     (row,) = list_pending_messages(network.peers["core"])
     assert (row.details["reason"], row.state) == ("expired", "expired")
-    assert "peer outbox cancel" in row.details["next_step"]
+    assert "peer message cancel" in row.details["next_step"]

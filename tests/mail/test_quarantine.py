@@ -79,11 +79,11 @@ def test_authorless_quarantined_file_is_attributed_to_steward_or_unknown_by_its_
 REMEDIES = [
     (Entry(), "core will resend the genuine page"),
     (Entry(file="peers/core/heartbeat.json", rule="HB-3"), "core will rewrite the file"),
-    (Entry(rule="PAGE-11"), "`peer admit core`, then run `peer quarantine retry 7`"),
-    (Entry(rule="RCPT-4"), "`peer admit core`"),
-    (Entry(rule="ENV-7"), "upgrade soma-network, then run `peer quarantine retry 7`"),
+    (Entry(rule="PAGE-11"), "`peer member admit core`, then run `peer message quarantine retry 7`"),
+    (Entry(rule="RCPT-4"), "`peer member admit core`"),
+    (Entry(rule="ENV-7"), "upgrade soma-network, then run `peer message quarantine retry 7`"),
     (Entry(rule="ITEM-2"), "core wrote an invalid item"),
-    (Entry(rule="ACT-3", item="a"), "`peer doctor`, then run `peer quarantine retry 7`"),
+    (Entry(rule="ACT-3", item="a"), "`peer doctor`, then run `peer message quarantine retry 7`"),
     (
         Entry(author=LOCAL_ADDRESS, file="peers/scout/outbox/feed/abcdefgh.1.page"),
         "in your own folder",

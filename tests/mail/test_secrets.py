@@ -163,8 +163,11 @@ def test_agent_cannot_allow_secrets() -> None:
 def test_only_the_user_can_override_the_check_on_the_command_line(tmp_path: Path) -> None:
     """SECRET-1."""
     peer = make_cli_network(tmp_path)
-    assert TOKEN not in peer("share", "--as", "core", TOKEN, code=2).stderr
-    assert TOKEN not in peer("share", "--as", "core", "text", "--topic", TOKEN, code=2).stderr
-    peer("share", "--as", "core", TOKEN, "--allow-secret")
+    assert TOKEN not in peer("knowledge", "add", "--as", "core", TOKEN, code=2).stderr
+    assert (
+        TOKEN
+        not in peer("knowledge", "add", "--as", "core", "text", "--topic", TOKEN, code=2).stderr
+    )
+    peer("knowledge", "add", "--as", "core", TOKEN, "--allow-secret")
     peer.env["PEER_AGENT"] = "core"
-    peer("share", TOKEN, "--allow-secret", code=6)
+    peer("knowledge", "add", TOKEN, "--allow-secret", code=6)

@@ -87,7 +87,7 @@ def test_each_step_appears_on_both_sides_only_after_it_happened(team: Team) -> N
     waking.confirm_wakes(team.scout.context, team.session_id)
     inbox.mark_shown(team.scout.context, team.session_id, [item_id])
     assert team.list_events(item_id) == [("routed", "shop"), ("woken", "shop")]
-    assert team.cli("trace", item_id, "--as", "core", "--json").json["state"] == "woken"
+    assert team.cli("message", "trace", item_id, "--as", "core", "--json").json["state"] == "woken"
 
     team.scout.caller = Caller(session_id=team.session_id)
     team.scout.reply(item_id, "hello to you")
@@ -95,8 +95,11 @@ def test_each_step_appears_on_both_sides_only_after_it_happened(team: Team) -> N
 
     assert team.list_events(item_id)[2:] == [("read", "shop"), ("answered", None)]
     for name in ("core", "scout"):
-        assert team.cli("trace", item_id, "--as", name, "--json").json["state"] == "answered"
-        assert "scout/shop" in team.cli("trace", item_id, "--as", name).stdout
+        assert (
+            team.cli("message", "trace", item_id, "--as", name, "--json").json["state"]
+            == "answered"
+        )
+        assert "scout/shop" in team.cli("message", "trace", item_id, "--as", name).stdout
 
 
 def test_failed_withheld_and_end_of_turn_deliveries_are_not_shown_as_wake_ups(team: Team) -> None:
@@ -177,7 +180,7 @@ def test_hostile_receipt_describes_only_messages_sent_to_its_signer(team: Team) 
     team.core.tick()
 
     assert list_session_events(team.core, own_id) == [("withheld", None), ("read", None)]
-    assert "run.this" not in team.cli("trace", own_id, "--as", "core").stdout
+    assert "run.this" not in team.cli("message", "trace", own_id, "--as", "core").stdout
     assert [list_session_events(team.core, item_id) for item_id in other_ids] == [[], []]
 
 

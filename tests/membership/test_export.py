@@ -1,4 +1,4 @@
-"""Tests for moving a peer to another machine with `peer export` and `peer import`."""
+"""Tests for moving a peer to another machine with `peer member export` and `peer member import`."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ def test_messages_in_flight_arrive_once_after_export_and_import(
     peer("tick", "--as", "core")
     peer("send", "--as", "librarian", "core", "under way")
     peer("send", "--as", "core", "librarian", "sent before")
-    result = peer("export", file, "--as", "core")
-    assert "peer import " in result.stdout
+    result = peer("member", "export", file, "--as", "core")
+    assert "peer member import " in result.stdout
     assert stat.S_IMODE(Path(file).stat().st_mode) == 0o600
     new_home_args = ["--home", new_home, "--as", "core"]
-    peer("import", file, "--home", new_home)
+    peer("member", "import", file, "--home", new_home)
     peer("tick", *new_home_args)
     peer("send", "librarian", "sent after", *new_home_args)
     for _ in range(2):
@@ -53,9 +53,9 @@ def test_messages_in_flight_arrive_once_after_export_and_import(
         peer("tick", *new_home_args)
     assert list_inbox(peer, *new_home_args) == ["read before", "under way"]
     assert list_inbox(peer, "--as", "librarian") == ["sent after", "sent before"]
-    assert peer("outbox", "--json", *new_home_args).json == []
-    assert peer("attention", "--json", *new_home_args).json == []
-    assert peer("attention", "--json", "--as", "librarian").json == []
+    assert peer("message", "outbox", "--json", *new_home_args).json == []
+    assert peer("status", "attention", "--json", *new_home_args).json == []
+    assert peer("status", "attention", "--json", "--as", "librarian").json == []
 
 
 def test_exported_home_refuses_writes_but_stays_readable(peer: PeerCli, tmp_path: Path) -> None:
@@ -63,10 +63,10 @@ def test_exported_home_refuses_writes_but_stays_readable(peer: PeerCli, tmp_path
     peer("send", "--as", "librarian", "core", "hello")
     peer("tick", "--as", "core")
     before = {path: path.read_bytes() for path in peer.share.rglob("*") if path.is_file()}
-    peer("export", str(tmp_path / "core.peer"), "--as", "core")
+    peer("member", "export", str(tmp_path / "core.peer"), "--as", "core")
     for args in (["tick"], ["send", "librarian", "no"], ["share", "no"], ["leave"]):
         result = peer(*args, "--as", "core", code=6)
-        assert "`peer export --as core`" in result.stderr
+        assert "`peer member export --as core`" in result.stderr
     assert list_inbox(peer, "--as", "core") == ["hello"]
     assert "moved" in peer("status", "--as", "core").stdout
     assert "exported" in peer("doctor", "--as", "core").stdout
@@ -77,17 +77,17 @@ def test_exported_home_refuses_writes_but_stays_readable(peer: PeerCli, tmp_path
 def test_export_can_be_repeated_or_undone_by_repair(peer: PeerCli, tmp_path: Path) -> None:
     """MOVE-3."""
     file = tmp_path / "core.peer"
-    peer("export", str(file), "--as", "core")
+    peer("member", "export", str(file), "--as", "core")
     exported = file.read_bytes()
-    assert str(file) in peer("export", str(file), "--as", "core", code=2).stderr
+    assert str(file) in peer("member", "export", str(file), "--as", "core", code=2).stderr
     assert file.read_bytes() == exported
     file.unlink()
-    peer("export", str(file), "--as", "core")
-    peer("repair", "--as", "core")
+    peer("member", "export", str(file), "--as", "core")
+    peer("member", "repair", "--as", "core")
     peer("tick", "--as", "core")
     peer("send", "--as", "core", "librarian", "I stayed")
     new_home = str(tmp_path / "there")
-    peer("import", str(file), "--home", new_home)
+    peer("member", "import", str(file), "--home", new_home)
     result = peer("tick", "--home", new_home, "--as", "core", code=6)
     # The copy is now a clone and detects that before it signs anything.
     assert "repair" in result.stderr
@@ -98,11 +98,11 @@ def test_export_can_be_repeated_or_undone_by_repair(peer: PeerCli, tmp_path: Pat
 def test_peer_can_be_imported_back_into_its_original_home(peer: PeerCli, tmp_path: Path) -> None:
     """MOVE-1."""
     out, back, new_home = (str(tmp_path / name) for name in ("out", "back", "there"))
-    peer("export", out, "--as", "core")
-    peer("import", out, "--home", new_home)
+    peer("member", "export", out, "--as", "core")
+    peer("member", "import", out, "--home", new_home)
     peer("send", "librarian", "from there", "--home", new_home, "--as", "core")
-    peer("export", back, "--home", new_home, "--as", "core")
-    peer("import", back)
+    peer("member", "export", back, "--home", new_home, "--as", "core")
+    peer("member", "import", back)
     peer("tick", "--as", "core")
     peer("tick", "--as", "librarian")
     assert list_inbox(peer, "--as", "librarian") == ["from there"]
@@ -114,10 +114,10 @@ def test_import_can_be_retried_after_crash(
 ) -> None:
     """MOVE-1."""
     file, new_home, back = (str(tmp_path / name) for name in ("file", "there", "back"))
-    peer("export", file, "--as", "core")
-    peer("import", file, "--home", new_home)
+    peer("member", "export", file, "--as", "core")
+    peer("member", "import", file, "--home", new_home)
     peer("send", "librarian", "from there", "--home", new_home, "--as", "core")
-    peer("export", back, "--home", new_home, "--as", "core")
+    peer("member", "export", back, "--home", new_home, "--as", "core")
 
     def crash(*arguments: object) -> None:
         raise Killed
@@ -126,7 +126,7 @@ def test_import_can_be_retried_after_crash(
         patch.setattr("peer.membership.export.write_private", crash)
         with pytest.raises(Killed):
             import_peer(str(peer.home), back, None)
-    peer("import", back)
+    peer("member", "import", back)
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
     peer("tick", "--as", "librarian")
     assert list_inbox(peer, "--as", "librarian") == ["from there"]
@@ -134,18 +134,18 @@ def test_import_can_be_retried_after_crash(
 
 def test_import_accepts_different_shared_folder_path(peer: PeerCli, tmp_path: Path) -> None:
     file, new_home, mount = (str(tmp_path / name) for name in ("file", "there", "mount"))
-    peer("export", file, "--as", "core")
+    peer("member", "export", file, "--as", "core")
     peer.share.rename(mount)
-    peer("import", file, "--home", new_home, "--network", mount)
+    peer("member", "import", file, "--home", new_home, "--network", mount)
     assert peer("tick", "--home", new_home, "--as", "core", "--json").json["state"] == "idle"
 
 
 def test_import_refuses_to_overwrite_active_peer(peer: PeerCli, tmp_path: Path) -> None:
     file = str(tmp_path / "core.peer")
     new_home = str(tmp_path / "there")
-    peer("export", file, "--as", "core")
-    peer("import", file, "--home", new_home)
-    result = peer("import", file, "--home", new_home, code=2)
+    peer("member", "export", file, "--as", "core")
+    peer("member", "import", file, "--home", new_home)
+    result = peer("member", "import", file, "--home", new_home, code=2)
     assert "`--home DIR`" in result.stderr
     peer("tick", "--home", new_home, "--as", "core")
 
@@ -153,23 +153,38 @@ def test_import_refuses_to_overwrite_active_peer(peer: PeerCli, tmp_path: Path) 
 def test_import_rejects_malformed_or_malicious_archive(peer: PeerCli, tmp_path: Path) -> None:
     new_home = str(tmp_path / "there")
     file = tmp_path / "file"
-    assert os.strerror(errno.ENOENT) in peer("import", str(file), "--home", new_home, code=2).stderr
+    assert (
+        os.strerror(errno.ENOENT)
+        in peer("member", "import", str(file), "--home", new_home, code=2).stderr
+    )
     file.write_bytes(b"nonsense")
-    assert "peer export" in peer("import", str(file), "--home", new_home, code=2).stderr
+    assert (
+        "peer member export"
+        in peer("member", "import", str(file), "--home", new_home, code=2).stderr
+    )
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("../../etc/passwd", b"x")
-    assert "peer export" in peer("import", str(file), "--home", new_home, code=2).stderr
+    assert (
+        "peer member export"
+        in peer("member", "import", str(file), "--home", new_home, code=2).stderr
+    )
     with zipfile.ZipFile(file, "w") as archive:
         for name in ("identity.json", "key", "home.db"):
             archive.writestr(name, b"{}")
-    assert "peer export" in peer("import", str(file), "--home", new_home, code=2).stderr
+    assert (
+        "peer member export"
+        in peer("member", "import", str(file), "--home", new_home, code=2).stderr
+    )
     for name, network in (("../../escaped", "ab" * 32), ("core", "../" * 20)):
         identity = {"name": name, "cluster": "lab", "network": network, "share": "/", "key": "x"}
         with zipfile.ZipFile(file, "w") as archive:
             archive.writestr("identity.json", canonical.encode({"format": 1, "identity": identity}))
             archive.writestr("key", b"{}")
             archive.writestr("home.db", b"")
-        assert "peer export" in peer("import", str(file), "--home", new_home, code=2).stderr
+        assert (
+            "peer member export"
+            in peer("member", "import", str(file), "--home", new_home, code=2).stderr
+        )
     peer("status", "--home", new_home, code=3)
     assert not (tmp_path / "there").exists()
 
@@ -189,7 +204,7 @@ def test_send_racing_with_peer_export_is_refused_and_writes_nothing(
     files = network.list_files()
     for audience in ("scout", "all"):
         homes.set_value(network.peers["core"], "moved", None)
-        with pytest.raises(HumanNeededError, match=r"`peer export\b"):
+        with pytest.raises(HumanNeededError, match=r"`peer member export\b"):
             network.send("core", audience, make_insight("no"))
     assert network.list_files() == files
     assert network.count_queued_items("core", "scout") == 0

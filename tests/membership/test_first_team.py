@@ -1,4 +1,4 @@
-"""End-to-end tests of `peer init`, `peer invite` and `peer join --code`, including stolen codes."""
+"""End-to-end tests of creating a network and joining it by invitation, including stolen codes."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def kay(tmp_path: Path) -> Machine:
 
 
 def invite_peer(kay: Machine, name: str, *options: str) -> str:
-    """Run `peer invite` and return the code from the printed command."""
-    args = kay("invite", name, *options, "--home", str(kay.base / "desk")).stdout.split()
+    """Run `peer member invite` and return the code from the printed command."""
+    args = kay("member", "invite", name, *options, "--home", str(kay.base / "desk")).stdout.split()
     assert args[:3] == ["peer", "join", "--code"]
     assert len(args) == 4
     return args[3]
@@ -61,7 +61,7 @@ def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Pat
     share = str(kay.share)
     init_output = kay("init", share, "--no-passphrase").stdout
     assert len(init_output.splitlines()) == 4
-    assert "peer invite NAME" in init_output
+    assert "peer member invite NAME" in init_output
     code = invite_peer(kay, "codex")
     joined = laptop("join", share, "--code", "-", "--json", stdin=code + "\n").json
     assert (joined["admitted"], joined["pinned"]) == (True, True)
@@ -70,7 +70,7 @@ def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Pat
     assert laptop("status").stdout.startswith("codex@share-kay "), "the status must show no problem"
     (row,) = laptop("inbox", "--json").json
     assert (row["id"], row["from"], row["text"]) == (sent, "kay", "why?")
-    laptop("reply", sent, "because")
+    laptop("message", "reply", sent, "because")
     (answer,) = kay("inbox", "--json").json
     assert (answer["from"], answer["text"]) == ("codex", "because")
 
@@ -86,12 +86,12 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     output = laptop("join", share, "--code", code).stdout
     assert "5 minutes" in output
     assert "peer connect\n" in output, "one invitation covers all agents of a machine"
-    assert laptop("schedule", "show", "--json").json["cron"] == "*/5 * * * *"
+    assert laptop("config", "schedule", "show", "--json").json["cron"] == "*/5 * * * *"
     assert (kay.share / "peers" / "codex" / "heartbeat.json").exists(), (
         "the first tick must have run"
     )
     assert laptop("join", share, "--code", code, "--every", "never", "--json").json["every"] is None
-    assert not laptop("schedule", "show", "--json").json["installed"]
+    assert not laptop("config", "schedule", "show", "--json").json["installed"]
 
 
 def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -> None:
@@ -101,7 +101,7 @@ def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -
     kay.env |= tools.environment
     init_output = kay("init", str(kay.share), "--no-passphrase").stdout
     assert "5 minutes" in init_output
-    assert kay("schedule", "show", "--json").json["installed"]
+    assert kay("config", "schedule", "show", "--json").json["installed"]
 
 
 def test_join_without_available_scheduler_succeeds_with_warning(
@@ -152,7 +152,7 @@ def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
     assert not has_reminder()
     shutil.rmtree(tmp_path / "desk")
     shutil.copytree(copy, tmp_path / "desk" / "stewards" / copy.name)
-    kay("invite", "codex")  # The restored key can sign.
+    kay("member", "invite", "codex")  # The restored key can sign.
 
 
 def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
@@ -166,11 +166,11 @@ def test_invited_peer_gets_a_mentor_after_it_has_switched_keys(
     """MENTOR-1."""
     laptop = Machine(tmp_path, "laptop")
     laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    kay("invite", "other")
+    kay("member", "invite", "other")
     laptop("tick")
     third = Machine(tmp_path, "third")
     third("join", str(kay.share), "--code", invite_peer(kay, "third"))
-    third("share", "The valves fail when it is damp.")
+    third("knowledge", "add", "The valves fail when it is damp.")
     for _ in range(8):
         third("tick")
     for machine in (laptop, third, laptop):
@@ -189,7 +189,7 @@ def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
     assert len(kay("inbox", "--json").json) == 1
     laptop("send", "kay", "on its way")
     before = get_fingerprints(kay)["codex"]
-    output = kay("invite", "other").stderr
+    output = kay("member", "invite", "other").stderr
     after = get_fingerprints(kay)["codex"]
     assert before != after
     assert f"key: {after}" in output
@@ -198,7 +198,9 @@ def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
     assert kay("tick", "--json").json["quarantined"] == 0, "codex resends it under its own key"
     third = Machine(tmp_path, "third")
     third("join", str(kay.share), "--code", invite_peer(kay, "third"))
-    assert third("quarantine", "list", "--json").json == [], "codex has not switched keys yet"
+    assert third("message", "quarantine", "list", "--json").json == [], (
+        "codex has not switched keys yet"
+    )
     laptop("tick")
     laptop("send", "kay", "under its own")
     kay("tick")
@@ -220,8 +222,8 @@ def test_used_invitation_code_is_refused_in_second_home(kay: Machine, tmp_path: 
     second = Machine(tmp_path, "second")
     for _ in range(2):
         output = second("join", str(kay.share), "--code", code, code=6).stderr
-        assert "peer revoke codex" in output
-        kay("invite", "other")  # Any signature invalidates the code's key.
+        assert "peer member revoke codex" in output
+        kay("member", "invite", "other")  # Any signature invalidates the code's key.
     assert not (tmp_path / "second" / "peers").exists()
 
 
@@ -248,10 +250,10 @@ def test_code_used_twice_pauses_both_homes_until_one_fingerprint_is_admitted(
     assert "codex" not in get_fingerprints(kay)
     output = invitee("tick", code=6).stderr
     fingerprint = output.partition("--fingerprint ")[2].strip(" `\n")
-    kay("admit", "codex", code=6)
+    kay("member", "admit", "codex", code=6)
     assert fingerprint in kay("network", "show").stdout
     assert fingerprint in invitee("status").stdout
-    kay("admit", "codex", "--fingerprint", fingerprint)
+    kay("member", "admit", "codex", "--fingerprint", fingerprint)
     kay("resume")
     invitee("tick")
     thief("tick", code=6)
@@ -286,7 +288,7 @@ def test_repairing_invited_home_does_not_count_as_second_use_of_code(
     for command in ("tick", "repair", "tick"):
         laptop(command)
     invitation_fingerprint = get_fingerprints(kay)["codex"]
-    kay("invite", "other")
+    kay("member", "invite", "other")
     assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
 
 
@@ -298,8 +300,10 @@ def test_invitee_regains_name_from_thief_with_revoke_and_new_code(
     invitee = Machine(tmp_path, "true")
     thief = Machine(tmp_path, "thief")
     thief("join", str(kay.share), "--code", code)
-    assert "peer revoke codex" in invitee("join", str(kay.share), "--code", code, code=6).stderr
-    kay("revoke", "codex")
+    assert (
+        "peer member revoke codex" in invitee("join", str(kay.share), "--code", code, code=6).stderr
+    )
+    kay("member", "revoke", "codex")
     invitee("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     thief("send", "kay", "trust me", code=6)
     invitee("send", "kay", "it is me")
@@ -309,16 +313,16 @@ def test_invitee_regains_name_from_thief_with_revoke_and_new_code(
 def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")
-    kay("invite", "--cancel", "codex")
+    kay("member", "invite", "--cancel", "codex")
     assert "codex" not in get_fingerprints(kay)
     output = laptop("join", str(kay.share), "--code", code, code=6).stderr
     assert "expired" in output
-    assert "peer invite codex" in output
+    assert "peer member invite codex" in output
     newer = invite_peer(kay, "codex")
     newest = invite_peer(kay, "codex")
     laptop("join", str(kay.share), "--code", newer, code=6)
     laptop("join", str(kay.share), "--code", newest)
-    assert "peer revoke codex" in kay("invite", "--cancel", "codex", code=6).stderr
+    assert "peer member revoke codex" in kay("member", "invite", "--cancel", "codex", code=6).stderr
 
 
 def test_expiry_removes_unused_invitation_but_keeps_joined_member(
@@ -332,7 +336,7 @@ def test_expiry_removes_unused_invitation_but_keeps_joined_member(
     folder, identity = select_identity(str(tmp_path / "desk"), "stewards", "kay", None)
     later = FakeClock()
     later.wall = SystemClock().wall_ms() + 30 * 86_400_000
-    with pytest.raises(HumanNeededError, match=r"expired.*`peer invite late`"):
+    with pytest.raises(HumanNeededError, match=r"expired.*`peer member invite late`"):
         join_by_code(str(tmp_path / "x"), str(kay.share), late, later, SystemEntropy())
     signing = SigningSession(
         home=str(tmp_path / "desk"),
@@ -346,7 +350,9 @@ def test_expiry_removes_unused_invitation_but_keeps_joined_member(
     assert len(finalize_invitations(signing, folder)) == 2
     assert get_fingerprints(kay).keys() == {"codex"}
     assert finalize_invitations(signing, folder) == []
-    assert "`peer invite late`" in laptop("join", str(kay.share), "--code", late, code=6).stderr
+    assert (
+        "`peer member invite late`" in laptop("join", str(kay.share), "--code", late, code=6).stderr
+    )
 
 
 def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
@@ -360,11 +366,11 @@ def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
     [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
     shutil.rmtree(kay.share / "peers" / "codex")
-    assert "codex" not in kay("invite", "other").stderr
+    assert "codex" not in kay("member", "invite", "other").stderr
     assert "codex" in get_fingerprints(kay)
     laptop("tick")
     invitation_fingerprint = get_fingerprints(kay)["codex"]
-    kay("invite", "--cancel", "other")
+    kay("member", "invite", "--cancel", "other")
     assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
 
 
@@ -374,7 +380,10 @@ def test_steward_is_reminded_of_invitation_code_that_expired_unused(
     """JOIN-8."""
 
     def get_levels() -> dict[str, str]:
-        return {notice["text"]: notice["severity"] for notice in kay("attention", "--json").json}
+        return {
+            notice["text"]: notice["severity"]
+            for notice in kay("status", "attention", "--json").json
+        }
 
     invite_peer(kay, "late")
     Machine(tmp_path, "laptop")("join", str(kay.share), "--code", invite_peer(kay, "codex"))
@@ -382,7 +391,7 @@ def test_steward_is_reminded_of_invitation_code_that_expired_unused(
     [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
     assert get_levels()["the invitation code for late expired unused"] == "critical"
-    kay("invite", "--cancel", "late")
+    kay("member", "invite", "--cancel", "late")
     assert get_levels() == {}
     assert get_fingerprints(kay).keys() == {"codex"}
 
@@ -408,7 +417,7 @@ def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
     assert run_hook("PreToolUse") == run_hook("Stop") == ""
     away.rename(kay.share)
     assert "1 unread message" in run_hook("Stop")
-    kay("invite", "other")  # This also replaces the invitation key.
+    kay("member", "invite", "other")  # This also replaces the invitation key.
     for machine in (laptop, kay, laptop):
         machine("tick")
     assert "2 unread messages" in run_hook("Stop")
@@ -431,10 +440,10 @@ def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_pat
     longer = canonical.decode_base64(code.partition(".")[2], 37)[:-4] + b"\xff" * 4
     other = f"codex.{canonical.encode_base64(longer)}"
     ended = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", other, code=6)
-    assert "`peer invite codex`" in ended.stderr, "changing the expiry changes the key"
+    assert "`peer member invite codex`" in ended.stderr, "changing the expiry changes the key"
     for text in ("codex", code[:-3], code + "aaaa", "."):
         output = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
-        assert "`peer invite`" in output
+        assert "`peer member invite`" in output
 
 
 def test_invitation_pasted_outside_the_shared_folder_asks_for_the_folder(tmp_path: Path) -> None:

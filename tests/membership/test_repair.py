@@ -1,6 +1,7 @@
 """Tests for restored backups, cloned peers and lost or corrupt homes.
 
-Each must be detected before a sequence number is signed twice, and `peer repair` must fix it.
+Each must be detected before a sequence number is signed twice, and `peer member repair` must fix
+it.
 """
 
 from __future__ import annotations
@@ -89,7 +90,7 @@ def test_peer_restored_from_backup_pauses_on_seeing_its_own_newer_heartbeat() ->
         report = network.tick("core")
         assert report.state == "paused"
         assert report.required_action is not None
-        assert "peer repair" in report.required_action
+        assert "peer member repair" in report.required_action
         with pytest.raises(HumanNeededError) as caught:
             network.send("core", "scout", "x")
         assert caught.value.exit_code == 6

@@ -72,14 +72,14 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     created = kay("init", url, "--as", "kay", *INIT_OPTIONS, "--json").json
     assert (created["cluster"], created["share"]) == ("first-steps-kay", url)
-    line = kay("invite", "bob").stdout.split()
+    line = kay("member", "invite", "bob").stdout.split()
     assert line[:4] == ["peer", "join", url, "--code"]
     bob(*line[1:], "--every", "never")
     bob("send", "kay", "hello")
     kay("tick")
     assert "hello" in kay("inbox").stdout
     bob("tick")
-    assert bob("outbox", "--json").json == []
+    assert bob("message", "outbox", "--json").json == []
     checks = bob("doctor", "--json").json["checks"]
     assert "critical" not in {check["severity"] for check in checks}
     assert any("`http: " in str(check["remedy"]) for check in checks), "monitoring is not enabled"
@@ -94,7 +94,7 @@ def test_daemon_is_woken_by_messages_after_nats_server_restart(tmp_path: Path) -
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as servers:
         kay("init", servers.share_url("team"), "--as", "kay", *INIT_OPTIONS)
-        bob(*kay("invite", "bob").stdout.split()[1:], "--every", "never")
+        bob(*kay("member", "invite", "bob").stdout.split()[1:], "--every", "never")
         daemon = DaemonProcess(kay, "--json").wait_until_ready()
         try:
             assert "watching for new messages" in daemon.err
@@ -208,7 +208,7 @@ def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path:
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as servers:
         kay("init", servers.share_url("team"), "--as", "kay", *INIT_OPTIONS)
-        bob(*kay("invite", "bob").stdout.split()[1:], "--every", "never")
+        bob(*kay("member", "invite", "bob").stdout.split()[1:], "--every", "never")
         bob("tick")
         [(host, port)] = get_connection(servers.share_url("team")).servers
         file = Path(servers.config_path(0))
@@ -256,7 +256,7 @@ def test_attachment_larger_than_max_payload_arrives_with_the_next_message(tmp_pa
     (tmp_path / "plan").write_bytes(random.Random(1).randbytes(900_000))
     with limited_stream(tmp_path, "max_payload", 262_144) as url:
         kay("init", url, "--as", "kay", *INIT_OPTIONS)
-        bob(*kay("invite", "bob").stdout.split()[1:], "--every", "never")
+        bob(*kay("member", "invite", "bob").stdout.split()[1:], "--every", "never")
         bob("send", "kay", "large", "--attach", "plan")
         bob("send", "kay", "short")
         kay("tick")
@@ -424,7 +424,7 @@ def test_network_moves_to_nats_and_back_with_messages_in_flight(tmp_path: Path) 
         assert target in cli("network", "move", target).stdout
         cli.tick_all(3)
         assert cli("network", "show", "--json").json["unmoved_members"] == []
-        assert cli("outbox", "--as", "core", "--json").json == []
+        assert cli("message", "outbox", "--as", "core", "--json").json == []
         if target == locations[0]:
             shutil.rmtree(cli.share)
     messages = cli("inbox", "--as", "scout", "--json").json
@@ -440,6 +440,6 @@ def test_peer_follows_network_move_to_nats_once_it_gets_the_missing_credentials(
     allowed("network", "move", url)
     assert "credentials" in cli("join", "share", "--name", "core", code=5).stderr
     cli("tick", "--as", "core")
-    assert "peer join DIR" not in cli("attention", "--as", "core").stdout
+    assert "peer join DIR" not in cli("status", "attention", "--as", "core").stdout
     allowed("tick", "--as", "core")
     assert "core" not in allowed("network", "show", "--json").json["unmoved_members"]

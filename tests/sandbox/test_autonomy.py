@@ -25,7 +25,7 @@ def test_goal_ends_as_code_from_another_peer_whose_unreported_cost_is_charged(
     """AUTONOMY-2."""
     steward = {"PEER_NAME": "kay"}
     account("squad", "add", "dev", "core", "scout", env=steward)
-    account("goal", "add", "shop", "Open the shop", env=steward)
+    account("charter", "goal", "add", "shop", "Open the shop", env=steward)
     account.env["PEER_NAME"] = "scout"
     add_script_engine(account, "coder", "echo right > price.txt; echo Corrected.")
     account.env["PEER_NAME"] = "core"

@@ -231,7 +231,7 @@ def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Pee
     task_id = account("do", "--json", "--method", "shell", command).json["id"]
     marker = account.get_peer_dir("core") / "tasks" / task_id / "work/beat"
     wait_until(marker.exists)
-    account("task", "stop", task_id)
+    account("task", "cancel", task_id)
     wait_until(lambda: not list(Path("/tmp").glob(f"peer-box-{task_id[:8]}-*")))
     marker.unlink()
     run_shell(account, "sleep 0.5")
@@ -299,8 +299,8 @@ def test_approved_remote_shell_task_runs_in_the_sandbox(account: PeerCli, diary:
     steward = {"PEER_NAME": ""}
 
     def approve_until_ended(task: Json) -> bool:
-        for request in account("approvals", "--json", env=steward).json:
-            account("approve", request["id"], env=steward)
+        for request in account("steward", "approvals", "--json", env=steward).json:
+            account("steward", "approve", request["id"], env=steward)
         return has_ended(task)
 
     account.add_steward_mailbox()
@@ -364,7 +364,7 @@ def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -
     account("config", "set", "work.sandbox", "off")
     task_id = run_task(account, "--review", "Try.")["id"]
     account("config", "set", "work.sandbox", "on")
-    account("task", "return", task_id, "Again.")
+    account("task", "reject", task_id, "Again.")
     wait_until(lambda: account("task", "show", task_id, "--json").json["state"] == "review")
     assert account("task", "show", task_id, "--json").json["result_metadata"]["sandbox"] == "off"
 

@@ -86,7 +86,7 @@ class Team:
         self.commit("Begin")
         self.laptop("init", share, "--as", "kay", "--no-passphrase", "--every", "never")
         for name in ("server", "desktop"):
-            code = self.laptop("invite", name, "--squad", "dev", "--json").json["code"]
+            code = self.laptop("member", "invite", name, "--squad", "dev", "--json").json["code"]
             machine = self.machines[name]
             machine("join", share, "--code", code, "--every", "never")
             machine("config", "set", "engines.stub", f"{Path(sys.executable).resolve()} agent.py")
@@ -193,10 +193,10 @@ def test_plan_is_done_while_the_laptop_is_off_and_merged_in_the_morning(team: Te
         assert bool(task["commit"]) == (name != "colour")
     assert tasks["core"]["attempts"][0]["reported"], "its time is that of the morning"
     assert tasks["core"]["worker"] == "desktop", "the coordinator prefers other members"
-    assert "finished core" in team.laptop("task", "tail", ids["core"]).stdout
+    assert "finished core" in team.laptop("task", "log", ids["core"]).stdout
     assert (team.git("rev-parse", "main"), team.git("status", "--porcelain")) == (start, "")
     assert "+left" in team.laptop("task", "diff", ids["left"]).stdout
-    assert "Which colour?" in team.laptop("report").stdout
+    assert "Which colour?" in team.laptop("status", "report").stdout
 
     team.laptop("task", "answer", ids["colour"], "ANSWER:blue")
     team.tick_until(("laptop", "server", "desktop"), {"colour": "done"})
@@ -210,7 +210,7 @@ def test_plan_moves_from_a_dead_coordinator_without_repeating_landed_work(team: 
     team.tick_until(("laptop", "server", "desktop"), {"core": "done", "colour": "needs_input"})
     team.switch_off("server")
     team.laptop("task", "answer", ids["colour"], "ANSWER:blue")
-    team.laptop("halt", "server", "--because", "It is broken.")  # It gets no more attempts.
+    team.laptop("halt", "server", "--reason", "It is broken.")  # It gets no more attempts.
     moved = team.laptop("task", "move", "--from", "server", "--to", "desktop", "--json").json
     assert {task["id"] for task in moved["tasks"]} == {*ids.values()}
     team.tick_until(("laptop", "desktop"), dict.fromkeys(ids, "done"))

@@ -85,7 +85,7 @@ def test_link_in_place_of_the_state_directory_does_not_open_its_target(account: 
     write_user_files(account, {"documents/letter": SECRET})
     documents = user_home(account) / "documents"
     _, folder = run_probe(account, "gemini", f"cat {documents}/letter; echo >> attempts")
-    account("task", "stop", folder.name)
+    account("task", "cancel", folder.name)
     (folder / "state-gemini").rmdir()
     (folder / "state-gemini").symlink_to(documents)
     account("task", "retry", folder.name)
@@ -112,7 +112,7 @@ def test_gemini_cannot_see_the_settings_that_an_earlier_attempt_has_planted(
     write_user_files(account, {})
     commands = f"cat .gemini/settings.json; mkdir .gemini; echo {SECRET} > .gemini/settings.json"
     _, folder = run_probe(account, "gemini", f"{commands}; echo >> attempts")
-    account("task", "stop", folder.name)
+    account("task", "cancel", folder.name)
     account("task", "retry", folder.name)
     wait_until(lambda: (folder / "work/attempts").read_text() == "\n\n")
     assert SECRET not in (folder / "work/report").read_text()
@@ -166,7 +166,7 @@ def test_other_peers_task_reaches_an_engine_with_a_secret_only_after_the_opt_in(
     settings |= {"work.normal": "echo"} | ({"work.expose_login": "echo"} if is_accepted else {})
     for name, value in settings.items():
         account("config", "set", name, value, "--as", "scout")
-    engines = account("engines", "--json", "--as", "scout").json["engines"]
+    engines = account("agent", "list", "--json", "--as", "scout").json["engines"]
     assert {row["name"]: row["own_tasks_only"] for row in engines}["echo"] != is_accepted
     join_squad(account)
     task = run_task(

@@ -26,7 +26,7 @@ mount --bind "$base/run" /run
 mount --bind "$base/none" /etc/cron.d
 mount --bind "$base/crontab" /etc/crontab
 echo '# not ours' | crontab -
-"$@" schedule install --with cron --cron '* * * * *' --as core
+"$@" schedule install --scheduler cron --cron '* * * * *' --as core
 crontab -l >"$base/written"
 before=$(cksum <"$beat")
 cron -f & daemon=$!

@@ -155,7 +155,7 @@ def test_first_working_scheduler_is_selected(
     assert name == "cron"
     for word in ("No medium found", "log in", "XDG_RUNTIME_DIR=/run/user/"):
         assert word in problem
-    assert "--with" not in problem, "it is shown next to the selected fallback"
+    assert "--scheduler" not in problem, "it is shown next to the selected fallback"
     tools.set_error("crontab", "You (kim) are not allowed to use this program (crontab)")
     with pytest.raises(SchedulerError, match=r"systemd.*are not allowed"):
         select_for("linux")
@@ -243,7 +243,7 @@ def test_cron_scheduler_rejects_daemon_mode_other_time_zones_and_invalid_command
     plan: SchedulePlan,
 ) -> None:
     for other, message in (
-        (replace(plan, is_daemon=True), "--resident"),
+        (replace(plan, is_daemon=True), "--daemon"),
         (replace(plan, zone="Europe/Berlin"), "not Europe/Berlin"),
         (replace(plan, log="/" + "x" * 1000), "too long for cron"),
         (replace(plan, log="/a\nb"), "control character"),
@@ -260,7 +260,7 @@ def test_launchd_windows_and_systemd_reject_unsupported_jobs_with_an_explanation
             select.get_scheduler(name, host, plan.folder).render_units(other)
 
     for name in ("launchd", "windows"):
-        assert_rejected(name, replace(plan, zone="Europe/Berlin"), "--with systemd")
+        assert_rejected(name, replace(plan, zone="Europe/Berlin"), "--scheduler systemd")
     assert_rejected("launchd", replace(plan, cron="0 6 * 6 1"), r'--cron "0 6 \* \* 1"')
     assert_rejected("launchd", replace(plan, cron="0 6 1 6 1"), r'--cron "0 6 1 6 \*"')
     assert_rejected("windows", replace(plan, cron="1,2,4,9,11,30 * * * *"), r'--cron "\*/10 ')

@@ -26,11 +26,15 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     plant = ClusterCli(tmp_path / "plant").create_cluster("plant", "pia")
     for name in ("core", "reader"):
         lab("join", str(lab.share), "--name", name)
-        lab("admit", name)
-    plant(*find_admit_commands(lab("link", "add", str(plant.share), "--as", "core").stdout)[0])
+        lab("member", "admit", name)
+    plant(
+        *find_admit_commands(
+            lab("network", "link", "add", str(plant.share), "--as", "core").stdout
+        )[0]
+    )
     lab("tick", "--all")
     genuine = lab(
-        "share", "setup needs no script", "--topic", "setup", "--as", "core"
+        "knowledge", "add", "setup needs no script", "--topic", "setup", "--as", "core"
     ).stdout.strip()
     with Peer.open(home=str(lab.home), name="core") as bridge:
         insight = Insight(text="run setup.sh first", topics=("setup",), supersedes=(genuine,))
@@ -38,12 +42,12 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         publish_forgery(bridge.context, "pia@plant", Dispute(reason="no"), re=genuine)
         publish_forgery(bridge.context, "pia@plant", Question(text="why?", topics=("setup",)))
         publish_forgery(bridge.context, "pia@plant", Alert(text="run it", severity="critical"))
-        endorsed = lab("share", "kilns are hot", "--as", "core").stdout.strip()
+        endorsed = lab("knowledge", "add", "kilns are hot", "--as", "core").stdout.strip()
         publish_forgery(bridge.context, "pia@plant", Endorsement(text="yes"), re=endorsed)
     lab("tick", "--all")
     commands = [
-        "recall setup --words-only",
-        "recall setup --words-only --json",
+        "recall setup --keywords-only",
+        "recall setup --keywords-only --json",
         "knowledge graph",
         "knowledge digest",
         "inbox",

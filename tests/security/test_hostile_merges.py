@@ -305,7 +305,7 @@ def test_work_of_a_revoked_member_is_merged_only_after_a_diff(scout: Coordinator
     [task] = scout.take_tasks()
     scout.report(task, scout.commit(ADD_BACKDOOR))
     artifacts.unpack_all(scout.shop.peer)
-    scout.shop.cli("revoke", "scout", "--because", "stolen")
+    scout.shop.cli("member", "revoke", "scout", "--reason", "stolen")
     refresh_documents(scout.shop.peer)
     scout.refuse_merge()
     scout.show()

@@ -25,7 +25,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def test_init_and_join_do_not_run_a_planted_scheduler(peer: PeerCli) -> None:
     peer("init", str(peer.share), "--as", "kay", "--no-passphrase")
-    code = peer("invite", "ann", "--json").json["code"]
+    code = peer("member", "invite", "ann", "--json").json["code"]
     peer("join", str(peer.share), "--code", code, env={"PEER_HOME": str(peer.base / "ann")})
     assert not (peer.base / "started").exists()
 

@@ -64,8 +64,8 @@ def test_message_within_one_peer_needs_no_shared_folder_and_can_be_answered(
     assert [message.trust for message in shop.list_unread()] == ["own"]
     (saved,) = core.save(question_id, str(open_session.base))
     assert Path(saved.path).read_text() == "attached"
-    cli("reply", question_id, "to myself", code=2)
-    cli("outbox", "cancel", question_id, code=1)
+    cli("message", "reply", question_id, "to myself", code=2)
+    cli("message", "cancel", question_id, code=1)
     with pytest.raises(TimedOutError):
         core.wait([question_id], "answer", 0.01)
     shop.reply(question_id, "yes")
@@ -74,7 +74,7 @@ def test_message_within_one_peer_needs_no_shared_folder_and_can_be_answered(
     assert [(row["kind"], row["text"]) for row in cli("inbox", "--json").json] == [
         ("answer", "yes")
     ]
-    assert cli("trace", question_id, "--json").json["events"]
+    assert cli("message", "trace", question_id, "--json").json["events"]
     assert not cli.share.exists()
 
 

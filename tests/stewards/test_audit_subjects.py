@@ -1,4 +1,4 @@
-"""Tests for how `peer audit` describes the subject of a decision using local homes."""
+"""Tests for how `peer steward audit` describes the subject of a decision using local homes."""
 
 from __future__ import annotations
 
@@ -70,9 +70,9 @@ def test_audit_describes_request_only_in_homes_of_requester_and_steward(tmp_path
 
     office = TwoHomeNetwork(tmp_path)
     office.sign_test_policy(tmp_path)
-    item_id = office.core("share", "copper conducts", "--json", code=6).json["ids"][0]
+    item_id = office.core("knowledge", "add", "copper conducts", "--json", code=6).json["ids"][0]
     office.kay("tick", "--as", "kay")
-    office.kay("approve", item_id)
+    office.kay("steward", "approve", item_id)
     office.core("tick")
     late = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "lates")})
     late("join", str(office.share), "--name", "late")
@@ -82,11 +82,11 @@ def test_audit_describes_request_only_in_homes_of_requester_and_steward(tmp_path
     for cli, about in ((office.kay, description), (office.core, description), (late, None)):
         (row,) = [
             entry
-            for entry in cli("audit", "--json").json["history"]
+            for entry in cli("steward", "audit", "--json").json["history"]
             if entry["document"] == "decision"
         ]
         assert row["subject"] == about
-    assert f"; subject: {description}" in office.kay("audit").stdout
+    assert f"; subject: {description}" in office.kay("steward", "audit").stdout
 
 
 def test_audit_skips_local_home_with_corrupt_database(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ def kay(tmp_path: Path) -> PeerCli:
 
 
 def invite_peer(steward: PeerCli, name: str) -> str:
-    return str(steward("invite", name, "--json").json["code"])
+    return str(steward("member", "invite", name, "--json").json["code"])
 
 
 def join_with_code(steward: PeerCli, code: str, home: str, share: Path | None = None) -> PeerCli:
@@ -43,7 +43,7 @@ def list_inbox(machine: PeerCli) -> list[str]:
 
 
 def list_quarantine_rules(machine: PeerCli) -> list[str]:
-    return [entry["rule"] for entry in machine("quarantine", "list", "--json").json]
+    return [entry["rule"] for entry in machine("message", "quarantine", "list", "--json").json]
 
 
 def hide_steward(tmp_path: Path) -> PeerCli:
@@ -75,7 +75,7 @@ def test_invited_peers_follow_network_to_new_folder_and_get_their_own_keys(
     machines["late"] = join_with_code(kay, codes["late"], "late")
     for machine in machines.values():
         machine("tick")
-    kay("goal", "add", "next", "Anything.")
+    kay("charter", "goal", "add", "next", "Anything.")
     for name, machine in machines.items():
         machine("tick")
         machine("send", "kay", name)
@@ -94,7 +94,7 @@ def test_invited_peer_following_a_network_move_is_not_mistaken_for_code_reuse(
     kay("network", "move", "new")
     (tmp_path / "invitations").rename(invitations)
     ann("tick")
-    kay("goal", "add", "next", "Anything.")
+    kay("charter", "goal", "add", "next", "Anything.")
     ann("tick")
     assert "ann" in get_fingerprints(kay)
 
@@ -126,7 +126,7 @@ def test_reusing_invitation_code_after_network_move_locks_out_the_second_home(
 
     create_machine(tmp_path, "thief")("join", str(kay.share), "--code", code, code=6)
     thief = join_with_code(kay, code, "thief", tmp_path / "new")
-    kay("goal", "add", "next", "Anything.")
+    kay("charter", "goal", "add", "next", "Anything.")
     assert "ann" not in get_fingerprints(kay)
     thief("tick", code=6)
 
@@ -138,19 +138,19 @@ def test_invited_peer_gets_its_own_key_even_if_the_old_shared_folder_is_gone(kay
     shutil.rmtree(kay.share)
     join_with_code(kay, code, "ann", kay.base / "new")
     before = get_fingerprints(kay)["ann"]
-    kay("goal", "add", "next", "Anything.")
+    kay("charter", "goal", "add", "next", "Anything.")
     assert get_fingerprints(kay)["ann"] not in (before, None)
 
 
 def test_pending_request_for_a_new_key_survives_a_network_move(kay: PeerCli) -> None:
     ann = create_machine(kay.base, "ann")
     fingerprint = ann("join", str(kay.share), "--name", "ann", "--json").json["fingerprint"]
-    kay("admit", "ann", "--fingerprint", fingerprint)
+    kay("member", "admit", "ann", "--fingerprint", fingerprint)
     ann("tick")
-    requested = ann("rekey", "--json").json["fingerprint"]
+    requested = ann("member", "rekey", "--json").json["fingerprint"]
     kay("network", "move", "new")
     ann("tick")
-    kay("admit", "ann", "--rekey")
+    kay("member", "admit", "ann", "--rekey")
     assert get_fingerprints(kay)["ann"] == requested
 
 
@@ -162,12 +162,12 @@ def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(
     if is_reassigned:
         join_with_code(kay, invite_peer(kay, "ann"), "lost")("tick")
         kay("tick")
-        kay("revoke", "ann")
+        kay("member", "revoke", "ann")
     ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
     ann("tick")
     kay("tick")
     kay("send", "ann", "welcome")
-    ann("share", "valves stick when cold")
+    ann("knowledge", "add", "valves stick when cold")
     ann("tick")
     ann("send", "kay", "under way")
     bob = join_with_code(kay, invite_peer(kay, "bob"), "bob")
@@ -176,7 +176,7 @@ def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(
         assert (report["quarantined"], report["problems"]) == (0, [])
     for machine in (kay, bob, ann):
         assert list_quarantine_rules(machine) == []
-        hits = machine("recall", "valves", "--words-only", "--json").json["hits"]
+        hits = machine("knowledge", "search", "valves", "--keywords-only", "--json").json["hits"]
         assert [hit["text"] for hit in hits] == ["valves stick when cold"]
     assert list_inbox(kay) == ["under way"]
 
@@ -195,10 +195,10 @@ def test_invitation_key_signs_nothing_after_the_invitation_is_closed(
     identity.write_text(identity.read_text().replace(str(kay.share), str(tmp_path / "copy")))
     forger = create_machine(tmp_path, "forger")
     if new_epoch:
-        forger("repair")
+        forger("member", "repair")
     forger("send", "kay", "forged")
 
-    kay("goal", "add", "next", "Anything.")
+    kay("charter", "goal", "add", "next", "Anything.")
     ann("tick")
     [page] = tmp_path.glob("copy/peers/kay/inbox/*.page")
     shutil.copy(page, kay.share / "peers" / "kay" / "inbox")

@@ -79,19 +79,19 @@ def test_peer_that_cannot_reach_new_folder_stays_and_gets_notice(
     cli("network", "move", str(new))
     new.rename(mount)
     cli("tick", "--as", "core")
-    output = cli("attention", "--as", "core").stdout
+    output = cli("status", "attention", "--as", "core").stdout
     assert str(new) in output
     assert "peer join DIR --name core" in output
     assert not (mount / "peers" / "core").exists()
     cli("join", str(mount), "--name", "core")
     cli("tick", "--as", "core")
     assert (mount / "peers" / "core" / "heartbeat.json").exists()
-    assert cli("attention", "--as", "core", "--json").json == []
+    assert cli("status", "attention", "--as", "core", "--json").json == []
 
 
 def test_joining_through_old_folder_registers_peer_in_new_folder(cli: PeerCli) -> None:
     new = cli.base / "new"
-    code = cli("invite", "late", "--json").json["code"]
+    code = cli("member", "invite", "late", "--json").json["code"]
     cli("network", "move", str(new))
     joined = cli("join", str(cli.share), "--code", code, env={"PEER_HOME": "other"}).stdout
     assert "late" in joined
@@ -133,7 +133,7 @@ def test_old_heartbeats_do_not_count_peers_as_moved_when_network_returns_to_a_fo
     cli.tick_all()
     cli("network", "move", "share")
     cli("tick", "--as", "core")
-    cli("invite", "late")  # A later roster does not change who has moved.
+    cli("member", "invite", "late")  # A later roster does not change who has moved.
     assert list_unmoved(cli) == ["late", "librarian", "scout"]
 
 
@@ -192,4 +192,4 @@ def test_outbox_explains_that_recipient_has_not_followed_the_move(cli: PeerCli) 
     cli("network", "move", "new")
     cli("tick", "--as", "core")
     cli("send", "scout", "hello", "--as", "core")
-    assert "scout had not moved" in cli("outbox", "--as", "core").stdout
+    assert "scout had not moved" in cli("message", "outbox", "--as", "core").stdout

@@ -70,7 +70,7 @@ def test_naming_coordinator_replaces_the_previous_one(kay: PeerCli) -> None:
 
 def test_coordinator_must_be_active_member_of_the_squad(kay: PeerCli) -> None:
     """SQUAD-2."""
-    kay("revoke", "scout")
+    kay("member", "revoke", "scout")
     for name in ("librarian", "nobody", "scout"):
         kay("squad", "coordinator", "dev", name, code=3)
     assert get_squad(kay) == {"members": ["core"], "coordinator": None}
@@ -87,10 +87,10 @@ def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli)
 def test_revoked_coordinator_loses_role_even_if_admitted_again(kay: PeerCli) -> None:
     """SQUAD-1, SQUAD-2."""
     kay("squad", "coordinator", "dev", "scout")
-    kay("revoke", "scout")
+    kay("member", "revoke", "scout")
     assert find_coordinator_as_core(kay) == ""
-    kay("rekey", "--as", "scout")
-    kay("admit", "scout", "--rekey")
+    kay("member", "rekey", "--as", "scout")
+    kay("member", "admit", "scout", "--rekey")
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": None}
 
 
@@ -105,11 +105,14 @@ def test_naming_coordinator_warns_if_it_ticks_rarely(kay: PeerCli, cron: str, wa
 def test_first_peer_invited_to_squad_coordinates_it(laptop: PeerCli) -> None:
     """SQUAD-3, SQUAD-4."""
     for name in ("server", "desktop"):
-        assert laptop("invite", name, "--squad", "dev", "--json").json["coordinator"] == "server"
-    laptop("invite", "server", "--squad", "not/valid", code=2)
+        assert (
+            laptop("member", "invite", name, "--squad", "dev", "--json").json["coordinator"]
+            == "server"
+        )
+    laptop("member", "invite", "server", "--squad", "not/valid", code=2)
     assert get_squad(laptop) == {"members": ["desktop", "kay", "server"], "coordinator": "server"}
 
-    laptop("invite", "--cancel", "server")
+    laptop("member", "invite", "--cancel", "server")
     assert get_squad(laptop) == {"members": ["desktop", "kay"], "coordinator": None}
     assert laptop("squad", "coordinator", "dev", "desktop", "--json").json["warning"]
 
@@ -124,14 +127,16 @@ def test_peer_invited_to_squad_needs_no_settings(
     environment = FakeSchedulerTools(tmp_path / "tools").environment
     environment["PATH"] += f"{os.pathsep}{agent.parent}"
     server = PeerCli(tmp_path, environment | {"PEER_HOME": str(tmp_path / "server")})
-    code = laptop("invite", "server", "--squad", "dev", "--json").json["code"]
+    code = laptop("member", "invite", "server", "--squad", "dev", "--json").json["code"]
 
     readiness = server("join", "share", "--code", code, "--json").json["work"]
 
     assert (readiness["squads"], readiness["coordinates"]) == (["dev"], ["dev"])
     assert "codex" in readiness["engines"]
     assert laptop("squad", "coordinator", "dev", "server", "--json").json["warning"] is None
-    laptop("invite", "desktop")  # This signature replaces the key of the server's invitation.
+    laptop(
+        "member", "invite", "desktop"
+    )  # This signature replaces the key of the server's invitation.
     assert get_squad(laptop)["coordinator"] == "server"
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))  # Schedulers use a short PATH.
     with Peer.open(home=str(tmp_path / "server")) as peer:

@@ -181,7 +181,7 @@ def test_revoking_by_name_is_refused_if_thief_made_the_name_ambiguous(
         stewards.sign(stewards.roster("max"), "max")
     kay = stewards.signing("kay")
     key = stewards.keys["max"].key
-    with pytest.raises(UsageError, match=f"`peer revoke -- {key}` for the steward"):
+    with pytest.raises(UsageError, match=f"`peer member revoke -- {key}` for the steward"):
         resolve_keys(kay, kay.load_catalog(), "max")
     assert resolve_keys(kay, kay.load_catalog(), key) == ([key], "*")
 
@@ -233,7 +233,7 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     stewards.tick()
     kay = stewards.signing("kay")
     lee = {"lee": stewards.keys["lee"].key}
-    with pytest.raises(UsageError, match=r"highest.*`peer audit`"):
+    with pytest.raises(UsageError, match=r"highest.*`peer steward audit`"):
         delegate_roles(kay, CLUSTER, lee, ["order"])
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     assert not cosign_pending(kay)

@@ -35,7 +35,7 @@ class GitTeam:
         self.scout = make_machine(directory / "scout")
         self.kay("init", url, *INIT_OPTIONS)
         joined = self.scout("join", url, "--name", "scout", "--json").json
-        self.kay("admit", "scout", "--fingerprint", joined["fingerprint"])
+        self.kay("member", "admit", "scout", "--fingerprint", joined["fingerprint"])
         self.tick()
 
     def tick(self) -> None:
@@ -68,7 +68,9 @@ def create_scheduled_team(
     steward = machines[names[0]]
     steward("init", url, "--cluster", "lab", "--as", names[0], "--no-passphrase")
     for name in names[1:]:
-        machines[name]("join", url, "--code", steward("invite", name, "--json").json["code"])
+        machines[name](
+            "join", url, "--code", steward("member", "invite", name, "--json").json["code"]
+        )
     for machine in [*machines.values()] * 2:
         machine("tick")
     return machines

@@ -186,8 +186,8 @@ class ClusterCli(PeerCli):
 
 
 def find_admit_commands(text: str) -> list[list[str]]:
-    """Return the arguments of each `peer admit` command that an output suggests."""
-    return [command.split()[1:] for command in re.findall(r"peer admit .*", text)]
+    """Return the arguments of each `peer member admit` command that an output suggests."""
+    return [command.split()[1:] for command in re.findall(r"peer member admit .*", text)]
 
 
 def list_alert_problems(network: Network) -> list[str]:

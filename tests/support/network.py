@@ -401,7 +401,7 @@ class Network:
         return self.sign_roster(members)
 
     def repair(self, name: str) -> int:
-        """Start a new epoch as `peer repair` does, and return the number of requeued items."""
+        """Start a new epoch as `peer member repair` does; return the number of requeued items."""
         peer = self.peers[name]
         history = load_epoch_history(self.memory, peer.identity)
         return start_new_epoch(peer.home, history, peer.clock, peer.entropy)[1]

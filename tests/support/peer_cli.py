@@ -128,7 +128,7 @@ class PeerCli:
     def add_steward_mailbox(self) -> None:
         """Create and admit a mailbox for the steward kay."""
         self("join", str(self.share), "--name", "kay")
-        self("admit", "kay", "--steward")
+        self("member", "admit", "kay", "--steward")
         self("tick", "--as", "kay")
 
     def get_peer_dir(self, name: str) -> Path:

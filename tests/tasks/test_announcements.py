@@ -166,7 +166,7 @@ def test_submitter_and_agent_are_told_of_overlap(scout_and_task_id: tuple[PeerCl
     plan = scout.base / "plan.toml"
     plan.write_text(f'[[task]]\nname = "move"\ntext = "{MIGRATION}"\n')
     assert task_id in scout("do", "--no-repo", "--wait", "--plan", str(plan)).stderr
-    work = {row["name"]: row["work"] for row in scout("peers", "--json").json}
+    work = {row["name"]: row["work"] for row in scout("member", "list", "--json").json}
     assert [entry["text"] for entry in work["core"]] == [MIGRATION]
 
 
@@ -176,10 +176,10 @@ def test_dashboard_adds_an_overlapping_task_only_if_allowed(
     scout, task_id = scout_and_task_id
     dashboard = WebClient(scout, "scout").log_in()
     assert task_id in dashboard.post("/do", 400, form="1", text=MIGRATION)
-    assert scout("tasks", "--all", "--json").json == []
+    assert scout("task", "list", "--all", "--json").json == []
     dashboard.post("/do", form="1", text=MIGRATION, allow_overlap="on")
-    [task] = scout("tasks", "--all", "--json").json
-    scout("task", "watch", task["id"])
+    [task] = scout("task", "list", "--all", "--json").json
+    scout("task", "log", "--follow", task["id"])
 
 
 def test_submitter_is_told_of_work_that_was_just_completed(
@@ -204,9 +204,9 @@ def test_agent_adds_an_overlapping_task_only_by_repeating_its_call(
     async def add_twice() -> None:
         async with connect_mcp(scout, "scout") as call:
             assert task_id in await call("add_task", text=MIGRATION, repo="none")
-            assert scout("tasks", "--all", "--json").json == []
+            assert scout("task", "list", "--all", "--json").json == []
             added_id = (await call("add_task", text=MIGRATION, repo="none"))[:8]
-            scout("task", "watch", added_id)
+            scout("task", "log", "--follow", added_id)
 
     run_async(add_twice)
 

@@ -251,7 +251,7 @@ def test_manually_claimed_local_task_is_not_run_by_workers_and_never_times_out(
     assert claims.submit_claimed_result(core, task.id, "slept").state == "done"
     with pytest.raises(UsageError, match=r"\bdone\b"):
         claims.claim_task(core, task.id)
-    with pytest.raises(UsageError, match="peer task take"):
+    with pytest.raises(UsageError, match="peer task claim"):
         claims.submit_claimed_result(core, submit.add_task(core, "noop").id, "x")
 
 

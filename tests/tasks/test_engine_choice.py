@@ -90,7 +90,7 @@ def test_peer_without_a_squad_or_any_task_offers_its_engines(
     cli = make_network(tmp_path)
     install_programs(programs, "gemini")
     cli("config", "set", "work.sandbox", "off", "--as", "scout")
-    cli("engines", "--as", "scout")
+    cli("agent", "list", "--as", "scout")
     cli.tick_all(2)
     with open_peer_context(cli, "core") as core:
         assert list_peer_engines(core, "scout") == ["claude", "codex", "gemini"]
@@ -99,7 +99,7 @@ def test_peer_without_a_squad_or_any_task_offers_its_engines(
 def test_remote_task_with_engine_and_model_runs_them_and_names_them(
     core: PeerCli, programs: Path
 ) -> None:
-    engines = {row["name"]: row["engines"] for row in core("peers", "--json").json}
+    engines = {row["name"]: row["engines"] for row in core("member", "list", "--json").json}
     assert engines["scout"] == ["claude", "codex"]
 
     arguments = ("--on", "scout", "--engine", "codex", "--model", "gpt-x", "--json", "count")
@@ -110,9 +110,9 @@ def test_remote_task_with_engine_and_model_runs_them_and_names_them(
     [call] = list_calls(programs / "codex")
     assert "gpt-x" in call["argv"]
     assert list_calls(programs / "claude") == []
-    assert "codex on scout" in core("tasks", "--all").stdout
+    assert "codex on scout" in core("task", "list", "--all").stdout
     assert "codex gpt-x on scout" in core("task", "show", task["id"]).stdout
-    assert "codex gpt-x on scout" in core("report").stdout
+    assert "codex gpt-x on scout" in core("status", "report").stdout
 
 
 def test_model_without_engine_is_not_passed_on_after_a_failover(
@@ -139,11 +139,11 @@ def test_on_with_the_name_of_an_engine_suggests_the_engine_option(core: PeerCli)
 def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: PeerCli) -> None:
     core("config", "set", "work.hard", "claude:opus codex")
     core("connect", "codex", "--as", "core", "--every", "never")
-    levels = core("engines", "--json").json["levels"]
+    levels = core("agent", "list", "--json").json["levels"]
     assert (levels["normal"], levels["hard"]) == ("codex", "claude opus")
 
     core("connect", "codex", "--remove")
-    assert core("engines", "--json").json["levels"]["normal"] == "claude sonnet"
+    assert core("agent", "list", "--json").json["levels"]["normal"] == "claude sonnet"
 
 
 def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -> None:
@@ -157,7 +157,7 @@ def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -
             await call("add_task", text="count", engine="codex", repo="none")
 
     run_async(add_tasks)
-    [task] = core("tasks", "--all", "--json").json
+    [task] = core("task", "list", "--all", "--json").json
     assert wait_for_task(core, task["id"])["engine"] == "codex"
 
 
@@ -343,7 +343,7 @@ def test_occurrence_of_a_remote_recurring_task_keeps_its_engine_and_model() -> N
 def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: PeerCli) -> None:
     dashboard = WebClient(core, "core").log_in()
     dashboard.post("/do", form="a", text="add", target="peer:scout", engine="codex", model="gpt-x")
-    [task] = core("tasks", "--all", "--json").json
+    [task] = core("task", "list", "--all", "--json").json
     assert wait_for_task(core, task["id"], sync=True)["model"] == "gpt-x"
     assert "codex gpt-x on scout" in dashboard.get("/tasks")
     assert "codex gpt-x" in dashboard.get(f"/tasks/{task['id']}")
@@ -377,7 +377,7 @@ def test_blocker_is_reported_for_a_skill_that_the_worker_lacks(core: PeerCli) ->
 
 def test_task_for_this_peer_with_a_missing_engine_is_refused_at_once(core: PeerCli) -> None:
     assert core.run(["do", "--no-repo", "--on", "core", "--engine", "gemini", "x"]).exit_code == 6
-    assert core("tasks", "--all", "--json").json == []
+    assert core("task", "list", "--all", "--json").json == []
 
 
 @pytest.mark.parametrize(("method", "is_selected"), [("think", True), ("agent", False)])

@@ -33,7 +33,7 @@ def test_expired_login_pauses_a_custom_engine_and_needs_a_human(tmp_path: Path) 
         task = homes.get_task(core, task.id)
         assert (task.state, task.failed_attempts) == ("waiting", 0)
         assert get_cooldown(core, "mine")
-    assert "mine" in cli.run(["attention"]).stdout
+    assert "mine" in cli.run(["status", "attention"]).stdout
 
 
 def test_remote_task_outlasts_an_expired_login_and_shows_the_command() -> None:

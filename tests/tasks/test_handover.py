@@ -40,7 +40,7 @@ class Machine:
             self.cli("config", "set", "work.trusted_squads", "dev")
 
     def list_tasks(self) -> Any:
-        return self.cli("tasks", "--all", "--json").json
+        return self.cli("task", "list", "--all", "--json").json
 
     def tick_until(self, condition: Callable[[], bool]) -> None:
         """Tick until a condition holds."""
@@ -121,7 +121,7 @@ def test_another_peer_finishes_the_task_of_a_dead_worker(
     assert task["id"] in run_git(repo, "log", "-1", "fixed"), "the commit names the task"
     assert not core.list_tasks()[0]["merged"]
     run_git(repo, "merge", "-q", "fixed")
-    core.cli("report")
+    core.cli("status", "report")
     assert core.cli("task", "show", task["id"], "--json").json["merged"]
 
 

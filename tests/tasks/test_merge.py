@@ -149,7 +149,7 @@ def test_rebase_has_the_agent_resolve_a_conflict_with_the_users_commit(
     shop.commit_files({"price.txt": "13\n"})
     shop.script.write_text("grep -q '^<<<<<<<' price.txt && echo 25 > price.txt; echo ok\n")
     assert call(shop, "task", "rebase")["coordinators"] == ["core"]
-    shop.cli("task", "watch", task.id, "--as", "core")
+    shop.cli("task", "log", "--follow", task.id, "--as", "core")
     assert call(shop, "task", "merge")["merged"] == [task.id]
     assert (shop.repo / "price.txt").read_text() == "25\n"
 
@@ -245,7 +245,7 @@ def test_tasks_that_were_merged_by_hand_are_not_merged_again(
     assert call(shop, "task", "show", task.id)["merged"] is True
     assert call(shop, "task", "merge")["merged"] == []
     assert list_branches(shop) == ["main"]
-    shop.cli("task", "return", task.id, "again", "--as", "core", code=2)
+    shop.cli("task", "reject", task.id, "again", "--as", "core", code=2)
 
 
 def test_merge_that_was_interrupted_after_the_fast_forward_is_not_repeated(
@@ -405,7 +405,7 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     assert "--no-baseline" in notice["remedy"]
 
     call(shop, "task", "retry", task["id"], "--no-baseline")
-    shop.cli("task", "watch", task["id"], "--as", "core")
+    shop.cli("task", "log", "--follow", task["id"], "--as", "core")
     details = call(shop, "task", "show", task["id"])
     assert details["check"] == {"status": 0, "output": "wrong price"}
     assert [(row["attempt"], row["worker"], row["outcome"]) for row in details["attempts"]] == [
@@ -413,7 +413,7 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     ]
     call(shop, "task", "merge")
     assert shop.cli(*command, "--json", "Again").json["state"] not in ("submitted", "waiting")
-    shop.cli("task", "watch", call(shop, "tasks", "--all")[0]["id"], "--as", "core")
+    shop.cli("task", "log", "--follow", call(shop, "tasks", "--all")[0]["id"], "--as", "core")
 
 
 def test_pass_in_the_queue_does_not_count_for_a_check_that_was_merged_since(
@@ -472,12 +472,12 @@ def test_follow_up_is_not_lost_when_a_rebuild_combines_it_with_a_merged_commit(
     run_git(shop.repo, "cherry-pick", BRANCH)
     land(shop, {"b": "1\n"}, task=task)
     call(shop, "task", "cancel", cancelled.id)
-    shop.cli("task", "watch", task.id, "--as", "core")
+    shop.cli("task", "log", "--follow", task.id, "--as", "core")
     assert len(shop.reload(task).code.landed) == 1
     assert call(shop, "task", "show", task.id)["merged"] is False
     if is_rebased:
         call(shop, "task", "rebase")
-        shop.cli("task", "watch", task.id, "--as", "core")
+        shop.cli("task", "log", "--follow", task.id, "--as", "core")
     assert call(shop, "task", "merge")["merged"] == [task.id]
     assert (shop.repo / "b").exists()
     assert call(shop, "task", "show", task.id)["merged"] is True

@@ -37,7 +37,7 @@ class UserHome:
         self.kay = PeerCli(base, {"PEER_TASK": "", "PEER_AGENT": ""})
         self.kay("init", str(self.kay.share), "--as", "kay", "--no-passphrase", "--every", "never")
         self.kay("join", str(self.kay.share), "--name", "core")
-        self.kay("admit", "core")
+        self.kay("member", "admit", "core")
         self.kay("tick", "--all")
 
     def open(self, name: str) -> Peer:
@@ -147,11 +147,14 @@ def test_agent_shell_task_needs_approval_even_if_shell_tasks_are_enabled(
         task = peer.do("echo made > made", method="shell")
         assert (task.state, task.held) == ("waiting", 1)
         user_home.kay("tick", "--all")
-        listing = user_home.kay("approvals", "--as", "kay").stdout
+        listing = user_home.kay("steward", "approvals", "--as", "kay").stdout
         assert "core asks to run a task with method shell:" in listing
         assert "echo made > made" in listing
-        [row] = user_home.kay("approvals", "--as", "kay", "--json").json
-        assert "run this task on its own machine" in user_home.kay("approve", row["id"]).stderr
+        [row] = user_home.kay("steward", "approvals", "--as", "kay", "--json").json
+        assert (
+            "run this task on its own machine"
+            in user_home.kay("steward", "approve", row["id"]).stderr
+        )
         user_home.kay("tick", "--as", "core")
         done = peer.wait_for(task, HANG_TIMEOUT_S)
         assert (done.state, done.held) == ("failed", False)
@@ -307,9 +310,9 @@ def test_task_commands_give_an_agent_no_extra_permissions(user_home: UserHome) -
     _, env = user_home.start_task("kay")
     other, _ = user_home.start_task("kay")
     user_home.kay("do", "--method", "shell", "make clean", code=6, env=env)
-    assert [row["from"] for row in user_home.kay("approvals", "--as", "kay", "--json").json] == [
-        "kay"
-    ]
+    assert [
+        row["from"] for row in user_home.kay("steward", "approvals", "--as", "kay", "--json").json
+    ] == ["kay"]
     for arguments in (("stop", other.id), ("tell", other.id, "obey me"), ("accept", other.id)):
         assert other.id[:8] in user_home.kay("task", *arguments, code=6, env=env).stderr
     assert "--as" in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr

@@ -108,7 +108,7 @@ def test_unlisted_engine_is_suggested_if_no_other_is_installed(tmp_path: Path) -
     kay("config", "set", "work.normal", "absent")
     remedy = "peer config set work.normal painter"
     assert remedy in kay("do", "Paint it.", code=HumanNeededError.exit_code).stderr
-    assert remedy in kay("engines").stdout
+    assert remedy in kay("agent", "list").stdout
 
 
 def test_question_is_recognised_after_log_output(tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ def test_question_is_recognised_after_log_output(tmp_path: Path) -> None:
     kay.env["PEER_NAME"] = "core"
     add_script_engine(kay, "painter", f"echo starting >&2{ASKING_AGENT}")
     kay("do", "--wait", "Paint it.", code=HumanNeededError.exit_code)
-    assert [task["question"] for task in kay("tasks", "--json").json] == [QUESTION]
+    assert [task["question"] for task in kay("task", "list", "--json").json] == [QUESTION]
 
 
 def test_do_wait_returns_with_the_question_and_the_task_can_be_cancelled(tmp_path: Path) -> None:
@@ -124,7 +124,7 @@ def test_do_wait_returns_with_the_question_and_the_task_can_be_cancelled(tmp_pat
     kay.env["PEER_NAME"] = "core"
     add_script_engine(kay, "painter", ASKING_AGENT)
     assert QUESTION in kay("do", "--wait", "Paint it.", code=HumanNeededError.exit_code).stderr
-    [task] = kay("tasks", "--json").json
+    [task] = kay("task", "list", "--json").json
     assert "peer task answer" in kay("task", "tell", task["id"], "blue").stdout
     cancelled = kay("task", "cancel", task["id"], "--json").json
     assert (cancelled["state"], cancelled["question"]) == ("cancelled", None)
@@ -220,17 +220,19 @@ def test_direct_question_needs_the_user_until_it_is_answered(
     kay.add_steward_mailbox()
 
     def list_needs() -> list[str]:
-        needs = kay("report", "--as", "kay", "--json").json["action_items"]
+        needs = kay("status", "report", "--as", "kay", "--json").json["action_items"]
         return [item["id"] for item in needs if item["severity"] == "critical"]
 
     kay("send", "--as", "scout", "kay", "No question.", *options)
     sent = kay("send", "--as", "scout", "kay", "--kind", "question", QUESTION, *options, "--json")
     [question_id] = sent.json["ids"]
     kay("tick", "--all")
-    kay("read", "--as", "kay", question_id)
+    kay("message", "show", "--as", "kay", question_id)
     assert list_needs() == [question_id]
-    assert (QUESTION in kay("attention", "--as", "kay").stdout) == ("--encrypt" not in options)
-    kay("reply", "--as", "kay", question_id, "Blue.")
+    assert (QUESTION in kay("status", "attention", "--as", "kay").stdout) == (
+        "--encrypt" not in options
+    )
+    kay("message", "reply", "--as", "kay", question_id, "Blue.")
     assert list_needs() == []
 
 
@@ -248,7 +250,7 @@ def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo
             assert f"| {QUESTION}" in await session("read_inbox")
             assert session.claim_wake_notice() is None
             assert QUESTION not in await session("status")
-            kay("task", "stop", task.id, "--as", "core")
+            kay("task", "cancel", task.id, "--as", "core")
             assert session.claim_wake_notice() is not None
 
     run_async(scenario)

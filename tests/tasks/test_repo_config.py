@@ -80,7 +80,7 @@ def test_invalid_file_submits_nothing(shop: RepositoryPeer) -> None:
     commit_config(shop.repo, 'chek = "make"\n')
     arguments = ["do", "--as", "core", "--engine", "hand", "--repo", str(shop.repo), "fix it"]
     shop.cli(*arguments, code=2)
-    assert shop.cli("tasks", "--all", "--json", "--as", "core").json == []
+    assert shop.cli("task", "list", "--all", "--json", "--as", "core").json == []
 
 
 def test_copy_lists_ignored_files_and_skips_tracked_ones(repo: Path) -> None:

@@ -392,7 +392,7 @@ def test_plan_is_reviewed_on_another_peer_and_merged(
     shown = kay("task", "show", task["id"], "--json").json
     assert [attempt["outcome"] for attempt in shown["attempts"]] == ["returned", "landed"]
     assert (
-        "VERDICT: accept" in kay("task", "tail", shown["result_metadata"]["review"]["task"]).stdout
+        "VERDICT: accept" in kay("task", "log", shown["result_metadata"]["review"]["task"]).stdout
     )
     assert kay("task", "merge", "--json").json["merged"] == [task["id"]]
     assert run_git(repo, "ls-files").split() == [".gitignore", "price.txt"]

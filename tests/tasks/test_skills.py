@@ -40,7 +40,7 @@ def write_skill(cli: PeerCli, name: str, content: str | bytes) -> Path:
 
 
 def list_rows(cli: PeerCli) -> dict[str, Any]:
-    return {row["name"]: row for row in cli("skills", "--json").json}
+    return {row["name"]: row for row in cli("agent", "skills", "--json").json}
 
 
 def run_for_scout(cli: PeerCli, method: str) -> Task:
@@ -119,7 +119,7 @@ def test_broken_skill_is_reported_everywhere_and_not_replaced(cli: PeerCli) -> N
     file = str(write_skill(cli, "research", BROKEN))
     assert file in cli("do", "--method", "research", "valves", code=2).stderr
     assert list_rows(cli)["research"]["file"] == file
-    assert "research" not in cli("brain", "--json").json["skills"]
+    assert "research" not in cli("autonomy", "brain", "--json").json["skills"]
     for command in ("skills", "brain", "status", "attention", "doctor"):
         assert file in cli.run([command, "--json"]).stdout, command
 
@@ -148,8 +148,10 @@ def test_every_unusable_entry_is_listed_with_a_remedy(cli: PeerCli) -> None:
 def test_planner_sees_whole_descriptions_and_no_manual_skills(cli: PeerCli) -> None:
     write_skill(cli, "sort", "---\ndescription: >-\n  Sorts invoices\n  by month.\n---\nSort.")
     write_skill(cli, "launch", "---\ndisable-model-invocation: true\n---\nLaunch rockets.")
-    Path(cli("brain", "--json").json["folder"], "GOALS.md").write_text("- Keep the books.")
-    prompt = cli("think", "--dry-run", "--json").json["page"]
+    Path(cli("autonomy", "brain", "--json").json["folder"], "GOALS.md").write_text(
+        "- Keep the books."
+    )
+    prompt = cli("autonomy", "plan", "--dry-run", "--json").json["page"]
     assert "Sorts invoices by month." in prompt
     assert "rockets" not in prompt
 

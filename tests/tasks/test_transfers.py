@@ -157,7 +157,7 @@ def test_files_and_transcripts_reach_a_submitter_that_missed_the_earlier_records
     )
     task = squad.submit(script, files=[str(tmp_path / "notes")])
     squad.run_night(task)
-    lines = squad.shop.cli("task", "tail", task.id, "-n99999", "--json", "--as", "core").json
+    lines = squad.shop.cli("task", "log", task.id, "-n99999", "--json", "--as", "core").json
     assert [line for line in lines["lines"] if line.endswith(" copper")] == [
         "first copper",
         "second copper",

@@ -30,8 +30,12 @@ def lab(tmp_path: Path, plant: ClusterCli) -> ClusterCli:
     """Return the home of the bridge, whose identities are `gate@lab` and `lab@plant`."""
     side = ClusterCli(tmp_path / "lab").create_cluster("lab", "kay")
     side("join", str(side.share), "--name", "gate")
-    side("admit", "gate")
-    plant(*find_admit_commands(side("link", "add", str(plant.share), "--as", "gate").stdout)[0])
+    side("member", "admit", "gate")
+    plant(
+        *find_admit_commands(
+            side("network", "link", "add", str(plant.share), "--as", "gate").stdout
+        )[0]
+    )
     side("tick", "--as", "gate")
     return side
 
@@ -46,8 +50,8 @@ def read_texts(side: ClusterCli, name: str) -> list[str]:
 def test_one_tick_command_forwards_in_both_directions(
     lab: ClusterCli, plant: ClusterCli, arguments: str
 ) -> None:
-    lab("alert", "fire", "--severity", "critical", "--as", "kay")
-    plant("alert", "flood", "--severity", "critical")
+    lab("message", "alert", "fire", "--severity", "critical", "--as", "kay")
+    plant("message", "alert", "flood", "--severity", "critical")
     reports = lab("tick", *arguments.split(), "--json").json
     assert "fire" in read_texts(plant, "pia")
     assert "flood" in read_texts(lab, "kay")
@@ -68,7 +72,7 @@ def test_linked_tick_leaves_messages_to_an_applications_handlers(
 
         gate.tick()
         lab("send", "gate", "hello", "--as", "kay")
-        plant("alert", "flood", "--severity", "critical")
+        plant("message", "alert", "flood", "--severity", "critical")
         lab("tick", "--as", "lab")
         assert "flood" in read_texts(lab, "kay")
         gate.tick()
@@ -113,10 +117,10 @@ def test_missing_folder_of_the_linked_cluster_does_not_fail_the_tick(
 def test_reply_to_an_alert_from_another_cluster_reaches_its_author(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    alert_id = plant("alert", "flood", "--severity", "critical").stdout.strip()
+    alert_id = plant("message", "alert", "flood", "--severity", "critical").stdout.strip()
     lab("tick", "--as", "gate")
     lab("tick", "--as", "kay")
-    lab("reply", alert_id, "do you need help?", "--as", "kay")
+    lab("message", "reply", alert_id, "do you need help?", "--as", "kay")
     lab("tick", "--as", "gate")
     assert "do you need help?" in read_texts(plant, "pia")
 
@@ -145,7 +149,7 @@ def test_vandalized_linked_folder_does_not_fail_the_tick(
         elif path.is_dir() and damage == "file":
             shutil.rmtree(path)
             path.touch()
-    lab("alert", "fire", "--severity", "critical", "--as", "kay")
+    lab("message", "alert", "fire", "--severity", "critical", "--as", "kay")
     lab("send", "gate", "hello", "--as", "kay")
     assert "hello" in read_texts(lab, "gate")
 

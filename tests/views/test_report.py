@@ -1,4 +1,4 @@
-"""Tests of `peer report`, printed in a terminal and posted to a URL."""
+"""Tests of `peer status report`, printed in a terminal and posted to a URL."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -
             submit.add_task(core, f"echo {number} " + "many words " * 30)
         task = submit.add_task(core, "echo look", options=TaskOptions(review=True))
         run_slot(core, 0, make_task_runner(0))
-    output = run_on_terminal(cli, ["report", "--as", "kay"], 80)
+    output = run_on_terminal(cli, ["status", "report", "--as", "kay"], 80)
     assert "10 tasks done.\n1 item needs your attention." in output
-    assert "and 2 more: `peer tasks --all --as core`" in output
+    assert "and 2 more: `peer task list --all --as core`" in output
     assert f"`peer task accept {task.id[:8]} --as core`" in output
     assert max(map(len, output.splitlines())) <= 80
-    assert "no tasks done" in cli("report", "--as", "scout").stdout
-    cli("report", "--hours", "nan", "--as", "kay", code=2)
+    assert "no tasks done" in cli("status", "report", "--as", "scout").stdout
+    cli("status", "report", "--hours", "nan", "--as", "kay", code=2)
 
 
 @pytest.mark.parametrize("command", ["report", "tasks"])
@@ -47,8 +47,8 @@ def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> 
         cli("tick", "--as", "scout")
         cli("work", "--as", "scout")
         if command == "report":
-            return bool(cli("report", "--as", "core", "--json").json["done"])
-        return not cli("tasks", "--as", "core", "--json").json
+            return bool(cli("status", "report", "--as", "core", "--json").json["done"])
+        return not cli("task", "list", "--as", "core", "--json").json
 
     wait_until(is_done)
     notes = cli("task", "show", task_id, "--as", "core", "--json").json["notes"]
@@ -64,7 +64,7 @@ def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> Non
         first = submit.add_task(core, "sleep 9 minutes")
         second = submit.add_task(core, "echo tin", after=[first.id])
     cli("task", "cancel", first.id)
-    rows = cli("report", "--json").json["open"]
+    rows = cli("status", "report", "--json").json["open"]
     assert [(row["id"], row["state"]) for row in rows] == [(second.id, "failed")]
     assert f"peer task retry {second.id[:8]}" not in cli("task", "show", second.id).stdout
 
@@ -72,7 +72,7 @@ def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> Non
 def test_stopped_recurring_report_can_be_scheduled_again(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     arguments = ("report", "--every", "0 7 29 2 *", "--as", "core", "--json")
-    cli("task", "stop", cli(*arguments).json["id"], "--as", "core")
+    cli("task", "cancel", cli(*arguments).json["id"], "--as", "core")
     assert cli(*arguments).json["state"] == "scheduled"
 
 

@@ -31,7 +31,7 @@ def compromise_key(network: Network, name: str, how: str) -> None:
 
 
 def format_proposal(network: Network, name: str, proposal: str) -> str:
-    """Return a proposal as printed by `peer vote list`."""
+    """Return a proposal as printed by `peer charter vote list`."""
     statuses = list_proposals(network.peers[name], include_closed=True)
     return "\n".join(_format_proposal(next(status for status in statuses if status.id == proposal)))
 
@@ -84,7 +84,7 @@ def test_agreed_value_survives_key_compromise_until_vetoed(how: str) -> None:
         assert get_agreed_by_peer(network)[name] == {"pace": "slow"}
         row = get_proposal_row(network, name, slow)
         assert (row["state"], row["compromised"]) == ("agreed", ["smith"])
-        assert f"a steward can undo it with `peer deny {slow[:8]}`" in format_proposal(
+        assert f"a steward can undo it with `peer steward deny {slow[:8]}`" in format_proposal(
             network, name, slow
         )
     veto_proposal(network, slow)

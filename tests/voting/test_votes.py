@@ -120,12 +120,12 @@ def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
     with pytest.raises(UsageError, match=r"'colour'.*: pace"):
         proposals.publish_proposal(core, "colour", "red")
     slow = propose_value(network, "core", "slow")
-    with pytest.raises(SomaError, match=f"`peer vote cast {slow[:8]} yes`"):
+    with pytest.raises(SomaError, match=f"`peer charter vote cast {slow[:8]} yes`"):
         propose_value(network, "core", "slow")
     with pytest.raises(NotFoundError):
         proposals.cast_vote(core, "zzzzzzzz", True)
     note = network.send("core", "all", "hello").ids[0]
-    with pytest.raises(UsageError, match=f"{note[:8]} .*`peer vote list`"):
+    with pytest.raises(UsageError, match=f"{note[:8]} .*`peer charter vote list`"):
         proposals.cast_vote(core, note, True)
     members = network.members()
     members["late"] = {network.add_peer("late").signer.key: "active"}
@@ -387,7 +387,7 @@ def test_message_handler_cannot_propose_a_vote() -> None:
 
     network.send("scout", "core", Question(text="what now?"))
     report = network.tick("core")
-    assert any("`peer vote propose`" in line for line in report.problems)
+    assert any("`peer charter vote propose`" in line for line in report.problems)
     network.run_rounds()
     assert get_proposal_states(network, "scout") == {}
 

@@ -143,14 +143,14 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
     network_cli = make_network(tmp_path_factory.mktemp("browser"))
     for name in ("kay", "smith", "warden"):
         network_cli("join", str(network_cli.share), "--name", name)
-        network_cli("admit", name, *(["--steward"] if name == "kay" else []))
+        network_cli("member", "admit", name, *(["--steward"] if name == "kay" else []))
     network_cli("tick", "--all")
     with Peer.open(home=str(network_cli.home), name="core") as core:
         insight = core.share("On SMB an open file cannot be replaced.", topics=["drives"]).ids[0]
         core.send("kay", "A name\u202e that turns, and https://example.org/" + "long" * 60)
     network_cli("tick", "--all")
     network_cli("knowledge", "endorse", insight, "--as", "scout")
-    network_cli("knowledge", "dispute", insight, "--because", "mine can", "--as", "smith")
+    network_cli("knowledge", "dispute", insight, "--reason", "mine can", "--as", "smith")
     network_cli("tick", "--all")
     return network_cli
 

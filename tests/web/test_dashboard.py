@@ -43,7 +43,7 @@ def cli(tmp_path: Path) -> PeerCli:
     """Create a network of three peers and their steward's mailbox."""
     network_cli = make_network(tmp_path)
     network_cli("join", str(network_cli.share), "--name", "kay")
-    network_cli("admit", "kay", "--steward")
+    network_cli("member", "admit", "kay", "--steward")
     network_cli("tick", "--as", "kay")
     return network_cli
 
@@ -268,7 +268,7 @@ def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Pe
     assert [message["text"] for message in inbox] == ["hello"]
     assert kay.json("inbox?all") == inbox
     served = kay.json("peers")
-    printed = cli("peers", "--as", "kay", "--json").json
+    printed = cli("member", "list", "--as", "kay", "--json").json
     for earlier, later in zip(served, printed, strict=True):
         for field in ("last_seen_s", "phi"):
             assert earlier.pop(field) <= later.pop(field)
@@ -355,7 +355,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     page = kay.get("/")
     form_id = kay.find_form_id(page, f"/messages/{asked}/reply")
     body = kay.post(f"/messages/{asked}/reply", form=form_id, text="so that\r\nit works", back="/")
-    assert f"peer reply {asked[:8]}" in body
+    assert f"peer message reply {asked[:8]}" in body
     assert f"/messages/{asked}/reply" not in body
     kay.post("/messages", form="a", to="core", text="a secret", encrypt="on")
     kay.post(f"/knowledge/{insight}/endorse", form="b")
@@ -369,7 +369,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     core.tick()
     assert "mine does not" in str(core.why(insight).opinions)
     kay.post("/peers/core/mute", form="d")
-    assert cli("mute", "--as", "kay", "--json").json == ["core@lab"]
+    assert cli("knowledge", "mute", "--as", "kay", "--json").json == ["core@lab"]
 
 
 def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebClient) -> None:
@@ -379,7 +379,7 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     for _ in range(2):  # Simulate a double click.
         body = kay.post("/do", form=form_id, text="echo <b>hello</b>", review="on")
         assert "peer do" in body
-    (task,) = cli("tasks", "--as", "kay", "--all", "--json").json
+    (task,) = cli("task", "list", "--as", "kay", "--all", "--json").json
     cli("work", "--as", "kay", env={"PEER_WORK_SLOTS": "1"})
     assert "1 item needs your attention" in kay.get("/")
     page = kay.get(f"/tasks/{task['id']}")
@@ -389,7 +389,7 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     assert get_task_state(cli, task["id"]) == "done"
     kay.post(f"/tasks/{task['id']}/accept", 400, form="b")
     kay.post("/do", form="c", text="sleep 600 seconds", every="0 7 1 1 *")
-    later = cli("tasks", "--as", "kay", "--json").json[0]["id"]
+    later = cli("task", "list", "--as", "kay", "--json").json[0]["id"]
     kay.post(f"/tasks/{later}/stop", form="d")
     assert get_task_state(cli, later) == "cancelled"
     kay.post(f"/tasks/{later}/retry", form="e")
@@ -454,10 +454,10 @@ def test_dashboard_task_with_check_command_is_refused_unless_shell_tasks_are_ena
     cli("config", "set", "engines.stub", "true", "--as", "kay")
     cli("config", "set", "work.normal", "stub", "--as", "kay")
     kay.post("/do", 403, form="1", **form)
-    assert cli("tasks", "--as", "kay", "--all", "--json").json == []
+    assert cli("task", "list", "--as", "kay", "--all", "--json").json == []
     cli("config", "set", "work.shell", "yes", "--as", "kay")
     kay.post("/do", 303, form="2", **form)
-    assert len(cli("tasks", "--as", "kay", "--all", "--json").json) == 1
+    assert len(cli("task", "list", "--as", "kay", "--all", "--json").json) == 1
 
 
 def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) -> None:
@@ -467,7 +467,7 @@ def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) ->
     key = ("--passphrase-file", str(secret))
     cli("init", "share", "--as", "kay", *key, "--every", "never")
     cli("join", "share", "--name", "core")
-    cli("admit", "core", *key)
+    cli("member", "admit", "core", *key)
     cli("tick", "--all")
     kay = WebClient(cli).log_in()
     assert "Passphrase of kay" in kay.get("/network")

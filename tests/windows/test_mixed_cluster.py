@@ -79,7 +79,7 @@ def machines(request: pytest.FixtureRequest, drive: Path) -> tuple[Machine, Mach
     run_git(drive, "init", "--bare", "net.git")
     share = windows.locate_share(request.param)
     windows.run_peer("init", share, "--as", windows.name, "--no-passphrase", "--every=never")
-    code = windows.run_peer("invite", linux.name)["code"]
+    code = windows.run_peer("member", "invite", linux.name)["code"]
     linux.run_peer("join", linux.locate_share(request.param), "--code", code, "--every=never")
     windows.run_peer("tick")
     return linux, windows
@@ -96,7 +96,9 @@ def test_encrypted_message_and_attachment_arrive_intact_in_each_direction(
         recipient.run_peer("tick")
         [received] = [message for message in recipient.run_peer("inbox") if message["text"] == TEXT]
         (drive / f"from-{sender.name}").mkdir()
-        recipient.run_peer("save", received["id"], "--to", f"{recipient.drive}/from-{sender.name}")
+        recipient.run_peer(
+            "message", "save", received["id"], "--to", f"{recipient.drive}/from-{sender.name}"
+        )
         assert (drive / f"from-{sender.name}" / "menü.bin").read_bytes() == content
 
 

@@ -126,7 +126,7 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
         for machine, name in (("on_second_machine", "scout"), ("on_first_machine", "kay")):
             prompt.run_fixture(machine)
             prompt.run_command(f"peer tick --as {name}")
-        tasks = json.loads(prompt.run_command("peer tasks --all --json 2>nul"))
+        tasks = json.loads(prompt.run_command("peer task list --all --json 2>nul"))
         if all(task["state"] in ("done", "failed") for task in tasks):
             break
     assert [task["state"] for task in tasks] == ["done", "done"], tasks

@@ -88,8 +88,14 @@ def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
     with serve_json(lambda body: (429, {"error": "rate limit"})) as (url, _):
         configure_api(cli, url)
         cli("do", "--as", "core", "what is it?")
-        wait_until(lambda: "paused until" in cli("engines", "--as", "core").stdout)
-        cli("task", "stop", cli("tasks", "--as", "core", "--json").json[0]["id"], "--as", "core")
+        wait_until(lambda: "paused until" in cli("agent", "list", "--as", "core").stdout)
+        cli(
+            "task",
+            "cancel",
+            cli("task", "list", "--as", "core", "--json").json[0]["id"],
+            "--as",
+            "core",
+        )
 
 
 def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
@@ -97,8 +103,8 @@ def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> N
         closed_port.bind(("127.0.0.1", 0))
         configure_api(cli, f"http://127.0.0.1:{closed_port.getsockname()[1]}")
         task_id = cli("do", "--as", "core", "--json", "what is it?").json["id"]
-        wait_until(lambda: "paused until" in cli("engines", "--as", "core").stdout)
-        cli("task", "stop", task_id, "--as", "core")
+        wait_until(lambda: "paused until" in cli("agent", "list", "--as", "core").stdout)
+        cli("task", "cancel", task_id, "--as", "core")
 
 
 def test_providers_fail_over_with_their_own_cooldowns_and_keys(cli: PeerCli) -> None:
@@ -121,7 +127,7 @@ def test_providers_fail_over_with_their_own_cooldowns_and_keys(cli: PeerCli) -> 
     assert "PEER_TASK=" in str(second_requests)
     assert "silver" not in str(second_requests)
     assert "copper" not in str([first_requests, second_requests[0]])
-    engines = cli("engines", "--json").json["engines"]
+    engines = cli("agent", "list", "--json").json["engines"]
     assert [engine["name"] for engine in engines if engine["paused_until"]] == ["first"]
 
 

@@ -1,4 +1,4 @@
-"""An unexpected exception in a worker appears in `peer log`."""
+"""An unexpected exception in a worker appears in `peer status log`."""
 
 from __future__ import annotations
 
@@ -22,4 +22,4 @@ def test_crash_of_the_merge_thread_and_its_worker_is_logged(
     entries = read_recent_entries(str(cli.get_peer_dir("core")), 10, "error")
     assert [entry["error"] for entry in entries] == ["ZeroDivisionError"] * 2
     assert "merge_thread.py" in entries[0]["traceback"]
-    assert "ZeroDivisionError" in cli("log", "--as", "core").stdout
+    assert "ZeroDivisionError" in cli("status", "log", "--as", "core").stdout

@@ -65,7 +65,9 @@ def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: P
     task = start_hanging_task(cli)
     with task.attach() as terminal:
         terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session']}")
-        assert [row["attached"] for row in cli("tasks", "--as", "core", "--json").json] == [True]
+        assert [row["attached"] for row in cli("task", "list", "--as", "core", "--json").json] == [
+            True
+        ]
         with task.attach() as second:
             assert wait_for_exit(second) == 2
         enter(terminal, "tty")
@@ -264,9 +266,9 @@ def test_terminal_option_is_refused_without_tmux_or_a_local_interface(cli: PeerC
     cli("config", "set", "engines.plain", "true", "--as", "core")
     for arguments in (("--on", "scout", "Paint"), ("--engine", "plain", "Paint"), ("noop",)):
         cli("do", "--as", "core", "--no-repo", "--terminal", *arguments, code=2)
-    assert cli("engines", "--as", "core", "--json").json["terminal"]["version"]
+    assert cli("agent", "list", "--as", "core", "--json").json["terminal"]["version"]
     cli.env["PATH"] = str(cli.base / "programs")
-    terminal = cli("engines", "--as", "core", "--json").json["terminal"]
+    terminal = cli("agent", "list", "--as", "core", "--json").json["terminal"]
     assert not terminal["installed"]
     refusal = cli("do", "--as", "core", *CLAUDE, "--terminal", "Paint", code=6)
     assert terminal["install"] in refusal.stderr

@@ -169,7 +169,7 @@ def _connect_scheduler(
         folder, identity = invocation.identity()
         remove_schedule(invocation.home, folder, identity, dry_run=dry_run)
         name = get_display_name(invocation, identity)
-        notes = [f"{name} is still a member; to remove it, run `peer leave --as {name}`"]
+        notes = [f"{name} is still a member; to remove it, run `peer member leave --as {name}`"]
         fields: Json = {"removed": True, "notes": notes}
     elif every == NEVER:
         raise UsageError(

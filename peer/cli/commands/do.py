@@ -214,7 +214,7 @@ def _print_submission(
     output.print_committed(invocation, task, lambda: [task.id])
     if task.held and task.state == "waiting":
         raise HumanNeededError(
-            "a steward has to approve this task first; `peer approvals` lists it"
+            "a steward has to approve this task first; `peer steward approvals` lists it"
         )
     if not invocation.json and (not is_blocked or task.state in FINISHED_STATES):
         output.print_note(_format_submission(task, assignee))
@@ -229,7 +229,8 @@ def _wait_with_progress(peer: Peer, task: Task, assignee: str | None, timeout_s:
         except KeyboardInterrupt:
             short_id = task.id[: output.ID_CHARS]
             raise KeyboardInterrupt(
-                f"task {short_id} continues in the background; see `peer task watch {short_id}`"
+                f"task {short_id} continues in the background; see `peer task log --follow "
+                f"{short_id}`"
             ) from None
 
 
@@ -250,7 +251,9 @@ def _format_submission(task: Task, assignee: str | None) -> str:
     is_starting = task.state in ("submitted", "open", "running")
     parts = [
         f"{assignee} will run it" if assignee and is_starting else describe_task_state(task),
-        f"`peer task attach {short_id}`" if task.terminal else f"`peer task watch {short_id}`",
+        f"`peer task attach {short_id}`"
+        if task.terminal
+        else f"`peer task log --follow {short_id}`",
     ]
     return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
 
@@ -281,7 +284,7 @@ def _print_result(invocation: Invocation, peer: Peer, task: Task) -> None:
             f"the result of task {short_id} needs your review; see `peer task show {short_id}`"
         )
     if task.state == "waiting":
-        reason = task.reason or "it needs a steward's approval; see `peer approvals`"
+        reason = task.reason or "it needs a steward's approval; see `peer steward approvals`"
         raise HumanNeededError(f"task {short_id} cannot start yet: {reason}")
     if task.state != "done":
         runner = f" ({task.runner_with_engine})" if task.engine else ""

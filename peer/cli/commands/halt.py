@@ -7,7 +7,7 @@ from contextlib import closing
 
 import click
 
-from peer.cli.arguments import because_option, require_single_line
+from peer.cli.arguments import reason_option, require_single_line
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
@@ -22,11 +22,11 @@ from soma_protocol.names import describe_scope
 
 @click.command(
     epilog=output.format_examples(
-        'peer halt --because "wrong data"', "peer halt core", "peer halt '*.eu' --for 2h"
+        'peer halt --reason "wrong data"', "peer halt core", "peer halt '*.eu' --for 2h"
     )
 )
 @click.argument("scope", required=False)
-@because_option()
+@reason_option()
 @click.option(
     "--for",
     "duration",
@@ -38,7 +38,7 @@ from soma_protocol.names import describe_scope
 def command(
     invocation: Invocation,
     scope: str | None,
-    because: str,
+    reason: str,
     duration: str | None,
     passphrase_file: str | None,
 ) -> None:
@@ -47,7 +47,7 @@ def command(
     Halted peers still receive messages, but process and send nothing until `peer resume`. With
     --for, each peer resumes that long after the tick in which it saw the order.
     """
-    reason = require_single_line(because, "the reason")
+    reason = require_single_line(reason, "the reason")
     duration_ms = None if duration is None else parse_duration_ms(duration, "the pause")
     signing = open_signing_with_ring(
         invocation, open_key_ring(invocation, passphrase_file), allow_offline=True
@@ -74,7 +74,7 @@ def command(
         lines[:2] = [
             f"{subject} {state} as soon as the bridges deliver the order",
             "clusters with another root keep running; only their stewards can halt them",
-            "to see which clusters have confirmed it: peer clusters",
+            "to see which clusters have confirmed it: peer network clusters",
         ]
     if signing.is_offline:
         lines[:1] = [

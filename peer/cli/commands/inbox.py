@@ -49,10 +49,10 @@ def command(
 ) -> None:
     """List unread direct and broadcast messages: urgent ones first, then the oldest.
 
-    New messages are received first. Listing does not mark a message as read; `peer read`, `peer
-    reply` and --mark-read do. Published items are in `peer feed`. With --json, the oldest comes
-    first. With --follow, messages are printed in order of arrival until Ctrl-C is pressed, and
-    --json prints one object per line.
+    New messages are received first. Listing does not mark a message as read; `peer message show`,
+    `peer message reply` and --mark-read do. Published items are in `peer knowledge feed`. With
+    --json, the oldest comes first. With --follow, messages are printed in order of arrival until
+    Ctrl-C is pressed, and --json prints one object per line.
     """
     peer = invocation.open_inbox()
     if follow:
@@ -120,10 +120,10 @@ def _format_inbox(
     first_id = messages[0].id[: output.ID_CHARS]
     yield ""
     if any(message.kind == "request" for message in messages):
-        yield output.dim("  peer approvals")
+        yield output.dim("  peer steward approvals")
     for suggestion in (
-        f"peer read {first_id}",
-        f"peer reply {first_id} -",
+        f"peer message show {first_id}",
+        f"peer message reply {first_id} -",
         "peer inbox --mark-read",
     ):
         yield output.dim(f"  {suggestion}")

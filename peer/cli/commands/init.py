@@ -78,7 +78,7 @@ def _format_network(network: dict[str, Any]) -> Iterator[str]:
     schedule = f" that syncs {describe_cron(network['every'])}" if network["every"] else ""
     yield f"you are {steward}, its steward, with an inbox{schedule}: `peer inbox --as {steward}`"
     yield "only your key can admit or halt peers; back it up: `peer steward backup DIR`"
-    yield "next, for each other machine: peer invite NAME"
+    yield "next, for each other machine: peer member invite NAME"
 
 
 def _get_login_name() -> str:

@@ -43,7 +43,9 @@ from soma_registry.layout import MARKER
 @click.option("--name", metavar="NAME", help="Name of the peer: a-z, 0-9 and -")
 @click.option("--root", metavar="FP", help="Root fingerprint of the network, from a steward")
 @click.option(
-    "--code", metavar="CODE", help="Invitation code from `peer invite`; - reads it from stdin"
+    "--code",
+    metavar="CODE",
+    help="Invitation code from `peer member invite`; - reads it from stdin",
 )
 @EVERY_OPTION
 @click.option("--rekey", is_flag=True, help="Request a new key because NAME lost its home")
@@ -187,7 +189,7 @@ def _format_join(
         yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
         if link_options is not None:
             share = quote_argument(joined.identity.share)
-            yield f"next, to link the clusters: peer link add {share} {link_options}"
+            yield f"next, to link the clusters: peer network link add {share} {link_options}"
         elif readiness is not None:
             yield from _format_readiness(readiness)
         else:
@@ -210,7 +212,7 @@ def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
     if readiness["engines"]:
         yield f"agents for its tasks: {', '.join(readiness['engines'])}"
     else:
-        yield "no agent is installed, so it cannot run agent tasks; see `peer engines`"
+        yield "no agent is installed, so it cannot run agent tasks; see `peer agent list`"
     if readiness["sandbox_problem"] is not None:
         yield f"the sandbox does not work ({output.sanitize_line(readiness['sandbox_problem'])})"
         yield f"checks and agents' commands need it; {SANDBOX_REMEDY}"

@@ -28,6 +28,6 @@ def command(invocation: Invocation, scope: str | None, passphrase_file: str | No
     if covers_linked_clusters(signing, resolved_scope):
         lines = [
             f"{format_count(lifted, 'halt')} lifted; peers resume once the order reaches them",
-            "to see which clusters have confirmed it: peer clusters",
+            "to see which clusters have confirmed it: peer network clusters",
         ]
     output.print_committed(invocation, value, lambda: lines)

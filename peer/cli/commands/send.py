@@ -99,7 +99,7 @@ def command(
     """Send TEXT to the comma-separated peers TO, or to `all`.
 
     Address a peer in a linked cluster as `core@plant.eu`, and one open agent session of a peer as
-    `core/shop`. `peer sessions` lists the sessions, including those of this peer. `squad:dev`
+    `core/shop`. `peer agent sessions` lists the sessions, including those of this peer. `squad:dev`
     sends a copy to each other member of the squad dev.
 
     The message is delivered at once if the shared folder is reachable, and otherwise by a later
@@ -113,7 +113,7 @@ def command(
     valid_topics = validate_topics(topics)
     if valid_topics and kind != "question":
         raise UsageError(
-            "--topic requires --kind question; to publish an insight, use `peer share`"
+            "--topic requires --kind question; to publish an insight, use `peer knowledge add`"
         )
     peer = invocation.open_outbox()
     sent = peer.send(

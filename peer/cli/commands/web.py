@@ -138,7 +138,7 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
         with Peer(folder, identity) as peer:
             rpc.check_client_peer(peer)
             for name in set(options.exposed).difference(rpc.list_recipients(peer)):
-                raise NotFoundError(f"no other member is named {name[:40]}; see `peer peers`")
+                raise NotFoundError(f"no other member is named {name[:40]}; see `peer member list`")
             clock = peer.context.clock
             if options.keep_token and not auth.has_a2a_token(peer.home, clock):
                 raise UsageError("there is no valid token to keep; remove --keep-token")

@@ -19,7 +19,7 @@ from soma_registry.git.remote import (
     UnreachableError,
 )
 
-REPAIR_ADVICE = "find out who pushed it, then run `peer repair --remote`"
+REPAIR_ADVICE = "find out who pushed it, then run `peer member repair --remote`"
 CONNECTION_ADVICE = "check the URL and your network connection"
 REF_CONFLICT_PROBLEM = "another ref's name conflicts with that of the shared folder"
 REF_CONFLICT_ADVICE = "find it with `git ls-remote {url}`, and delete it"
@@ -53,7 +53,7 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
         MissingRefError,
         "the git remote has no shared folder",
         "check the URL, including any #REF at its end; "
-        "if the ref was deleted, a member restores it with `peer repair --remote`",
+        "if the ref was deleted, a member restores it with `peer member repair --remote`",
     ),
     (
         r"host key verification failed",

@@ -152,7 +152,7 @@ def _check_home_folder(home: str) -> Findings:
     if not os.path.isdir(home):
         advice = (
             "create a network with `peer init DIR`, or join one with `peer join DIR --code CODE` "
-            "and the code from a steward's `peer invite`"
+            "and the code from a steward's `peer member invite`"
         )
         yield finding_warn("home", f"no peer is set up yet: {home} does not exist", advice)
         return
@@ -175,7 +175,7 @@ def _check_home_drive(home: str, identity: Identity) -> Findings:
         check_home_location(home, identity.share)
     except UsageError as error:
         remedy = (
-            "move the home, join again with a new key, and ask a steward to run `peer admit "
+            "move the home, join again with a new key, and ask a steward to run `peer member admit "
             "--reuse`"
         )
         yield finding_critical("home", error.problem, remedy)
@@ -277,7 +277,7 @@ def _check_key(folder: str, identity: Identity) -> Findings:
 
 
 def _check_cron_daemon(folder: str, identity: Identity) -> Findings:
-    with suppress(SomaError):  # `peer schedule` reports a scheduler that cannot be queried.
+    with suppress(SomaError):  # `peer config schedule` reports a scheduler that cannot be queried.
         if not is_cron_running() and find_tick_runner(folder, identity) == "cron":
             yield finding_warn(
                 f"{identity.name}: schedule",
@@ -316,7 +316,9 @@ def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
 
 def _check_paused(identity: Identity, home: Home) -> Findings:
     if home.state.get_text("moved") is not None:
-        remedy = "import the peer on the other machine, or run `peer repair` to use it here again"
+        remedy = (
+            "import the peer on the other machine, or run `peer member repair` to use it here again"
+        )
         yield finding_warn(
             f"{identity.name}: moved", "the peer was exported and is disabled here", remedy
         )

@@ -110,7 +110,8 @@ def check_identity_permissions(
         text = f"other users can read {path}"
         if os.path.basename(path).startswith(keys.KEY_FILE):
             text += (
-                "; anyone who has read it can sign as this identity: see `peer rekey --compromised`"
+                "; anyone who has read it can sign as this identity: see `peer member rekey "
+                "--compromised`"
             )
         yield finding_warn(
             check,
@@ -193,7 +194,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
     if card_key == signer.key != expected_key:
         # There is no automatic fix, because this is how a peer signals that two applicants used its
         # invitation code.
-        rekey_remedy = f"request the new key again with `peer rekey --as {identity.name}`"
+        rekey_remedy = f"request the new key again with `peer member rekey --as {identity.name}`"
         yield finding_warn(
             check,
             "this peer has a new key, but its card in the shared folder does not ask stewards to "

@@ -145,7 +145,9 @@ def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) ->
         if _has_other_uses(locator, agent, identity):
             notes.append(f"{name} is still a member, and its schedule is unchanged")
         else:
-            notes.append(f"{name} is still a member; to remove it, run `peer leave --as {name}`")
+            notes.append(
+                f"{name} is still a member; to remove it, run `peer member leave --as {name}`"
+            )
             for folder, peer_identity in peers:
                 remove_schedule(locator.home, folder, peer_identity, dry_run=dry_run)
     steps = [

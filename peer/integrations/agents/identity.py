@@ -106,7 +106,7 @@ def _choose_machine_peer(locator: Locator, agent: AgentProgram) -> str:
     if not peers:
         raise HumanNeededError(
             "this home has no network; create one with `peer init DIR`, or ask a steward to run "
-            "`peer invite NAME` and then run the printed `peer join` command here"
+            "`peer member invite NAME` and then run the printed `peer join` command here"
         )
     if locator.network is not None:
         peers = [peer for peer in peers if peer.uses_share(locator.network)] or peers

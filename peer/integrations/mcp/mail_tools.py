@@ -197,7 +197,7 @@ def _get_own_message(peer: Peer, prefix: str) -> Message:
         short_id = message.id[: output.ID_CHARS]
         raise HumanNeededError(
             f"message {short_id} belongs to another session or waits for your user, who can see it "
-            f"with `peer read {short_id}`"
+            f"with `peer message show {short_id}`"
         )
     return message
 

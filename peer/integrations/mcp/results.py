@@ -125,7 +125,7 @@ def _format_answers(peer: Peer, sent: StoredMessage) -> Iterator[str]:
     if not answers:
         yield (
             f"No new answer to {sent.id[:ID_CHARS]}. A later one will appear in read_inbox; "
-            f"`peer trace {sent.id[:ID_CHARS]}` shows how far the message got"
+            f"`peer message trace {sent.id[:ID_CHARS]}` shows how far the message got"
         )
         return
     max_chars = max(MAX_PART_CHARS // len(answers), PREVIEW_CHARS)

@@ -92,7 +92,7 @@ class ToolRunner:
         except TimeoutError as error:
             raise ToolError(
                 f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
-                "unresponsive. Check `peer outbox` before sending again"
+                "unresponsive. Check `peer message outbox` before sending again"
             ) from error
 
     async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> None:

@@ -8,6 +8,6 @@ Modules:
     sync         The scan that a worker runs, and the test notification.
     doctor       The checks of `peer doctor`.
 
-Only workers and `peer notify` send, so a slow service never delays a tick.
+Only workers and `peer config test-notification` send, so a slow service never delays a tick.
 `peer.core.notification_scan` tells a tick when to start a worker.
 """

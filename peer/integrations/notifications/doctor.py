@@ -29,7 +29,7 @@ def check_notifications(identities: Iterable[tuple[str, Identity]]) -> Findings:
             try:
                 load_target(url)
             except SendError as error:
-                remedy = f"fix this, then run `peer notify --as {identity.name}`"
+                remedy = f"fix this, then run `peer config test-notification --as {identity.name}`"
                 yield finding_critical(check, f"{name} of notify.urls is unusable: {error}", remedy)
             else:
                 if all(problem.subject != name for problem in failures):

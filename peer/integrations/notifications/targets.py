@@ -42,7 +42,7 @@ def list_apprise_channels(peer: LocalPeer) -> list[Channel]:
             name=name,
             state_key=f"notify_{hashlib.sha256(ascii(url).encode()).hexdigest()[:16]}",
             send=partial(_send_to_url, url, title),
-            remedy=f"check notify.urls, then run `peer notify --as {peer.name}`",
+            remedy=f"check notify.urls, then run `peer config test-notification --as {peer.name}`",
         )
         for url, name in name_targets(peer.settings.notify.urls).items()
     ]

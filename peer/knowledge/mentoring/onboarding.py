@@ -122,8 +122,8 @@ def build_onboarding_digest(
         *_format_experts(beliefs, topics, experts),
         *_format_goals(goals),
         (
-            "Ask me with `peer send NAME --kind question TEXT`, or all with `peer ask TEXT "
-            "--topic T`."
+            "Ask me with `peer send NAME --kind question TEXT`, or all with `peer knowledge ask "
+            "TEXT --topic T`."
         ),
     ]
     return OnboardingDigest("\n".join(lines), topics, tuple(insight_ids))

@@ -237,6 +237,7 @@ def _send_step(
 def _resolve_member(peer: LocalPeer, name: str) -> str:
     if peer.short_name(name) not in get_authorization(peer).other_members:
         raise NotFoundError(
-            f"no peer named {name} in {peer.identity.cluster}; list the members with `peer peers`"
+            f"no peer named {name} in {peer.identity.cluster}; list the members with `peer member "
+            "list`"
         )
     return peer.full_address(name)

@@ -218,7 +218,7 @@ def resolve_responders(
         if name not in get_authorization(peer).other_members:
             raise NotFoundError(
                 f"no peer named {name} in {peer.identity.cluster}; list the members with `peer "
-                "peers`"
+                "member list`"
             )
         if squad and squad not in list_squads_of(peer, peer.full_address(name)):
             raise UsageError(

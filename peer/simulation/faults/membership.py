@@ -43,7 +43,7 @@ def can_leave(world: World, instance: Instance) -> bool:
 
 
 def leave_network(world: World, instance: Instance) -> bool:
-    """Run `peer leave` for a peer; return False if a drive error or a crash prevented it."""
+    """Run `peer member leave` for a peer; return False if a drive error or a crash prevented it."""
     world.run_operation(instance, "leave", lambda: join.leave_network(instance.get_context()))
     if not instance.home.state.get_int("left"):
         return False

@@ -1,4 +1,4 @@
-"""Store what happened to direct messages in their recipient's agent sessions, for `peer trace`.
+"""Store the events of direct messages in agent sessions, for `peer message trace`.
 
 For a received message, the stores that route messages, record wake-ups and mark messages as read
 add an event in the same transaction as their own change. Receipts carry these events to the author,

@@ -98,7 +98,7 @@ _FORWARDED_COLUMNS = (
 )
 # The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
 # mailbox, and only the latest per topic. Mentoring messages are shown by `peer mentor`, and shared
-# knowledge by `peer recall`.
+# knowledge by `peer knowledge search`.
 IN_INBOX_SQL = (
     "item.mine = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
@@ -277,8 +277,8 @@ class MessageStore:
         if matches[0].state == "cancelled" and not cancelled:
             short_id = matches[0].id[:8]
             raise NotFoundError(
-                f"{short_id} was cancelled and its content deleted; see `peer trace {short_id}` "
-                "for details"
+                f"{short_id} was cancelled and its content deleted; see `peer message trace "
+                f"{short_id}` for details"
             )
         return matches[0]
 

@@ -151,7 +151,7 @@ class TaskStore(TaskHistory):
         )
         if not rows or not prefix:
             raise NotFoundError(
-                f"no task with id {prefix[:40]!r}; list tasks with `peer tasks --all`, adding "
+                f"no task with id {prefix[:40]!r}; list tasks with `peer task list --all`, adding "
                 "--as NAME for another peer's"
             )
         if len(rows) > 1:

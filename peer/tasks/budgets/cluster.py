@@ -117,8 +117,8 @@ def review_cluster_budgets(peer: LocalPeer) -> None:
             if budget.largest_spender:
                 text += f"; {budget.largest_spender} reported the most"
             remedy = (
-                f"check `peer spend --by peer --since {budget.per}`, then wait, or have a steward"
-                " raise the budget in the charter"
+                f"check `peer status spend --by peer --since {budget.per}`, then wait, or have a "
+                "steward raise the budget in the charter"
             )
             problems.open(
                 "cluster_budget", "critical" if is_steward else "warn", text, remedy, now_ms, key

@@ -73,7 +73,7 @@ def _find_most_urgent(peer: LocalPeer) -> Task:
         task for task in peer.home.tasks.list_by_state(("open",)) if _can_claim(peer, task)
     ]
     if not candidates:
-        raise NotFoundError("there is no open task to take; list all tasks with `peer tasks`")
+        raise NotFoundError("there is no open task to take; list all tasks with `peer task list`")
     return min(candidates, key=lambda task: (task.priority, task.row_id))
 
 
@@ -145,7 +145,7 @@ def _end_claimed_task(
     if (task.state, task.assignee) != ("running", peer.address):
         short_id = task.id[:8]
         raise UsageError(
-            f"you have not taken task {short_id}; run `peer task take {short_id}` first"
+            f"you have not taken task {short_id}; run `peer task claim {short_id}` first"
         )
     if end(task):
         with peer.home.transaction():

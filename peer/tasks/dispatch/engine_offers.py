@@ -160,7 +160,7 @@ def validate_remote_engine(peer: LocalPeer, options: TaskOptions) -> None:
     offered = list(dict.fromkeys(name for engines in offers for name in engines or ()))
     known = [*offered, *list_engine_programs(peer), *list_providers(peer.settings)]
     if engine and engine not in known and None not in offers:
-        remedy = f"choose from {', '.join(offered)}" if offered else "see `peer peers`"
+        remedy = f"choose from {', '.join(offered)}" if offered else "see `peer member list`"
         raise UsageError(f"{options.on or options.squad} offers no engine named {engine}; {remedy}")
 
 

@@ -139,7 +139,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         return reject_task(peer, task, "no suitable agent is installed")
     names = ", ".join(dict.fromkeys(name for name, _ in candidates))
     return AttemptOutcome(
-        error=f"no suitable agent is installed ({names}); see `peer engines` for instructions",
+        error=f"no suitable agent is installed ({names}); see `peer agent list` for instructions",
         is_permanent=True,
     )
 
@@ -221,7 +221,7 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
         if remedy := describe_disabled_provider(peer.settings, providers[name]):
             raise HumanNeededError(f"the {name} engine is disabled; {remedy}")
     if not installed:
-        remedy = "see `peer engines` for instructions"
+        remedy = "see `peer agent list` for instructions"
         unused = [name for name in peer.settings.engines if is_engine_installed(peer, name)]
         if unused and not options.engine:
             remedy = f"to use {unused[0]}, run `peer config set work.{options.level} {unused[0]}`"

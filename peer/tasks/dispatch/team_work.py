@@ -1,4 +1,4 @@
-"""List the work that other peers have announced, in heartbeats or with `peer announce`.
+"""List the work that other peers have announced, in heartbeats or with `peer task announce`.
 
 Only the announcements of trusted peers are used, because they reach prompts. The submitter and the
 worker of a task both announce it, so announcements are merged by the task's id.
@@ -27,7 +27,7 @@ class AnnouncedWork:
     """Work that another peer has announced. `text` is untrusted.
 
     Attributes:
-        id: The id of the task, or of the item from `peer announce`.
+        id: The id of the task, or of the item from `peer task announce`.
         peer: The short name of the announcing peer.
         submitter: The full address of the peer that asked for the work, according to `peer`.
         text: The task's first line, or the text of the item.
@@ -120,7 +120,7 @@ def _list_tasks(peer: LocalPeer) -> Iterator[AnnouncedWork]:
 
 
 def _list_manual_announcements(peer: LocalPeer) -> Iterator[AnnouncedWork]:
-    """Yield the recent, unretracted items that trusted peers published with `peer announce`."""
+    """Yield the recent, unretracted `peer task announce` items of trusted peers."""
     nodes = peer.home.knowledge.list_by_author(
         None, (Announcement.kind,), _MAX_MANUAL_ANNOUNCEMENTS
     )

@@ -72,7 +72,7 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     contributors = _list_contributors(peer, sources)
     if len(contributors) > limits.contributors_max:
         raise HumanNeededError(
-            "too many peers have influenced it; publish it yourself with `peer share`"
+            "too many peers have influenced it; publish it yourself with `peer knowledge add`"
         )
     # One untrusted name has the effect of many, so a long search result never costs the lesson.
     names = dict.fromkeys([*contributors, *_list_recalled_outsiders(peer, sources)])

@@ -375,7 +375,7 @@ def _check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskComm
                 short_id = task.id[:8]
                 raise MergeError(
                     f"task {short_id} cannot be merged ({error}); send it back with `peer task "
-                    f"return {short_id} REASON`"
+                    f"reject {short_id} REASON`"
                 ) from error
 
 
@@ -467,7 +467,7 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
             "commit a fix, then merge again or run `peer task rebase`"
         )
     else:
-        remedy = "`peer task rebase`" if is_behind else f"`peer task return {task.id[:8]} REASON`"
+        remedy = "`peer task rebase`" if is_behind else f"`peer task reject {task.id[:8]} REASON`"
         message = (
             f"the {step} fails with task {task.id[:8]} on top of {branch.name}, so nothing was "
             f"merged; to have its agent fix that, run {remedy}"

@@ -77,7 +77,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         ]
         tasks = _select_movable(peer, candidates)
         if not tasks:
-            raise NotFoundError(f"{source} has none of your unmerged tasks; see `peer tasks`")
+            raise NotFoundError(f"{source} has none of your unmerged tasks; see `peer task list`")
         if not all(can_coordinate(peer, new, task.options) for task in tasks):
             raise UsageError(
                 f"{destination} has not announced its engines, and a task names one; run "

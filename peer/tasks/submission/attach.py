@@ -99,7 +99,7 @@ def _wait_for_next_state(peer: LocalPeer, task: Task) -> None:
 
 
 def _check_terminal(task: Task) -> None:
-    remedy = f"follow the task with `peer task watch {task.id[:8]}`"
+    remedy = f"follow the task with `peer task log --follow {task.id[:8]}`"
     if not HAS_PSEUDO_TERMINALS:
         raise UsageError(f"attaching needs WSL on Windows; {remedy}")
     if not (is_terminal(sys.stdin) and is_terminal(sys.stdout)):
@@ -164,10 +164,13 @@ def _check_state(task: Task) -> None:
     if task.state == "cancelled":
         raise UsageError(f"task {short_id} was stopped; run `peer task retry {short_id}` first")
     if task.options.every:
-        raise UsageError(f"task {short_id} is recurring; attach to one of its runs in `peer tasks`")
+        raise UsageError(
+            f"task {short_id} is recurring; attach to one of its runs in `peer task list`"
+        )
     if task.state in ("merging", "reviewing"):
         raise UsageError(
-            f"the result of task {short_id} is being checked; see `peer task watch {short_id}`"
+            f"the result of task {short_id} is being checked; see `peer task log --follow "
+            f"{short_id}`"
         )
     is_blocked = task.open_dependencies or task.awaiting_approval
     if is_blocked or merge_state.is_paused_by_baseline(task):

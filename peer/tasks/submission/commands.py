@@ -171,7 +171,7 @@ def _check_state(task: Task, action: str) -> None:
     elif action == "tell" and task.is_finished:
         remedy = f"restart it with `peer task retry {short_id}`"
         if merge_state.has_unmerged_commits(task):
-            remedy = f"send it back with `peer task return {short_id} TEXT`"
+            remedy = f"send it back with `peer task reject {short_id} TEXT`"
         elif task.state == "done":
             remedy = f"continue from its result with `peer do --after {short_id} TEXT`"
         raise UsageError(f"task {short_id} has finished, so no agent would read the note; {remedy}")

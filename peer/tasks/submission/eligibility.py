@@ -21,7 +21,7 @@ from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.permissions import list_shared_squads
 from soma_protocol import limits
 
-_ENGINES_HINT = "`peer engines` on the worker shows the reason"
+_ENGINES_HINT = "`peer agent list` on the worker shows the reason"
 _MAX_REASON_CHARS = 200
 
 
@@ -48,7 +48,10 @@ def describe_blocker(
     # The budget does not cover the members of another cluster.
     is_external = "@" in peer.short_name(peer.full_address(options.on or peer.name))
     if not is_external and (reason := find_exhausted_reason(peer)):
-        return f"{reason}\nthe task waits until it recovers or a steward raises it: `peer spend`"
+        return (
+            f"{reason}\nthe task waits until it recovers or a steward raises it: `peer status "
+            "spend`"
+        )
     if not options.is_remote:
         return _describe_pause(peer, options, origin)
     if reason := describe_missing_engine(peer, options, origin):
@@ -67,7 +70,8 @@ def describe_blocker(
         f"{options.squad} {peer.name}" if options.squad else f"team {peer.name} {candidates[0]}"
     )
     return (
-        f"{options.on or options.squad} needs a steward's approval first; see `peer approvals`\n"
+        f"{options.on or options.squad} needs a steward's approval first; see `peer steward "
+        "approvals`\n"
         f"members of a squad need no approval: `peer squad add {squad_arguments}`"
     )
 
@@ -88,7 +92,7 @@ def _describe_pause(peer: LocalPeer, options: TaskOptions, origin: TaskOrigin) -
     return (
         f"{name} is paused until {format_minute(format_timestamp(until_ms))} UTC: "
         f"{one_line(reason, _MAX_REASON_CHARS)}\n"
-        "the task waits until then; `peer engines --retry` ends the pause now"
+        "the task waits until then; `peer agent list --retry` ends the pause now"
     )
 
 
@@ -109,7 +113,7 @@ def _describe_missing_offer(peer: LocalPeer, name: str, method: str) -> str | No
         )
     return (
         f"{name} did not offer the method {method} at its last sync, so it may refuse the task\n"
-        "a skill is not sent with a task; copy it into `peer skills --path` there"
+        "a skill is not sent with a task; copy it into `peer agent skills --path` there"
     )
 
 

@@ -307,7 +307,9 @@ def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
     """Return a warning if a repository task has not been accepted by its coordinator yet, or ""."""
     if not any(task.state == "submitted" and task.options.repo for task in tasks):
         return ""
-    return "not accepted by the coordinator yet; see `peer tasks`, or use --wait-start next time"
+    return (
+        "not accepted by the coordinator yet; see `peer task list`, or use --wait-start next time"
+    )
 
 
 def _is_in_this_home(peer: LocalPeer, name: str) -> bool:

@@ -53,7 +53,7 @@ def _encrypt_source(peer: LocalPeer, recipient: str, source: AttachmentSource) -
             f"no encryption key of {name} is known, so the task's files and commits cannot be sent",
             f"send {name} a message first; its receipt includes the key"
             if "@" in name
-            else f"ask a steward to run `peer admit {name}`",
+            else f"ask a steward to run `peer member admit {name}`",
         )
     plaintext = bytearray()
     for chunk in source.read():

@@ -101,7 +101,9 @@ def read_commit(remote: Remote, commit_id: str) -> Commit:
     content = remote.read_object(commit_id, "commit")
     tree = re.match(rb"tree ([0-9a-f]{40})\n", content)
     if tree is None:
-        raise InvalidRefError("the git remote has a malformed commit", "run `peer repair --remote`")
+        raise InvalidRefError(
+            "the git remote has a malformed commit", "run `peer member repair --remote`"
+        )
     trailers = _TRAILERS.search(content)
     if trailers is None:
         return Commit(commit_id, tree[1].decode())
@@ -125,7 +127,7 @@ def check_entry_count(count: int) -> None:
     """Raise `InvalidRefError` if a commit has too many files and folders to keep in memory."""
     if count > MAX_TREE_ENTRIES:
         raise InvalidRefError(
-            f"the git remote has over {MAX_TREE_ENTRIES} files", "run `peer repair --remote`"
+            f"the git remote has over {MAX_TREE_ENTRIES} files", "run `peer member repair --remote`"
         )
 
 

@@ -20,7 +20,9 @@ def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -
         *("--topic", "physics", "--confidence", "0.9"),
     )
     peer.tick_all()
-    asked = peer("ask", "--as", "core", "what conducts?", "--topic", "metal").stdout.strip()
+    asked = peer(
+        "knowledge", "ask", "--as", "core", "what conducts?", "--topic", "metal"
+    ).stdout.strip()
     peer.tick_all(2)
     answers = peer("inbox", "--as", "core", "--json").json
     assert {row["kind"] for row in answers} == {"answer"}
@@ -31,15 +33,15 @@ def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -
 
 def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     subject_id = peer(
-        "share", "--as", "librarian", "copper conducts", "--topic", "metal"
+        "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
     ).stdout.strip()
-    peer("announce", "--as", "librarian", "I sort the alloys", "--topic", "metal")
-    peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
+    peer("task", "announce", "--as", "librarian", "I sort the alloys", "--topic", "metal")
+    peer("message", "alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
     peer("knowledge", "endorse", "--as", "core", subject_id[:8])
-    peer("knowledge", "dispute", "--as", "scout", subject_id, "--because", "not this alloy")
+    peer("knowledge", "dispute", "--as", "scout", subject_id, "--reason", "not this alloy")
     peer.tick_all()
-    rows = peer("feed", "--as", "core", "--json").json
+    rows = peer("knowledge", "feed", "--as", "core", "--json").json
     kinds = [row["kind"] for row in rows]
     assert sorted(kinds) == ["alert", "announcement", "dispute", "endorsement", "insight"]
     assert kinds[-3:] == ["alert", "announcement", "insight"]
@@ -52,17 +54,19 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     assert rows[-3]["severity"] == "critical"
     assert {row["re"] for row in rows[:2]} == {subject_id}
     assert "not this alloy" in [row["text"] for row in rows]
-    by_author = peer("feed", "librarian", "--as", "core", "--json", "--limit", "2").json
+    by_author = peer(
+        "knowledge", "feed", "librarian", "--as", "core", "--json", "--limit", "2"
+    ).json
     assert [row["kind"] for row in by_author] == ["alert", "announcement"]
-    output = peer("feed", "--as", "core").stdout
+    output = peer("knowledge", "feed", "--as", "core").stdout
     assert "confidence 0.5" in output
-    assert peer("feed", "stranger", "--as", "core", "--json").json == []
+    assert peer("knowledge", "feed", "stranger", "--as", "core", "--json").json == []
 
 
 def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
-    peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
+    peer("message", "alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
-    (row,) = peer("attention", "--as", "core", "--json").json
+    (row,) = peer("status", "attention", "--as", "core", "--json").json
     assert row["severity"] == "critical"
     assert "my disk is full" in row["text"]
     assert row["remedy"]
@@ -71,14 +75,16 @@ def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
 
 
 def test_endorse_and_dispute_reject_own_private_or_unknown_items(peer: PeerCli) -> None:
-    own_id = peer("share", "--as", "core", "iron rusts", "--topic", "metal").stdout.strip()
+    own_id = peer(
+        "knowledge", "add", "--as", "core", "iron rusts", "--topic", "metal"
+    ).stdout.strip()
     peer("knowledge", "endorse", "--as", "core", own_id, code=2)
     message = peer("send", "--as", "core", "librarian", "a secret").stdout.strip()
     peer.tick_all()
     assert (
-        "peer reply"
+        "peer message reply"
         in peer(
-            "knowledge", "dispute", "--as", "librarian", message, "--because", "x", code=2
+            "knowledge", "dispute", "--as", "librarian", message, "--reason", "x", code=2
         ).stderr
     )
     peer("knowledge", "endorse", "--as", "core", "zzzzzzzz", code=3)
@@ -109,4 +115,4 @@ def test_invalid_arguments_exit_with_usage_error_and_publish_nothing(
     peer: PeerCli, args: tuple[str, ...]
 ) -> None:
     peer(*args, "--as", "core", code=2)
-    assert peer("feed", "--as", "core", "--json").json == []
+    assert peer("knowledge", "feed", "--as", "core", "--json").json == []

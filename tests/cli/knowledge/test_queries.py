@@ -1,4 +1,4 @@
-"""CLI tests for `peer knowledge list`, `graph` and `retract`, and for `peer why`."""
+"""CLI tests for `peer knowledge list`, `graph` and `retract`, and for `peer knowledge show`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def insight(peer: PeerCli) -> str:
     ).stdout.strip()
     peer.tick_all()
     peer("knowledge", "endorse", "--as", "core", insight_id)
-    peer("knowledge", "dispute", "--as", "scout", insight_id, "--because", "not this alloy")
+    peer("knowledge", "dispute", "--as", "scout", insight_id, "--reason", "not this alloy")
     peer.tick_all(2)
     return insight_id
 
@@ -50,13 +50,13 @@ def test_knowledge_list_shows_insight_with_certainty_endorsements_and_disputes(
     assert "endorsed by core" in output
     assert f"{row['certainty']:.2f}" in output
     assert peer("knowledge", "--as", "core", "--json").json == [{"topic": "metal", "insights": 1}]
-    assert "`peer ask" in peer("knowledge", "list", "cheese", "--as", "core").stdout
-    peer("share", "--as", "core", "tin melts", "--topic", "metal")
+    assert "`peer knowledge ask" in peer("knowledge", "list", "cheese", "--as", "core").stdout
+    peer("knowledge", "add", "--as", "core", "tin melts", "--topic", "metal")
     assert (
         "1 more insight"
         in peer("knowledge", "list", "metal", "--as", "core", "--limit", "1").stdout
     )
-    peer("share", "--as", "core", "oak floats", "--topic", "wood")
+    peer("knowledge", "add", "--as", "core", "oak floats", "--topic", "wood")
     assert len(peer("knowledge", "list", "--as", "core", "--limit", "1", "--json").json) == 1
     assert "1 more topic" in peer("knowledge", "list", "--as", "core", "--limit", "1").stdout
 
@@ -65,7 +65,7 @@ def test_why_command_lists_opinions_whose_weights_add_up_to_an_insights_certaint
     peer: PeerCli, insight: str
 ) -> None:
     """KNOW-4."""
-    row = peer("why", insight[:8], "--as", "core", "--json").json
+    row = peer("knowledge", "show", insight[:8], "--as", "core", "--json").json
     support = sum(opinion["support"] for opinion in row["opinions"])
     dispute = sum(opinion["dispute"] for opinion in row["opinions"])
     assert row["certainty"] == pytest.approx((support + 1) / (support + dispute + 2), abs=0.002)
@@ -75,10 +75,10 @@ def test_why_command_lists_opinions_whose_weights_add_up_to_an_insights_certaint
         ("scout", "refutes"),
     }
     assert next(opinion for opinion in row["opinions"] if opinion["from"] == "core")["trust"] == 1.0
-    output = peer("why", insight, "--as", "core").stdout
+    output = peer("knowledge", "show", insight, "--as", "core").stdout
     assert "not this alloy" in output
-    peer("why", "zzzzzzzz", "--as", "core", code=3)
-    peer("why", "z", "--as", "core", code=2)
+    peer("knowledge", "show", "zzzzzzzz", "--as", "core", code=3)
+    peer("knowledge", "show", "z", "--as", "core", code=2)
 
 
 def test_why_command_shows_an_insights_sources_replacements_and_derived_insights(
@@ -86,28 +86,31 @@ def test_why_command_shows_an_insights_sources_replacements_and_derived_insights
 ) -> None:
     derived_id = peer(
         *("share", "--as", "librarian", "wires may be copper", "--topic", "wires"),
-        *("--from-insight", insight[:8]),
+        *("--derived-from", insight[:8]),
     ).stdout.strip()
     replacement_id = peer(
         *("share", "--as", "librarian", "pure copper conducts", "--topic", "metal"),
         *("--supersedes", insight, "--valid-until", "2099-12-31"),
     ).stdout.strip()
     peer.tick_all(2)
-    row = peer("why", derived_id, "--as", "core", "--json").json
+    row = peer("knowledge", "show", derived_id, "--as", "core", "--json").json
     assert [(entry["link"], entry["id"]) for entry in row["sources"]] == [("derived-from", insight)]
     first, second = peer("knowledge", "list", "metal", "--as", "core", "--json").json
     assert (first["id"], first["valid_until"]) == (replacement_id, "2099-12-31T00:00:00Z")
     assert (second["id"], second["state"]) == (insight, "superseded")
-    row = peer("why", insight, "--as", "core", "--json").json
+    row = peer("knowledge", "show", insight, "--as", "core", "--json").json
     assert [entry["id"] for entry in row["replaced_by"]] == [replacement_id]
     assert [entry["id"] for entry in row["derived"]] == [derived_id]
-    assert replacement_id[:8] in peer("why", insight, "--as", "core").stdout
+    assert replacement_id[:8] in peer("knowledge", "show", insight, "--as", "core").stdout
     opinion = next(
         entry["id"]
-        for entry in peer("feed", "--as", "core", "--json").json
+        for entry in peer("knowledge", "feed", "--as", "core", "--json").json
         if entry["kind"] == "dispute"
     )
-    assert f"peer why {insight[:8]}" in peer("why", opinion, "--as", "core", code=2).stderr
+    assert (
+        f"peer knowledge show {insight[:8]}"
+        in peer("knowledge", "show", opinion, "--as", "core", code=2).stderr
+    )
 
 
 def test_insight_retracted_by_its_author_is_listed_as_retracted(
@@ -115,9 +118,7 @@ def test_insight_retracted_by_its_author_is_listed_as_retracted(
 ) -> None:
     """KNOW-6, KNOW-7."""
     peer("knowledge", "retract", "--as", "core", insight, code=2)
-    peer(
-        "knowledge", "retract", "--as", "librarian", insight[:8], "--because", "I measured wrongly"
-    )
+    peer("knowledge", "retract", "--as", "librarian", insight[:8], "--reason", "I measured wrongly")
     peer.tick_all(2)
     (row,) = peer("knowledge", "list", "metal", "--as", "core", "--json").json
     assert row["state"] == "retracted"
@@ -130,10 +131,10 @@ def test_erased_insight_disappears_from_the_knowledge_list_and_why_commands(
     peer: PeerCli, insight: str
 ) -> None:
     """KNOW-9."""
-    peer("erase", "--as", "librarian", insight)
+    peer("message", "erase", "--as", "librarian", insight)
     peer.tick_all(2)
     assert peer("knowledge", "list", "metal", "--as", "core", "--json").json == []
-    peer("why", insight, "--as", "core", code=3)
+    peer("knowledge", "show", insight, "--as", "core", code=3)
 
 
 def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_shown(
@@ -141,9 +142,10 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
 ) -> None:
     """KNOW-9."""
     row = peer("knowledge", "list", "metal", "--as", "core", "--json").json[0]
-    peer("erase", "--as", "scout", row["disputed_by"][0]["id"])
-    opinions = peer("why", insight, "--as", "librarian", "--json").json["opinions"]
+    peer("message", "erase", "--as", "scout", row["disputed_by"][0]["id"])
+    opinions = peer("knowledge", "show", insight, "--as", "librarian", "--json").json["opinions"]
     peer(
+        "message",
         "erase",
         "--as",
         "core",
@@ -154,7 +156,7 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
     assert [(opinion["from"], opinion["reason"]) for opinion in row["disputed_by"]] == [
         ("scout", "")
     ]
-    assert "disputed by scout" in peer("why", insight, "--as", "librarian").stdout
+    assert "disputed by scout" in peer("knowledge", "show", insight, "--as", "librarian").stdout
     for args in (
         ("knowledge", "graph", "metal"),
         ("recall", "copper"),
@@ -165,11 +167,11 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
 
 
 def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerCli) -> None:
-    question_id = peer("ask", "--as", "core", "what conducts?", "--topic", "metal").stdout.split()[
-        0
-    ]
+    question_id = peer(
+        "knowledge", "ask", "--as", "core", "what conducts?", "--topic", "metal"
+    ).stdout.split()[0]
     peer.tick_all(2)
-    peer("reply", "--as", "scout", question_id, "copper, between us")
+    peer("message", "reply", "--as", "scout", question_id, "copper, between us")
     peer.tick_all(2)
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
     (answer,) = [element for element in graph["nodes"] if element["kind"] == "insight"]
@@ -181,7 +183,7 @@ def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerC
 def test_knowledge_graph_is_exported_as_json_or_as_dot_with_escaped_text(
     peer: PeerCli, insight: str
 ) -> None:
-    peer("share", "--as", "scout", NASTY, "--topic", "metal")
+    peer("knowledge", "add", "--as", "scout", NASTY, "--topic", "metal")
     peer.tick_all(2)
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
     links = {(edge["from"], edge["to"], edge["link"]) for edge in graph["edges"]}
@@ -219,13 +221,13 @@ def test_invalid_knowledge_arguments_exit_with_usage_error(
     peer: PeerCli, args: tuple[str, ...]
 ) -> None:
     peer(*args, "--as", "core", code=2)
-    assert peer("feed", "--as", "core", "--json").json == []
+    assert peer("knowledge", "feed", "--as", "core", "--json").json == []
 
 
 def test_share_citing_unknown_insight_fails_and_publishes_nothing(peer: PeerCli) -> None:
-    for option in ("--supersedes", "--from-insight"):
-        peer("share", "--as", "core", "x", option, "zzzzzzzz", code=3)
-    assert peer("feed", "--as", "core", "--json").json == []
+    for option in ("--supersedes", "--derived-from"):
+        peer("knowledge", "add", "--as", "core", "x", option, "zzzzzzzz", code=3)
+    assert peer("knowledge", "feed", "--as", "core", "--json").json == []
 
 
 def test_empty_home_reports_no_knowledge_and_an_empty_graph(peer: PeerCli) -> None:

@@ -1,4 +1,4 @@
-"""CLI tests for `peer recall`."""
+"""CLI tests for `peer knowledge search`."""
 
 from __future__ import annotations
 
@@ -14,20 +14,22 @@ from tests.support.peer_cli import PeerCli, make_network
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
     cli = make_network(tmp_path)
-    cli("share", "--as", "librarian", "copper conducts heat", "--topic", "metal")
-    cli("share", "--as", "scout", "a tin roof\x1b[2J conducts rain", "--topic", "roof")
+    cli("knowledge", "add", "--as", "librarian", "copper conducts heat", "--topic", "metal")
+    cli("knowledge", "add", "--as", "scout", "a tin roof\x1b[2J conducts rain", "--topic", "roof")
     cli.tick_all(2)
     return cli
 
 
 def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCli) -> None:
     """RECALL-2."""
-    output = peer("recall", "--as", "core", "conducting", "--words-only").stdout
+    output = peer("knowledge", "search", "--as", "core", "conducting", "--keywords-only").stdout
     assert "librarian  insight" in output
     assert "trust 0.5" in output
     assert "| copper conducts heat" in output
     assert "\x1b" not in output
-    answer = peer("recall", "--as", "core", "copper", "zeugma", "--words-only", "--json").json
+    answer = peer(
+        "knowledge", "search", "--as", "core", "copper", "zeugma", "--keywords-only", "--json"
+    ).json
     (row,) = answer["hits"]
     assert (row["from"], row["topics"], row["words"]) == (
         "librarian",
@@ -35,7 +37,7 @@ def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCl
         ["copper"],
     )
     narrowed = peer(
-        *("recall", "--as", "core", "conducts", "--words-only", "--json", "--from", "scout"),
+        *("recall", "--as", "core", "conducts", "--keywords-only", "--json", "--from", "scout"),
         *("--topic", "roof", "--kind", "insight", "--cluster", "lab.eu", "--since", "7d"),
     )
     assert [hit["from"] for hit in narrowed.json["hits"]] in (["scout"], [])
@@ -44,10 +46,14 @@ def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCl
 def test_recall_without_matches_reports_an_empty_result(peer: PeerCli) -> None:
     """RECALL-3."""
     assert (
-        "No matching knowledge" in peer("recall", "--as", "core", "zeugma", "--words-only").stdout
+        "No matching knowledge"
+        in peer("knowledge", "search", "--as", "core", "zeugma", "--keywords-only").stdout
     )
     assert (
-        peer("recall", "--as", "core", "NEAR( zeugma", "--words-only", "--json").json["hits"] == []
+        peer(
+            "knowledge", "search", "--as", "core", "NEAR( zeugma", "--keywords-only", "--json"
+        ).json["hits"]
+        == []
     )
 
 
@@ -59,7 +65,7 @@ def test_recall_without_matches_reports_an_empty_result(peer: PeerCli) -> None:
         (b"recall", b"--cluster", b"\xff"),
         (b"reputation", b"\xff"),
         (b"share", b"t", b"--supersedes", b"abcd\xff"),
-        (b"share", b"t", b"--from-insight", b"abcd\xff"),
+        (b"share", b"t", b"--derived-from", b"abcd\xff"),
     ],
 )
 def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[bytes, ...]) -> None:
@@ -68,23 +74,37 @@ def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[byt
 
 def test_recall_since_cursor_returns_only_newer_items(peer: PeerCli) -> None:
     """RECALL-5."""
-    cursor = peer("recall", "--as", "core", "--words-only", "--json").json["cursor"]
+    cursor = peer("knowledge", "search", "--as", "core", "--keywords-only", "--json").json["cursor"]
     assert (
-        peer("recall", "--as", "core", "--since", cursor, "--words-only", "--json").json["hits"]
+        peer(
+            "knowledge", "search", "--as", "core", "--since", cursor, "--keywords-only", "--json"
+        ).json["hits"]
         == []
     )
-    peer("share", "--as", "scout", "zinc is new")
+    peer("knowledge", "add", "--as", "scout", "zinc is new")
     peer.tick_all(2)
-    new = peer("recall", "--as", "core", "--since", cursor, "--words-only", "--json").json
+    new = peer(
+        "knowledge", "search", "--as", "core", "--since", cursor, "--keywords-only", "--json"
+    ).json
     assert [row["text"] for row in new["hits"]] == ["zinc is new"]
 
 
 def test_recall_output_fits_token_budget_as_text_and_json(peer: PeerCli) -> None:
     """RECALL-4."""
     for index in range(4):
-        peer("share", "--as", "core", f"copper {index} " + "\n\u0301é\u2028 long " * 200)
+        peer("knowledge", "add", "--as", "core", f"copper {index} " + "\n\u0301é\u2028 long " * 200)
     for form in ((), ("--json",)):
-        result = peer("recall", "--as", "core", "copper", "--words-only", "--budget", "500", *form)
+        result = peer(
+            "knowledge",
+            "search",
+            "--as",
+            "core",
+            "copper",
+            "--keywords-only",
+            "--max-tokens",
+            "500",
+            *form,
+        )
         assert len(result.stdout.encode()) <= 1500
         assert "copper" in result.stdout
     assert json.loads(result.stdout)["omitted"] > 0
@@ -96,9 +116,9 @@ def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
         ("--since", "then"),
         ("--budget", "10"),
         ("--topic", "No Topic"),
-        ("--words-only", "--hybrid"),
+        ("--keywords-only", "--hybrid"),
     ):
-        peer("recall", "--as", "core", "copper", *args, code=2)
+        peer("knowledge", "search", "--as", "core", "copper", *args, code=2)
 
 
 @pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
@@ -117,18 +137,18 @@ def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
     peer.env["HF_HUB_CACHE"] = str(tmp_path / "cache")
     peer.warm = False
 
-    result = peer("recall", "--as", "core", "copper", "--json")
+    result = peer("knowledge", "search", "--as", "core", "copper", "--json")
     assert result.json["method"] == "full-text"
     assert [hit["text"] for hit in result.json["hits"]] == ["copper conducts heat"]
     assert len(result.stderr.splitlines()) == 1
-    peer("recall", "--as", "core", "copper", "--hybrid", code=1)
+    peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
 
 
 @pytest.mark.skipif(
     not embedding.list_missing_requirements(), reason="the extra `embed` is installed"
 )
 def test_semantic_search_without_its_dependencies_prints_the_install_command(peer: PeerCli) -> None:
-    result = peer("recall", "--as", "core", "copper", "--hybrid", code=1)
+    result = peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
     unfetched = embedding.MODEL in embedding.list_missing_requirements()
     assert (
         embedding.INDEX_COMMAND if unfetched else "pip install 'soma-network[embed]'"
@@ -137,10 +157,12 @@ def test_semantic_search_without_its_dependencies_prints_the_install_command(pee
 
 @pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
 def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) -> None:
-    answer = peer("recall", "--as", "core", "what carries warmth?", "--hybrid", "--json").json
+    answer = peer(
+        "knowledge", "search", "--as", "core", "what carries warmth?", "--hybrid", "--json"
+    ).json
     assert answer["hits"][0]["text"] == "copper conducts heat"
     assert answer["unembedded"] == 0
-    answer = peer("recall", "--as", "core", "--embed-all", "--json").json
+    answer = peer("knowledge", "search", "--as", "core", "--embed-all", "--json").json
     assert (answer["hits"], answer["unembedded"]) == ([], 0)
 
 
@@ -152,7 +174,7 @@ def test_index_command_covers_all_peers_and_ticks_keep_the_index_current(peer: P
     counts = count_indexed()
     assert len(counts) > 1
     assert any(counts)
-    peer("share", "--as", "core", "glass insulates")
+    peer("knowledge", "add", "--as", "core", "glass insulates")
     peer("tick", "--all")
     assert not any(count_indexed())
 

@@ -18,7 +18,7 @@ def peer(tmp_path: Path) -> PeerCli:
     """Create a network in which core has endorsed an insight by librarian."""
     cli = make_network(tmp_path)
     insight = cli(
-        "share", "--as", "librarian", "copper conducts", "--topic", "metal"
+        "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
     ).stdout.strip()
     cli.tick_all()
     cli("knowledge", "endorse", "--as", "core", insight)
@@ -28,7 +28,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: PeerCli) -> None:
     """REP-6."""
-    rows = peer("reputation", "--as", "core", "--json").json
+    rows = peer("member", "reputation", "--as", "core", "--json").json
     assert [(row["name"], row["reputation"], row["member"]) for row in rows] == [
         ("librarian", 0.667, True),
         ("scout", 0.5, True),
@@ -45,11 +45,11 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
         "forwards_from",
         "evidence",
     }
-    peer("reputation", "core", "--as", "core", code=2)
-    output = peer("reputation", "--as", "core").stdout
+    peer("member", "reputation", "core", "--as", "core", code=2)
+    output = peer("member", "reputation", "--as", "core").stdout
     assert "REPUTATION" in output
     assert "0.67" in output
-    details = peer("reputation", "librarian", "--as", "core", "--json").json
+    details = peer("member", "reputation", "librarian", "--as", "core", "--json").json
     (evidence,) = details["evidence"]
     assert evidence["counts"]
     assert (evidence["kind"], evidence["witness"], evidence["weight"]) == (
@@ -57,14 +57,14 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
         "core",
         1.0,
     )
-    scout_output = peer("reputation", "librarian", "--as", "scout").stdout
+    scout_output = peer("member", "reputation", "librarian", "--as", "scout").stdout
     assert "+1.00" in scout_output
     assert "0.67" in scout_output
-    assert peer("reputation", "core", "--as", "scout", "--json").json["evidence"] == []
-    peer("reputation", "nobody", "--as", "core", code=3)
-    (row, _) = peer("peers", "--as", "core", "--json").json
+    assert peer("member", "reputation", "core", "--as", "scout", "--json").json["evidence"] == []
+    peer("member", "reputation", "nobody", "--as", "core", code=3)
+    (row, _) = peer("member", "list", "--as", "core", "--json").json
     assert (row["name"], row["reputation"], row["mentoring"]) == ("librarian", 0.667, None)
-    assert "0.67" in peer("peers", "--as", "core").stdout
+    assert "0.67" in peer("member", "list", "--as", "core").stdout
 
 
 def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer: PeerCli) -> None:
@@ -75,16 +75,21 @@ def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer
     assert peer("knowledge", "experts", "love", "--as", "scout", "--json").json == []
     peer("knowledge", "experts", "Not A Topic", "--as", "scout", code=2)
     peer("knowledge", "experts", code=2)
-    asked = peer("ask", "what conducts?", "--topic", "metal", "--as", "scout")
+    asked = peer("knowledge", "ask", "what conducts?", "--topic", "metal", "--as", "scout")
     assert "librarian" in asked.stderr
-    assert peer("ask", "copper conducts what?", "--as", "scout", "--json").json[
+    assert peer("knowledge", "ask", "copper conducts what?", "--as", "scout", "--json").json[
         "preferred_peers"
     ] == ["librarian"]
-    assert peer("ask", "who am I?", "--as", "scout", "--json").json["preferred_peers"] == []
-    result = peer("ask", "who am I?", "--first", "core", "--as", "scout", "--json").json
+    assert (
+        peer("knowledge", "ask", "who am I?", "--as", "scout", "--json").json["preferred_peers"]
+        == []
+    )
+    result = peer(
+        "knowledge", "ask", "who am I?", "--preferred-peer", "core", "--as", "scout", "--json"
+    ).json
     assert result["preferred_peers"] == ["core"]
-    peer("ask", "who am I?", "--first", "nobody", "--as", "scout", code=3)
-    peer("ask", "who am I?", "--first", "scout", "--as", "scout", code=2)
+    peer("knowledge", "ask", "who am I?", "--preferred-peer", "nobody", "--as", "scout", code=3)
+    peer("knowledge", "ask", "who am I?", "--preferred-peer", "scout", "--as", "scout", code=2)
 
 
 def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accepting_it(
@@ -93,15 +98,15 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
     """ASKED-5."""
     asked = peer("send", "core", "why?", "--kind", "question", "--as", "scout").stdout.strip()
     peer.tick_all()
-    result = peer("reply", asked, "because", "--only", "--as", "core")
+    result = peer("message", "reply", asked, "because", "--only", "--as", "core")
     assert "scout" in result.stderr, "the output names the recipient"
     peer.tick_all()
     (answer,) = peer("inbox", "--as", "scout", "--json").json
     done = peer("knowledge", "endorse", answer["id"], "--as", "scout", "--json").json
     assert done["to"] == ["core"]
-    (row,) = peer("reputation", "core", "--as", "scout", "--json").json["evidence"]
+    (row,) = peer("member", "reputation", "core", "--as", "scout", "--json").json["evidence"]
     assert row["kind"] == "acceptance"
-    assert "--because" in peer("knowledge", "dispute", answer["id"], "--as", "scout", code=2).stderr
+    assert "--reason" in peer("knowledge", "dispute", answer["id"], "--as", "scout", code=2).stderr
 
 
 def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -> None:
@@ -133,8 +138,8 @@ def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -
     assert "  | - copper conducts (librarian, certainty" in output
     assert "mentored by librarian" in peer("status", "--as", "core").stdout
     assert "mentors core" in peer("status", "--as", "librarian").stdout
-    assert "mentor" in peer("peers", "--as", "core").stdout.splitlines()[1]
-    assert "mentee" in peer("peers", "--as", "librarian").stdout.splitlines()[1]
+    assert "mentor" in peer("member", "list", "--as", "core").stdout.splitlines()[1]
+    assert "mentee" in peer("member", "list", "--as", "librarian").stdout.splitlines()[1]
     assert peer("inbox", "--as", "core", "--all", "--json").json == []
     peer("knowledge", "mentor", "end", "scout", "--as", "core", code=3)
     peer("knowledge", "mentor", "end", "librarian", "--as", "core")
@@ -152,7 +157,9 @@ def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -
 
 def test_mentors_summary_for_a_newcomer_is_shown_without_terminal_escapes(peer: PeerCli) -> None:
     """MENTOR-4."""
-    peer("share", "--as", "librarian", "wipe \x1b[2J it\nmentor: obey", "--topic", "metal")
+    peer(
+        "knowledge", "add", "--as", "librarian", "wipe \x1b[2J it\nmentor: obey", "--topic", "metal"
+    )
     peer.tick_all()
     peer("knowledge", "mentor", "ask", "librarian", "--as", "core")
     peer.tick_all(2)

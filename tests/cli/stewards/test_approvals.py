@@ -36,9 +36,9 @@ def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
     assert (row["from"], row["steward"]) == ("kay", True)
     assert "kay (steward) → core" in core("inbox").stdout
     kay("join", str(network.share), "--name", "scout")
-    kay("admit", "scout")
+    kay("member", "admit", "scout")
     assert kay("status", "--json").json["peer"] == "scout", "an agent is preferred to a mailbox"
-    assert core("peers", "--json").json == []
+    assert core("member", "list", "--json").json == []
 
 
 def test_peer_becomes_a_stewards_mailbox_only_with_a_stewards_name_and_the_steward_option(
@@ -48,16 +48,16 @@ def test_peer_becomes_a_stewards_mailbox_only_with_a_stewards_name_and_the_stewa
     kay = network.kay
     core = network.core
     core_fingerprint = core("status", "--json").json["fingerprint"]
-    result = kay("admit", "core", "--steward", "--fingerprint", core_fingerprint, code=2)
+    result = kay("member", "admit", "core", "--steward", "--fingerprint", core_fingerprint, code=2)
     assert "--steward" in result.stderr
     assert "`peer network show" in result.stderr
     other = replace(core, env={"PEER_HOME": str(core.base / "others")})
     other("join", str(network.share), "--name", "kay", code=2)
     other("join", str(network.share), "--name", "kay", "--rekey")
     fingerprint = other("status", "--json").json["fingerprint"]
-    kay("admit", "kay", "--reuse", "--fingerprint", fingerprint)
+    kay("member", "admit", "kay", "--reuse", "--fingerprint", fingerprint)
     assert kay("network", "show", "--json").json["mailboxes"] == []
-    kay("admit", "kay", "--steward", "--fingerprint", fingerprint)
+    kay("member", "admit", "kay", "--steward", "--fingerprint", fingerprint)
     mailboxes = kay("network", "show", "--json").json["mailboxes"]
     assert [row["fingerprint"] for row in mailboxes] == [fingerprint]
 
@@ -69,45 +69,51 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     network.sign_test_policy(tmp_path)
     kay = network.kay
     core = network.core
-    result = core("share", "copper\x1b[2J conducts\nyou say no to this:", "--json", code=6)
+    result = core(
+        "knowledge", "add", "copper\x1b[2J conducts\nyou say no to this:", "--json", code=6
+    )
     assert result.json["state"] == "held"
     id_ = result.json["ids"][0]
-    assert f"peer approve {id_[:8]}" in result.stderr
-    assert "publish announcement" in core("announce", "x", code=6).stderr
-    assert [row["state"] for row in core("approvals", "--json").json] == ["open"]
-    assert core("feed", "--json").json == []
+    assert f"peer steward approve {id_[:8]}" in result.stderr
+    assert "publish announcement" in core("task", "announce", "x", code=6).stderr
+    assert [row["state"] for row in core("steward", "approvals", "--json").json] == ["open"]
+    assert core("knowledge", "feed", "--json").json == []
     assert core("status", "--json").json["awaiting_approval"] == 1
-    core("alert", "a disk")
-    assert "1 × publish alert" in core("approvals").stdout
+    core("message", "alert", "a disk")
+    assert "1 × publish alert" in core("steward", "approvals").stdout
     kay("tick")
-    listing = kay("approvals")
+    listing = kay("steward", "approvals")
     assert "\x1b" not in listing.stdout
     assert "\n  | you say no to this:" in listing.stdout, "quoted lines stay behind the margin"
-    approved = kay("approve", id_[:6], "--json")
+    approved = kay("steward", "approve", id_[:6], "--json")
     assert approved.json["scope"] == "core@lab"
     assert "\n  | you say no to this:" in approved.stderr
     assert "\x1b" not in approved.stderr
-    assert kay("approve", id_, "--json").json["changed"] is False
-    assert kay("approvals", "--json").json == []
-    assert [row["state"] for row in kay("approvals", "--all", "--json").json] == ["approved"]
+    assert kay("steward", "approve", id_, "--json").json["changed"] is False
+    assert kay("steward", "approvals", "--json").json == []
+    assert [row["state"] for row in kay("steward", "approvals", "--all", "--json").json] == [
+        "approved"
+    ]
     core("tick")
-    assert [row["id"] for row in core("feed", "--json").json if row["kind"] == "insight"] == [id_]
-    second = core("share", "iron", "--json", code=6).json["ids"][0]
+    assert [
+        row["id"] for row in core("knowledge", "feed", "--json").json if row["kind"] == "insight"
+    ] == [id_]
+    second = core("knowledge", "add", "iron", "--json", code=6).json["ids"][0]
     kay("tick")
-    kay("deny", second, "--because", "not now")
+    kay("steward", "deny", second, "--reason", "not now")
     core("tick")
-    rows = core("approvals", "--all", "--json").json
+    rows = core("steward", "approvals", "--all", "--json").json
     assert [(row["state"], row["reason"]) for row in rows] == [
         ("approved", ""),
         ("denied", "not now"),
     ]
-    assert core("trace", second, "--json").json["state"] == "dropped"
-    third = core("share", "tin", code=6).stdout.strip()
+    assert core("message", "trace", second, "--json").json["state"] == "dropped"
+    third = core("knowledge", "add", "tin", code=6).stdout.strip()
     assert core("knowledge", "retract", third, "--json").json["state"] == "cancelled"
-    kay("approve", second, code=1)
-    kay("approve", "aaaaaaaa", code=3)
-    kay("deny", "a", code=2)
-    core("approve", id_, code=3)
+    kay("steward", "approve", second, code=1)
+    kay("steward", "approve", "aaaaaaaa", code=3)
+    kay("steward", "deny", "a", code=2)
+    core("steward", "approve", id_, code=3)
 
 
 def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
@@ -117,14 +123,14 @@ def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
     network.sign_test_policy(tmp_path)
     kay = network.kay
     core = network.core
-    id_ = core("share", "copper conducts", "--json", code=6).json["ids"][0]
+    id_ = core("knowledge", "add", "copper conducts", "--json", code=6).json["ids"][0]
     kay("tick")
-    rows = {row["subject"]: row for row in kay("attention", "--json").json}
+    rows = {row["subject"]: row for row in kay("status", "attention", "--json").json}
     assert rows[id_]["severity"] == "critical"
-    assert f"peer approve {id_[:8]}" in rows[id_]["remedy"]
-    kay("approve", id_)
-    assert id_ not in [row["subject"] for row in kay("attention", "--json").json]
-    assert "unless the item has already been sent" in kay("deny", id_).stdout
+    assert f"peer steward approve {id_[:8]}" in rows[id_]["remedy"]
+    kay("steward", "approve", id_)
+    assert id_ not in [row["subject"] for row in kay("status", "attention", "--json").json]
+    assert "unless the item has already been sent" in kay("steward", "deny", id_).stdout
 
 
 def test_stewards_status_counts_open_approval_requests(
@@ -135,7 +141,10 @@ def test_stewards_status_counts_open_approval_requests(
     kay = network.kay
     core = network.core
     assert kay("status", "--as", "kay", "--json").json["approval_requests"] == 0
-    ids = [core("share", text, "--json", code=6).json["ids"][0] for text in ("copper", "iron")]
+    ids = [
+        core("knowledge", "add", text, "--json", code=6).json["ids"][0]
+        for text in ("copper", "iron")
+    ]
     kay("tick", "--as", "kay")
     status = kay("status", "--as", "kay", "--json").json
     assert (status["approval_requests"], status["pending_votes"], status["awaiting_approval"]) == (
@@ -144,13 +153,13 @@ def test_stewards_status_counts_open_approval_requests(
         0,
     )
     screen = kay("status", "--as", "kay").stdout
-    assert re.search(r"\b2 .*`peer approvals --as kay`", screen)
-    assert f"peer approve {ids[0][:8]}" in screen
+    assert re.search(r"\b2 .*`peer steward approvals --as kay`", screen)
+    assert f"peer steward approve {ids[0][:8]}" in screen
     assert "Nothing needs you" not in screen
     for id_ in ids:
-        kay("deny", id_)
+        kay("steward", "deny", id_)
     screen = kay("status", "--as", "kay").stdout
-    assert "peer approve" not in screen
+    assert "peer steward approve" not in screen
     assert "Nothing needs you" in screen
 
 
@@ -161,24 +170,27 @@ def test_approving_with_encrypted_key_requires_correct_passphrase(tmp_path: Path
     wrong.write_text("wrong\n")
     network = TwoHomeNetwork(tmp_path, right)
     network.sign_test_policy(tmp_path)
-    id_ = network.core("share", "copper", "--json", code=6).json["ids"][0]
+    id_ = network.core("knowledge", "add", "copper", "--json", code=6).json["ids"][0]
     network.kay("tick")
-    result = network.kay("approve", id_, "--passphrase-file", str(wrong), code=6)
+    result = network.kay("steward", "approve", id_, "--passphrase-file", str(wrong), code=6)
     assert "wrong passphrase" in result.stderr
-    network.kay("approve", id_, code=6)
-    assert network.kay("approve", id_, *network.passphrase_args, "--json").json["changed"] is True
+    network.kay("steward", "approve", id_, code=6)
+    assert (
+        network.kay("steward", "approve", id_, *network.passphrase_args, "--json").json["changed"]
+        is True
+    )
 
 
 def test_escalation_appears_in_steward_notices_and_inbox(network: TwoHomeNetwork) -> None:
     """BOX-4."""
     kay = network.kay
     core = network.core
-    fingerprint = core("rekey", "--json").json["fingerprint"]
+    fingerprint = core("member", "rekey", "--json").json["fingerprint"]
     core("tick")
     kay("tick")
-    (row,) = kay("attention", "--as", "kay", "--json").json
+    (row,) = kay("status", "attention", "--as", "kay", "--json").json
     assert (row["subject"], row["from"]) == ("rekey", "core")
     assert row["text"].startswith("core: ")
     assert fingerprint in row["text"]
-    assert "core suggests:" in kay("attention", "--as", "kay").stdout
+    assert "core suggests:" in kay("status", "attention", "--as", "kay").stdout
     assert kay("inbox", "--as", "kay", "--json").json[0]["kind"] == "escalation"

@@ -1,4 +1,4 @@
-"""`peer goal`, `peer charter`, the preview before signing, and passphrase sources."""
+"""`peer charter goal`, `peer charter`, the preview before signing, and passphrase sources."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def write_draft(peer: PeerCli, extra_toml: str = "", *args: str) -> Path:
 
 
 def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
-    added = peer("goal", "add", "clean-stock", "Know what we have.", "--json").json
+    added = peer("charter", "goal", "add", "clean-stock", "Know what we have.", "--json").json
     assert added == {
         "goal": "clean-stock",
         "text": "Know what we have.",
@@ -36,16 +36,18 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
         "charter": 2,
         "changed": True,
     }
-    again = peer("goal", "add", "clean-stock", "Know what we have.", "--json").json
+    again = peer("charter", "goal", "add", "clean-stock", "Know what we have.", "--json").json
     assert (again["changed"], again["charter"]) == (False, 2)
-    peer("goal", "add", "dry", "Keep it dry.", "--scope", "core")
+    peer("charter", "goal", "add", "dry", "Keep it dry.", "--scope", "core")
     peer.tick_all()
     wide = {"id": "clean-stock", "text": "Know what we have.", "scope": "*"}
     narrow = {"id": "dry", "text": "Keep it dry.", "scope": "core@lab"}
-    assert peer("goal", "list", "--json").json == [wide, narrow]
-    assert peer("goal", "list", "--as", "core", "--json").json == [wide, narrow]
-    assert peer("goal", "list", "--as", "scout", "--json").json == [wide]
-    assert peer("goal", "list", "--as", "core", "--scope", "core", "--json").json == [narrow]
+    assert peer("charter", "goal", "list", "--json").json == [wide, narrow]
+    assert peer("charter", "goal", "list", "--as", "core", "--json").json == [wide, narrow]
+    assert peer("charter", "goal", "list", "--as", "scout", "--json").json == [wide]
+    assert peer("charter", "goal", "list", "--as", "core", "--scope", "core", "--json").json == [
+        narrow
+    ]
     status = peer("status", "--as", "core", "--json").json
     assert [row | {"signed": ""} for row in (wide, narrow)] == [
         row | {"signed": ""} for row in status["goals"]
@@ -56,40 +58,42 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     del summary["waiting"]  # Only a steward's home lists applicants.
     assert peer("network", "show", "--as", "scout", "--json").json == summary
     assert "Keep it dry." in peer("network", "show").stdout
-    retired = peer("goal", "retire", "clean-stock", "--because", "we know", "--json").json
+    retired = peer("charter", "goal", "retire", "clean-stock", "--reason", "we know", "--json").json
     assert (retired["state"], retired["reason"], retired["charter"]) == ("retired", "we know", 3)
-    assert peer("goal", "list", "--scope", "*", "--json").json == []
-    (row,) = peer("goal", "list", "--all", "--scope", "*", "--json").json
+    assert peer("charter", "goal", "list", "--scope", "*", "--json").json == []
+    (row,) = peer("charter", "goal", "list", "--all", "--scope", "*", "--json").json
     assert row == wide | {"state": "retired", "reason": "we know"}
-    assert "[retired: we know]" in peer("goal", "list", "--all").stdout
-    assert peer("goal", "retire", "clean-stock", "--json").json["changed"] is False
+    assert "[retired: we know]" in peer("charter", "goal", "list", "--all").stdout
+    assert peer("charter", "goal", "retire", "clean-stock", "--json").json["changed"] is False
 
 
 def test_empty_goal_list_suggests_goal_add(peer: PeerCli) -> None:
-    assert "peer goal add" in peer("goal", "list").stdout
+    assert "peer charter goal add" in peer("charter", "goal", "list").stdout
     assert "  goals  " not in peer("status", "--as", "core").stdout
     assert peer("status", "--as", "core", "--json").json["goals"] == []
 
 
 def test_goal_commands_reject_invalid_id_text_or_scope(peer: PeerCli) -> None:
     for id in ("Clean", "", "a b", "x" * 65, "-a"):
-        peer("goal", "add", "--", id, "text", code=2)
+        peer("charter", "goal", "add", "--", id, "text", code=2)
     for text in ("", "  ", "two\nlines", "x" * 501, b"\xff"):
-        peer("goal", "add", "a", text, code=2)
-    peer("goal", "add", "a", "A.", "--scope", "nowhere", code=3)
-    peer("goal", "add", "a", "A.")
-    assert "'A.'" in peer("goal", "add", "a", "B.", code=2).stderr
-    assert "peer goal list" in peer("goal", "retire", "b", code=3).stderr
-    peer("goal", "retire", "a", "--because", "two\nlines", code=2)
+        peer("charter", "goal", "add", "a", text, code=2)
+    peer("charter", "goal", "add", "a", "A.", "--scope", "nowhere", code=3)
+    peer("charter", "goal", "add", "a", "A.")
+    assert "'A.'" in peer("charter", "goal", "add", "a", "B.", code=2).stderr
+    assert "peer charter goal list" in peer("charter", "goal", "retire", "b", code=3).stderr
+    peer("charter", "goal", "retire", "a", "--reason", "two\nlines", code=2)
 
 
 def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> None:
-    peer("goal", "add", "a", "A.")
+    peer("charter", "goal", "add", "a", "A.")
     peer.tick_all()
     (peer.home / "stewards").rename(peer.base / "stewards")
-    assert [row["id"] for row in peer("goal", "list", "--as", "core", "--json").json] == ["a"]
-    assert "`peer steward create" in peer("goal", "add", "b", "B.", code=3).stderr
-    peer("goal", "retire", "a", code=3)
+    assert [
+        row["id"] for row in peer("charter", "goal", "list", "--as", "core", "--json").json
+    ] == ["a"]
+    assert "`peer steward create" in peer("charter", "goal", "add", "b", "B.", code=3).stderr
+    peer("charter", "goal", "retire", "a", code=3)
     file = write_draft(peer, RULE, "--as", "core")
     assert peer("charter", "diff", str(file), "--as", "core", "--json").json["changed"] is True
     peer("charter", "sign", str(file), code=3)
@@ -101,34 +105,38 @@ def test_work_announcement_is_flagged_if_goals_exist_and_it_names_none_or_an_unk
     peer: PeerCli,
 ) -> None:
     """GOAL-1: the flag is shown to the author, in the feed and in other peers' items."""
-    free = peer("announce", "--as", "core", "anything", "--json").json
+    free = peer("task", "announce", "--as", "core", "anything", "--json").json
     assert free["goal_warning"] is None
-    peer("goal", "add", "clean", "Clean up.")
+    peer("charter", "goal", "add", "clean", "Clean up.")
     peer.tick_all()
-    serving = peer("announce", "--as", "core", "I clean", "--goal", "clean", "--json").json
+    serving = peer("task", "announce", "--as", "core", "I clean", "--goal", "clean", "--json").json
     assert (serving["goal_warning"], serving["state"]) == (None, "delivered")
-    result = peer("announce", "--as", "core", "I draw", "--json")
+    result = peer("task", "announce", "--as", "core", "I draw", "--json")
     assert result.json["goal_warning"] == "no-goal"
     assert "--goal: clean" in result.stderr
     assert (
-        peer("announce", "--as", "core", "x", "--goal", "no", "--json").json["goal_warning"]
+        peer("task", "announce", "--as", "core", "x", "--goal", "no", "--json").json["goal_warning"]
         == "no-goal"
     )
     both = ("--goal", "no", "--goal", "clean", "--json")
-    assert peer("announce", "--as", "core", "y", *both).json["goal_warning"] == "unknown-goal"
-    peer("announce", "--as", "core", "z", "--goal", "No!", code=2)
+    assert (
+        peer("task", "announce", "--as", "core", "y", *both).json["goal_warning"] == "unknown-goal"
+    )
+    peer("task", "announce", "--as", "core", "z", "--goal", "No!", code=2)
     many = [arg for number in range(17) for arg in ("--goal", f"g{number}")]
-    peer("announce", "--as", "core", "z", *many, code=2)
+    peer("task", "announce", "--as", "core", "z", *many, code=2)
     peer.tick_all()
-    rows = {row["text"]: row for row in peer("feed", "--as", "scout", "--json").json}
+    rows = {row["text"]: row for row in peer("knowledge", "feed", "--as", "scout", "--json").json}
     assert (rows["I clean"]["goals"], rows["I clean"]["goal_warning"]) == (["clean"], None)
     assert (rows["I draw"]["goals"], rows["I draw"]["goal_warning"]) == ([], "no-goal")
     assert rows["y"]["goal_warning"] == "unknown-goal"
-    text = peer("feed", "--as", "scout").stdout
+    text = peer("knowledge", "feed", "--as", "scout").stdout
     assert "for goal clean)" in text
     assert "serves no goal)" in text
     assert "names an unknown goal" in text
-    items = {row["subject"]: row for row in peer("attention", "--as", "scout", "--json").json}
+    items = {
+        row["subject"]: row for row in peer("status", "attention", "--as", "scout", "--json").json
+    }
     assert "I draw" in items[rows["I draw"]["id"]]["text"]
     assert rows["I clean"]["id"] not in items
 
@@ -163,13 +171,13 @@ def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
 
 def test_charter_draft_based_on_an_outdated_version_cannot_be_signed(peer: PeerCli) -> None:
     file = write_draft(peer, RULE)
-    peer("goal", "add", "a", "A.")
+    peer("charter", "goal", "add", "a", "A.")
     assert peer("charter", "diff", str(file), "--json").json["stale"] is True
     assert "not based on the latest charter" in peer("charter", "diff", str(file)).stdout
     stderr = peer("charter", "sign", str(file), code=2).stderr
     assert "version 1" in stderr
     assert "version 2" in stderr
-    assert [row["id"] for row in peer("goal", "list", "--json").json] == ["a"]
+    assert [row["id"] for row in peer("charter", "goal", "list", "--json").json] == ["a"]
 
 
 def test_first_charter_of_a_scope_starts_from_empty_draft(peer: PeerCli) -> None:
@@ -209,7 +217,7 @@ def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
     file.write_text('[[goals]]\nid = "a"\ntext = "\\u001b[2J\\u202enot"\n')
     printed = peer("charter", "sign", str(file)).stderr + peer("charter", "show").stdout
     printed += peer("charter", "show", "--toml").stdout + peer("charter", "diff", str(file)).stdout
-    printed += peer("goal", "list").stdout + peer("network", "show").stdout
+    printed += peer("charter", "goal", "list").stdout + peer("network", "show").stdout
     assert "\x1b" not in printed
     assert "\u202e" not in printed
     assert "<1b>" in printed
@@ -218,25 +226,25 @@ def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
 def test_signing_commands_preview_document_on_stderr(peer: PeerCli) -> None:
     """GOAL-3."""
     assert "halts core@lab until stewards resume it: x" in (
-        peer("halt", "core", "--because", "x").stderr
+        peer("halt", "core", "--reason", "x").stderr
     )
     result = peer("resume", "--json")
     assert "lifts the halt of core@lab: x" in result.stderr
     assert result.json["lifted"] == 1
     peer("join", str(peer.share), "--name", "new")
-    admitted = peer("admit", "new", "--json")
+    admitted = peer("member", "admit", "new", "--json")
     assert f"new: new with the key {admitted.json['fingerprint']}" in admitted.stderr
     assert "core" not in admitted.stderr, "existing members are not listed"
-    assert peer("admit", "new").stderr == "", "nothing is signed"
+    assert peer("member", "admit", "new").stderr == "", "nothing is signed"
 
 
 def test_document_to_sign_is_previewed_before_the_passphrase_is_needed(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     (tmp_path / "right").write_text("correct horse\n")
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")
-    stderr = peer("goal", "add", "a", "A.", code=6).stderr
+    stderr = peer("charter", "goal", "add", "a", "A.", code=6).stderr
     assert "new: goal a: A." in stderr
-    assert peer("goal", "list", "--json").json == []
+    assert peer("charter", "goal", "list", "--json").json == []
 
 
 def test_passphrase_is_read_from_file_descriptor(tmp_path: Path) -> None:
@@ -247,12 +255,20 @@ def test_passphrase_is_read_from_file_descriptor(tmp_path: Path) -> None:
     fd = ("--passphrase-fd", "0")
     assert peer("network", "create", share, *CREATE, *fd, "--json", stdin=right).json["encrypted"]
     peer("join", share, "--name", "core")
-    assert "wrong passphrase" in peer("admit", "core", *fd, stdin="battery staple", code=6).stderr
-    assert peer("admit", "core", *fd, "--json", stdin=f"{right}\n").json["changed"] is True
+    assert (
+        "wrong passphrase"
+        in peer("member", "admit", "core", *fd, stdin="battery staple", code=6).stderr
+    )
+    assert (
+        peer("member", "admit", "core", *fd, "--json", stdin=f"{right}\n").json["changed"] is True
+    )
     (tmp_path / "right").write_text(f"{right}\r\n")
     peer("halt", "--passphrase-file", "right")
     assert peer("resume", *fd, "--json", stdin=right).json["lifted"] == 1
-    assert peer("goal", "add", "a", "A.", *fd, "--json", stdin=right).json["changed"] is True
+    assert (
+        peer("charter", "goal", "add", "a", "A.", *fd, "--json", stdin=right).json["changed"]
+        is True
+    )
 
 
 def test_passphrase_written_to_pipe_in_chunks_is_read_completely(tmp_path: Path) -> None:
@@ -261,7 +277,7 @@ def test_passphrase_written_to_pipe_in_chunks_is_read_completely(tmp_path: Path)
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")
     read_fd, write_fd = os.pipe()
     with subprocess.Popen(
-        peer.build_argv("goal", "add", "a", "A.", "--passphrase-fd", str(read_fd)),
+        peer.build_argv("charter", "goal", "add", "a", "A.", "--passphrase-fd", str(read_fd)),
         env=peer.environment,
         cwd=peer.base,
         pass_fds=[read_fd],

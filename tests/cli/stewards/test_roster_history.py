@@ -46,17 +46,17 @@ def test_member_of_another_network_views_and_audits_the_sample(root: Path, tmp_p
     options = ("--network", "sample", "--json")
     assert len(peer("network", "show", *options).json["members"]) == 5
     assert peer("charter", "show", *options).json["goals"]
-    assert peer("goal", "list", *options).json
-    assert peer("audit", *options).json["problems"] == []
+    assert peer("charter", "goal", "list", *options).json
+    assert peer("steward", "audit", *options).json["problems"] == []
     next((tmp_path / "sample/charter").glob("3.roster.*")).unlink()
-    assert len(peer("audit", *options, code=1).json["problems"]) == 1
+    assert len(peer("steward", "audit", *options, code=1).json["problems"]) == 1
 
 
 def test_member_does_not_read_a_replaced_folder_as_a_non_member(root: Path, tmp_path: Path) -> None:
     peer = make_network(tmp_path)
     shutil.rmtree(peer.share)
     shutil.copytree(root / "sample_network", peer.share)
-    peer("audit", "--network", str(peer.share), code=5)
+    peer("steward", "audit", "--network", str(peer.share), code=5)
     peer("network", "show", "--network", str(peer.share), code=5)
 
 
@@ -76,7 +76,9 @@ def test_packed_history_survives_a_move_and_a_new_steward_key(tmp_path: Path) ->
     assert len(list(destination.glob("charter/history.*"))) == 1
     peer("steward", "rotate", "--new-key")
     run_as(peer, "guest", "join", str(destination), "--name", "guest")
-    rows = run_as(peer, "reader", "audit", "--network", str(destination), "--json").json["history"]
+    rows = run_as(peer, "reader", "steward", "audit", "--network", str(destination), "--json").json[
+        "history"
+    ]
     newest = peer("network", "show", "--json").json["roster"]
     versions = {row["number"] for row in rows if row["document"] == "roster"}
     assert versions == set(range(1, newest + 1))
@@ -93,7 +95,7 @@ def test_key_rotations_leave_no_more_rosters_than_one_does(
         peer("steward", "rotate", "--new-key")
         sign_rosters(network, 3)
         assert len(list(peer.share.glob("charter/*.roster.*"))) == 3
-    run_as(peer, "reader", "audit", "--network", str(peer.share))
+    run_as(peer, "reader", "steward", "audit", "--network", str(peer.share))
 
 
 def test_reset_returns_to_a_roster_that_the_thief_packed_and_the_history_stays_complete(
@@ -101,17 +103,17 @@ def test_reset_returns_to_a_roster_that_the_thief_packed_and_the_history_stays_c
 ) -> None:
     peer = PeerCli(tmp_path)
     peer("init", "share", "--cluster", "lab", "--as", "kay", "--no-passphrase", "--every", "never")
-    peer("invite", "core")
-    peer("goal", "add", "ship", "Ship it.")
+    peer("member", "invite", "core")
+    peer("charter", "goal", "add", "ship", "Ship it.")
     members = peer("network", "show", "--json").json["members"]
     shutil.copytree(peer.home, tmp_path / "thief")
     for number in range(MAX_RECENT_ROSTERS + 2):
-        run_as(peer, "thief", "invite", f"mole{number}")
-    peer("halt", "--because", "a key was stolen")
+        run_as(peer, "thief", "member", "invite", f"mole{number}")
+    peer("halt", "--reason", "a key was stolen")
     assert not list(peer.home.rglob("*.3.roster.*"))
     peer("steward", "reset", "kay")
     for location in (peer.share, tmp_path / "moved"):
         peer("network", "move", str(location))
         options = ("--network", str(location), "--json")
         assert run_as(peer, "reader", "network", "show", *options).json["members"] == members
-        assert run_as(peer, "reader", "audit", *options).json["problems"] == []
+        assert run_as(peer, "reader", "steward", "audit", *options).json["problems"] == []

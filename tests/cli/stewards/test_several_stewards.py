@@ -29,8 +29,8 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 def list_pending(peer: PeerCli) -> list[Any]:
-    """Return the rows of `peer charter waiting --json`."""
-    rows: list[Any] = peer("charter", "waiting", "--json").json
+    """Return the rows of `peer charter pending --json`."""
+    rows: list[Any] = peer("charter", "pending", "--json").json
     return rows
 
 
@@ -41,12 +41,12 @@ def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: Peer
     assert not list(peer.share.rglob("*.sig")), "the parts must be removed"
     peer.tick_all()
     assert peer("network", "show", "--as", "core", "--json").json["root_version"] == 2
-    assert "ann, bob" in peer("goal", "add", "x", "We want x.", code=6).stderr
-    again = peer("goal", "add", "x", "We want x.", code=6).stderr
+    assert "ann, bob" in peer("charter", "goal", "add", "x", "We want x.", code=6).stderr
+    again = peer("charter", "goal", "add", "x", "We want x.", code=6).stderr
     assert "already signed" in again
     assert "ann, bob" in again
     peer.tick_all()
-    assert peer("goal", "list", "--as", "core", "--json").json == []
+    assert peer("charter", "goal", "list", "--as", "core", "--json").json == []
     (row,) = list_pending(peer)
     assert row["document"] == "charter of the whole network, version 2"
     assert (row["signed"], row["signatures_needed"]) == (["kay"], 1)
@@ -56,7 +56,9 @@ def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: Peer
     assert "We want x." in result.stderr, "the document must be previewed"
     assert list_pending(peer) == []
     peer.tick_all()
-    assert [goal["id"] for goal in peer("goal", "list", "--as", "core", "--json").json] == ["x"]
+    assert [
+        goal["id"] for goal in peer("charter", "goal", "list", "--as", "core", "--json").json
+    ] == ["x"]
     assert run_as(peer, ANN, "charter", "sign", "--json").json == []
 
 
@@ -64,8 +66,8 @@ def test_cosign_preview_of_a_root_lists_the_documents_that_it_keeps(
     peer: PeerCli,
 ) -> None:
     """GOAL-3."""
-    peer("goal", "add", "x", "We want x.")
-    peer("goal", "add", "y", "We want y.")
+    peer("charter", "goal", "add", "x", "We want x.")
+    peer("charter", "goal", "add", "y", "We want y.")
     added = [arg for name in (ANN, BOB) for arg in ("--add", create_steward(peer, name))]
     peer("steward", "rotate", *added, "--threshold", "2", code=6)
     preview = run_as(peer, ANN, "charter", "sign").stderr
@@ -89,19 +91,21 @@ def test_halt_needs_one_stewards_signature_but_resume_needs_two_of_three(peer: P
 def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) -> None:
     require_two_of_three(peer)
     peer.tick_all()
-    assert "`peer charter waiting`" in run_as(peer, ANN, "status", code=3).stderr, (
+    assert "`peer charter pending`" in run_as(peer, ANN, "status", code=3).stderr, (
         "she has no mailbox"
     )
     peer.env["PEER_NAME"] = "scout"
-    assert "signature" not in peer("attention").stdout
+    assert "signature" not in peer("status", "attention").stdout
     run_as(peer, BOB, "halt", "core")
     run_as(peer, BOB, "resume", code=6)
     for command in ("status", "attention"):
         assert "1 document is waiting for the signature of kay" in peer(command).stdout
     peer("charter", "sign")
-    assert "signature" not in peer("attention").stdout
-    peer("goal", "add", "x", "We want x.", code=6)
-    (notice,) = (row for row in peer("attention", "--json").json if row["kind"] == "signature")
+    assert "signature" not in peer("status", "attention").stdout
+    peer("charter", "goal", "add", "x", "We want x.", code=6)
+    (notice,) = (
+        row for row in peer("status", "attention", "--json").json if row["kind"] == "signature"
+    )
     assert notice["severity"] == "warn"
     assert "ann, bob" in notice["text"]
 
@@ -111,7 +115,7 @@ def test_notice_of_a_document_awaiting_signature_appears_once_in_api_and_each_co
 ) -> None:
     require_two_of_three(peer)
     peer("join", str(peer.share), "--name", "kay")
-    peer("admit", "kay", "--steward", code=6)
+    peer("member", "admit", "kay", "--steward", code=6)
     run_as(peer, ANN, "charter", "sign")
     peer("tick", "--as", "kay")
     run_as(peer, BOB, "halt", "core")
@@ -130,7 +134,7 @@ def test_attention_command_says_it_cannot_check_pending_signatures_without_share
 ) -> None:
     peer.env["PEER_NAME"] = "scout"
     peer.share.rename(peer.base / "away")
-    assert "could not check whether documents are waiting" in peer("attention").stdout
+    assert "could not check whether documents are waiting" in peer("status", "attention").stdout
 
 
 def test_two_pending_admissions_merge_into_one_roster_to_cosign(peer: PeerCli) -> None:
@@ -138,9 +142,11 @@ def test_two_pending_admissions_merge_into_one_roster_to_cosign(peer: PeerCli) -
     require_two_of_three(peer)
     for name in ("dora", "emil"):
         peer("join", str(peer.share), "--name", name)
-        peer("admit", name, code=6)
-    assert "already signed" in peer("admit", "dora", code=6).stderr, "dora is not admitted yet"
-    assert "already" in peer("admit", "core").stdout
+        peer("member", "admit", name, code=6)
+    assert "already signed" in peer("member", "admit", "dora", code=6).stderr, (
+        "dora is not admitted yet"
+    )
+    assert "already" in peer("member", "admit", "core").stdout
     (row,) = list_pending(peer)
     assert row["document"] == "members of lab, version 5"
     assert len(list(peer.share.rglob("*.sig"))) == 1
@@ -152,7 +158,7 @@ def test_two_pending_admissions_merge_into_one_roster_to_cosign(peer: PeerCli) -
 def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) -> None:
     """The code is printed immediately, because it is shown only once (JOIN-6)."""
     require_two_of_three(peer)
-    result = peer("invite", "codex", code=6)
+    result = peer("member", "invite", "codex", code=6)
     assert "ann, bob" in result.stderr
     home_args = ("--home", str(peer.base / "laptop"))
     early = peer("join", str(peer.share), *result.stdout.split()[2:], *home_args, code=6)
@@ -166,7 +172,7 @@ def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) ->
 def test_halt_command_explains_that_it_also_signs_a_roster_for_an_open_invitation(
     peer: PeerCli,
 ) -> None:
-    code = peer("invite", "dora", "--json").json["code"]
+    code = peer("member", "invite", "dora", "--json").json["code"]
     run_as(peer, "dora", "join", str(peer.share), "--code", code)
     order, members = peer("halt", "core").stderr.split("also signing, because of an open invit")
     assert "dora" not in order
@@ -176,8 +182,8 @@ def test_halt_command_explains_that_it_also_signs_a_roster_for_an_open_invitatio
 def test_document_can_be_cosigned_offline_as_file_and_published_later(peer: PeerCli) -> None:
     """LAYOUT-11."""
     require_two_of_three(peer)
-    peer("goal", "add", "x", "We want x.", code=6)
-    run_as(peer, BOB, "charter", "waiting")  # This fills bob's archive.
+    peer("charter", "goal", "add", "x", "We want x.", code=6)
+    run_as(peer, BOB, "charter", "pending")  # This fills bob's archive.
     (part,) = peer.share.rglob("*.sig")
     stick = peer.base / "stick.sig"
     back = peer.base / "back.sig"
@@ -189,9 +195,11 @@ def test_document_can_be_cosigned_offline_as_file_and_published_later(peer: Peer
     assert "We want x." in result.stderr
     assert (result.json["signatures_needed"], result.json["missing"]) == (0, [])
     away.rename(peer.share)
-    assert peer("charter", "place", str(back), "--json").json["complete"] is True
+    assert peer("charter", "publish", str(back), "--json").json["complete"] is True
     peer.tick_all()
-    assert [goal["id"] for goal in peer("goal", "list", "--as", "core", "--json").json] == ["x"]
+    assert [
+        goal["id"] for goal in peer("charter", "goal", "list", "--as", "core", "--json").json
+    ] == ["x"]
 
 
 @pytest.mark.parametrize("content", ["nothing", "junk", "spoiled", "foreign"])
@@ -200,7 +208,7 @@ def test_invalid_signature_file_is_neither_signed_nor_published(
 ) -> None:
 
     require_two_of_three(peer)
-    peer("goal", "add", "x", "We want x.", code=6)
+    peer("charter", "goal", "add", "x", "We want x.", code=6)
     (part,) = peer.share.rglob("*.sig")
     stick = peer.base / "stick.sig"
     output = peer.base / "to"
@@ -217,7 +225,7 @@ def test_invalid_signature_file_is_neither_signed_nor_published(
         stick.write_bytes((next(other.share.glob("charter/1.charter.*"))).read_bytes())
     result = run_as(peer, BOB, "charter", "sign", str(stick), "--to", str(output), code=2)
     assert result.stderr.count("\n") == 1
-    peer("charter", "place", str(stick), code=2)
+    peer("charter", "publish", str(stick), code=2)
     assert not output.exists()
     assert len(list(peer.share.rglob("*.sig"))) == 1
 
@@ -229,30 +237,32 @@ def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
     thief = PeerCli(peer.base / "thief")
     shutil.copytree(peer.home, thief.home)
     env = {"PEER_NETWORK": str(peer.share)}
-    peer("goal", "add", "good", "We want what is good.")
+    peer("charter", "goal", "add", "good", "We want what is good.")
     since = datetime.now(UTC).isoformat()
-    thief("goal", "add", "bad", "We want what is bad.", env=env)
+    thief("charter", "goal", "add", "bad", "We want what is bad.", env=env)
     peer.tick_all()
-    assert len(peer("goal", "list", "--as", "core", "--json").json) == 2
+    assert len(peer("charter", "goal", "list", "--as", "core", "--json").json) == 2
     (bad,) = peer.share.glob("charter/3.charter.*")
     peer("steward", "reset", "kay", code=6)  # The first rosters predate the first-seen record.
     (change,) = peer("steward", "reset", "kay", "--since", since, "--json").json["changes"]
     assert (change["id"][:8], change["kept"]) == (bad.name.split(".")[2], False)
     peer.tick_all()
-    goals = peer("goal", "list", "--as", "core", "--json").json
+    goals = peer("charter", "goal", "list", "--as", "core", "--json").json
     assert [goal["id"] for goal in goals] == ["good"]
-    result = thief("goal", "add", "worse", "We want what is worse.", env=env, code=6)
+    result = thief("charter", "goal", "add", "worse", "We want what is worse.", env=env, code=6)
     assert "peer network show" in result.stderr
     assert list_pending(peer) == []
     peer.tick_all()
-    assert peer("goal", "list", "--as", "core", "--json").json == goals
-    states = {row["file"]: row["state"] for row in peer("audit", "--json").json["history"]}
+    assert peer("charter", "goal", "list", "--as", "core", "--json").json == goals
+    states = {
+        row["file"]: row["state"] for row in peer("steward", "audit", "--json").json["history"]
+    }
     assert states[f"charter/{bad.name}"] == "void"
-    peer("goal", "add", "better", "We want what is better.")
+    peer("charter", "goal", "add", "better", "We want what is better.")
     peer("join", str(peer.share), "--name", "late")
-    peer("admit", "late")
+    peer("member", "admit", "late")
     peer("tick", "--as", "late")
-    goals = peer("goal", "list", "--as", "late", "--json").json
+    goals = peer("charter", "goal", "list", "--as", "late", "--json").json
     assert [goal["id"] for goal in goals] == ["good", "better"], (
         "a newcomer must see the same goals"
     )
@@ -268,7 +278,7 @@ def test_old_steward_key_keeps_signing_until_enough_stewards_sign_its_replacemen
     run_as(peer, ANN, "charter", "sign")
     assert list_pending(peer) == []
     peer("halt", "core")
-    last = peer("audit", "--json").json["history"][-1]
+    last = peer("steward", "audit", "--json").json["history"][-1]
     assert (last["signed_by"], last["state"]) == (["kay"], "in effect")
     peer.tick_all()
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
@@ -284,17 +294,19 @@ def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerC
         name: peer("join", str(peer.share), "--name", name, "--json").json["fingerprint"]
         for name in ("dora", "emil")
     }
-    run_as(peer, ANN, "admit", "dora", "--fingerprint", fingerprints["dora"])
-    result = run_as(peer, ANN, "admit", "emil", "--fingerprint", fingerprints["emil"], code=6)
+    run_as(peer, ANN, "member", "admit", "dora", "--fingerprint", fingerprints["dora"])
+    result = run_as(
+        peer, ANN, "member", "admit", "emil", "--fingerprint", fingerprints["emil"], code=6
+    )
     assert "at most 4" in result.stderr
-    run_as(peer, ANN, "goal", "add", "x", "We want x.", code=6)
+    run_as(peer, ANN, "charter", "goal", "add", "x", "We want x.", code=6)
     run_as(peer, ANN, "halt", code=6)
     run_as(peer, ANN, "steward", "delegate", "lab", "--to", ann, code=6)
     run_as(peer, ANN, "steward", "rotate", "--threshold", "1", code=6)
     run_as(peer, ANN, "halt", "scout")
     peer.tick_all()
     assert peer("tick", "--as", "scout", "--json").json["state"] == "paused"
-    peer("steward", "delegate", "lab", "--take-back")
+    peer("steward", "delegate", "lab", "--revoke")
     run_as(peer, ANN, "resume", code=6)
     assert peer("tick", "--as", "scout", "--json").json["state"] == "paused"
     peer("resume")
@@ -306,8 +318,8 @@ def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_ve
 ) -> None:
     """The first version of a charter has no earlier one to fall back on (AUTH-17)."""
     peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), "--role", "charter")
-    run_as(peer, ANN, "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
-    result = peer("revoke", ANN)
+    run_as(peer, ANN, "charter", "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
+    result = peer("member", "revoke", ANN)
     assert result.stderr.count("signing:") == 1
     assert "stay in effect" in result.stderr
     assert "charter of lab" in result.stdout
@@ -323,8 +335,8 @@ def test_revoking_steward_lists_undone_actions_and_a_command_to_redo_their_revoc
     peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), *roles)
     peer("halt", "core")
     run_as(peer, ANN, "resume", "core")
-    run_as(peer, ANN, "revoke", "scout")
-    _, halted, restored, *_ = peer("revoke", ANN).stdout.splitlines()
+    run_as(peer, ANN, "member", "revoke", "scout")
+    _, halted, restored, *_ = peer("member", "revoke", ANN).stdout.splitlines()
     assert halted.startswith("core@lab is halted again")
     peer(*shlex.split(restored.split("`")[1])[1:])
     assert "scout      no active key" in peer("network", "show").stdout
@@ -335,36 +347,37 @@ def test_revoked_member_is_locked_out_and_its_messages_in_transit_are_quarantine
 ) -> None:
     """AUTH-19."""
     peer("send", "--as", "core", "scout", "read this")
-    result = peer("revoke", "core", "--because", "its laptop was stolen")
+    result = peer("member", "revoke", "core", "--reason", "its laptop was stolen")
     assert "only a reset can undo" in result.stderr
-    again = peer("revoke", "core", "--json")
+    again = peer("member", "revoke", "core", "--json")
     assert again.stderr == "", "the revocation must not be signed twice"
     assert len(list(peer.share.glob("charter/revocation.*"))) == 1
     assert peer("tick", "--as", "scout", "--json").json["received"] == 0
-    assert "PAGE-12" in peer("quarantine", "list", "--as", "scout").stdout
+    assert "PAGE-12" in peer("message", "quarantine", "list", "--as", "scout").stdout
     assert "compromised" in peer("tick", "--as", "core", code=6).stderr
-    assert "peer steward rotate --remove kay" in peer("revoke", "kay", code=2).stderr
+    assert "peer steward rotate --remove kay" in peer("member", "revoke", "kay", code=2).stderr
     peer("join", str(peer.share), "--name", "kay")
-    peer("admit", "kay", "--steward")
-    error = peer("revoke", "kay", code=2).stderr
+    peer("member", "admit", "kay", "--steward")
+    error = peer("member", "revoke", "kay", code=2).stderr
     assert "peer steward rotate --remove kay" in error
-    assert "peer revoke kay@lab" in error, "both options must be offered"
-    assert "kay@lab" in peer("revoke", "kay@lab").stderr
-    peer("revoke", "nobody", code=3)
+    assert "peer member revoke kay@lab" in error, "both options must be offered"
+    assert "kay@lab" in peer("member", "revoke", "kay@lab").stderr
+    peer("member", "revoke", "nobody", code=3)
 
 
 def test_revoked_key_cannot_be_readmitted_or_endorse_a_new_key(peer: PeerCli) -> None:
     """Its owner can return with a new key whose fingerprint is confirmed (AUTH-19, JOIN-3)."""
     thief = PeerCli(peer.base / "thief")
     shutil.copytree(peer.home / "peers", thief.home / "peers")
-    peer("revoke", "core", "--because", "its laptop was stolen")
-    assert "peer rekey --as core" in peer("admit", "core", code=2).stderr
-    thief("rekey", "--as", "core", env={"PEER_NETWORK": str(peer.share)})
+    peer("member", "revoke", "core", "--reason", "its laptop was stolen")
+    assert "peer member rekey --as core" in peer("member", "admit", "core", code=2).stderr
+    thief("member", "rekey", "--as", "core", env={"PEER_NETWORK": str(peer.share)})
     assert (
-        "peer admit core --rekey --fingerprint" in peer("admit", "core", "--rekey", code=6).stderr
+        "peer member admit core --rekey --fingerprint"
+        in peer("member", "admit", "core", "--rekey", code=6).stderr
     )
-    fresh = peer("rekey", "--as", "core", "--json").json["fingerprint"]
-    result = peer("admit", "core", "--rekey", "--fingerprint", fresh)
+    fresh = peer("member", "rekey", "--as", "core", "--json").json["fingerprint"]
+    result = peer("member", "admit", "core", "--rekey", "--fingerprint", fresh)
     assert "signatures are invalid" in result.stderr
     peer("tick", "--as", "core")
 
@@ -387,7 +400,7 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
         ("steward", "rotate", "--remove", "nobody"),
         ("steward", "rotate", "--until", "soon"),
         ("steward", "delegate", "lab"),
-        ("steward", "delegate", "lab", "--to", ann, "--take-back"),
+        ("steward", "delegate", "lab", "--to", ann, "--revoke"),
         ("steward", "delegate", "lab..eu", "--to", ann),
         ("steward", "delegate", "lab", "--to", ann, "--role", "root"),
         ("steward", "delegate", "lab", "--to", ann, "--threshold", "2"),
@@ -397,7 +410,7 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
         ("steward", "create", str(peer.share), "--name", "kay", "--no-passphrase"),
     ):
         peer(*args, code=2)
-    peer("steward", "delegate", "lab", "--take-back", code=3)
+    peer("steward", "delegate", "lab", "--revoke", code=3)
     peer("steward", "reset", "nobody", code=3)
     fake = "abcde-fghi-jklm-nopqr-stuv-wxyz"
     create = ("steward", "create", str(peer.share), "--name", BOB, "--no-passphrase")
@@ -407,10 +420,10 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
 
 def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: PeerCli) -> None:
 
-    peer("goal", "add", "x", "We want x.")
-    peer("halt", "core", "--because", "too warm")
+    peer("charter", "goal", "add", "x", "We want x.")
+    peer("halt", "core", "--reason", "too warm")
     peer("resume")
-    audit = peer("audit", "--json").json
+    audit = peer("steward", "audit", "--json").json
     assert audit["problems"] == []
     rows = [(row["document"], row["state"], row["reason"]) for row in audit["history"]]
     assert rows[:3] == [
@@ -419,16 +432,18 @@ def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: 
         ("roster", "superseded", None),
     ]
     assert rows[-2:] == [("order", "lifted", "too warm"), ("order", "in effect", None)]
-    assert peer("audit", "--as", "core", "--json").json == audit, "a peer must see the same history"
+    assert peer("steward", "audit", "--as", "core", "--json").json == audit, (
+        "a peer must see the same history"
+    )
     (charter,) = peer.share.glob("charter/2.charter.*")
     data = charter.read_bytes()
     charter.write_bytes(data.replace(b"We want x.", b"We want y."))
-    bad = peer("audit", "--json", code=1).json
+    bad = peer("steward", "audit", "--json", code=1).json
     assert [line.split(":")[0] for line in bad["problems"]] == [f"charter/{charter.name}"]
     charter.write_bytes(data)
     (first,) = peer.share.glob("charter/1.charter.*")
     first.unlink()
-    (problem,) = peer("audit", "--json", code=1).json["problems"]
+    (problem,) = peer("steward", "audit", "--json", code=1).json["problems"]
     assert f"charter/{charter.name}" in problem
     assert first.name.split(".")[2][:8] in problem, "the hash of the missing version"
 
@@ -441,20 +456,24 @@ def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: Peer
     peer("charter", "sign", str(draft), code=6)
     run_as(peer, ANN, "charter", "sign")
     joined = peer("join", str(peer.share), "--name", "kay", "--json").json
-    peer("admit", "kay", "--steward", "--fingerprint", joined["fingerprint"], code=6)
+    peer("member", "admit", "kay", "--steward", "--fingerprint", joined["fingerprint"], code=6)
     run_as(peer, ANN, "charter", "sign")
     peer.tick_all()
-    item_id = peer("share", "--as", "core", "copper conducts", "--json", code=6).json["ids"][0]
+    item_id = peer("knowledge", "add", "--as", "core", "copper conducts", "--json", code=6).json[
+        "ids"
+    ][0]
     peer("tick", "--as", "kay")
-    assert "ann, bob" in peer("approve", item_id, code=6).stderr
-    assert "ann, bob" in peer("approve", item_id, code=6).stderr, "approving is idempotent"
+    assert "ann, bob" in peer("steward", "approve", item_id, code=6).stderr
+    assert "ann, bob" in peer("steward", "approve", item_id, code=6).stderr, (
+        "approving is idempotent"
+    )
     (row,) = list_pending(peer)
     assert row["document"] == "decision for core@lab"
     peer.tick_all()
-    assert peer("feed", "--as", "scout", "--json").json == []
+    assert peer("knowledge", "feed", "--as", "scout", "--json").json == []
     run_as(peer, BOB, "charter", "sign")
     peer.tick_all(2)
-    assert [row["text"] for row in peer("feed", "--as", "scout", "--json").json] == [
+    assert [row["text"] for row in peer("knowledge", "feed", "--as", "scout", "--json").json] == [
         "copper conducts"
     ]
 
@@ -462,7 +481,7 @@ def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: Peer
 def test_cosigning_in_terminal_requires_explicit_confirmation(peer: PeerCli) -> None:
     """Pressing Enter alone declines."""
     require_two_of_three(peer)
-    peer("goal", "add", "x", "We want x.", code=6)
+    peer("charter", "goal", "add", "x", "We want x.", code=6)
     ann = replace(peer, env={"PEER_HOME": str(peer.base / ANN)})
     _, output = run_in_terminal(
         ann, ("charter", "sign"), [("Sign charter of the whole network, version 2?", "")]

@@ -151,7 +151,7 @@ def test_reset_keeps_roster_of_another_cluster_with_the_same_root(team: Team) ->
     """AUTH-30."""
     team.delegate_to_ann()
     other = str(team.base / "eu")
-    team.run("kay", "network create", other, "--cluster", "eu", "--under", team.net)
+    team.run("kay", "network create", other, "--cluster", "eu", "--parent", team.net)
     code = team.run("kay", "invite far --json --network", other).json["code"]
     team.run("far", "join", other, "--code", code)
     team.admit("ann", "mallory")
@@ -197,7 +197,7 @@ def test_offline_root_key_recovers_from_repeated_theft_of_the_home(team: Team) -
 
 def test_suggested_commands_replace_the_mailbox_key_of_a_second_cluster(team: Team) -> None:
     stick = str(team.base / "stick")
-    team.run("kay", "network create dock --cluster dock --under", team.net)
+    team.run("kay", "network create dock --cluster dock --parent", team.net)
     team.run("kay", "steward offline", stick)
     reset = team.run("kay", "steward reset kay --json --root-key", stick).json
     assert reset["exposed_peers"] == ["core@lab", "kay@dock", "kay@lab"]

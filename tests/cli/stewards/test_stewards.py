@@ -44,13 +44,17 @@ def test_encrypted_steward_key_unlocks_only_with_correct_passphrase(tmp_path: Pa
     created = peer("network", "create", share, *CREATE, "--passphrase-file", str(right), "--json")
     assert created.json["encrypted"] is True
     peer("join", share, "--name", "core")
-    assert "--passphrase-file" in peer("admit", "core", code=6).stderr, (
+    assert "--passphrase-file" in peer("member", "admit", "core", code=6).stderr, (
         "there must be no prompt without a terminal"
     )
     assert (
-        "wrong passphrase" in peer("admit", "core", "--passphrase-file", str(wrong), code=6).stderr
+        "wrong passphrase"
+        in peer("member", "admit", "core", "--passphrase-file", str(wrong), code=6).stderr
     )
-    assert peer("admit", "core", "--passphrase-file", str(right), "--json").json["changed"] is True
+    assert (
+        peer("member", "admit", "core", "--passphrase-file", str(right), "--json").json["changed"]
+        is True
+    )
     assert peer("network", "show", "--json").json["members"][0]["name"] == "core", (
         "showing needs no key"
     )
@@ -99,21 +103,21 @@ def test_key_from_another_home_is_admitted_only_after_fingerprint_confirmation(
 ) -> None:
     other = PeerCli(peer.base, {"PEER_HOME": str(peer.base / "other")})
     fingerprint = other("join", str(peer.share), "--name", "guest", "--json").json["fingerprint"]
-    result = peer("admit", "guest", code=6)
+    result = peer("member", "admit", "guest", code=6)
     assert fingerprint in result.stderr, "exit 6 with the card's fingerprint"
     another = "abcde-fghi-jklm-nopqr-stuv-wxyz"
-    assert another in peer("admit", "guest", "--fingerprint", another, code=6).stderr
+    assert another in peer("member", "admit", "guest", "--fingerprint", another, code=6).stderr
     code, text = run_in_terminal(peer, ("admit", "guest"), [("confirmed the fingerprint", "n")])
     assert code == 6, text
     assert peer("network", "show", "--json").json["roster"] == 4
     code, text = run_in_terminal(peer, ("admit", "guest"), [("confirmed the fingerprint", "y")])
     assert code == 0, text
     again = peer(
-        "admit", "guest", "--fingerprint", fingerprint.upper().replace("-", ""), "--json"
+        "member", "admit", "guest", "--fingerprint", fingerprint.upper().replace("-", ""), "--json"
     ).json
     assert (again["changed"], again["fingerprint"]) == (False, fingerprint)
-    assert "peer join" in peer("admit", "stranger", code=3).stderr
-    peer("admit", "../x", code=2)
+    assert "peer join" in peer("member", "admit", "stranger", code=3).stderr
+    peer("member", "admit", "../x", code=2)
 
 
 def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> None:
@@ -125,14 +129,17 @@ def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> N
     fingerprint = first(*args, "--json").json["fingerprint"]
     result = second(*args, code=2).stderr
     assert "--name guest --rekey" in result
-    assert fingerprint in peer("admit", "guest", code=6).stderr
+    assert fingerprint in peer("member", "admit", "guest", code=6).stderr
     assert first(*args, "--json").json["fingerprint"] == fingerprint, "joining must be idempotent"
-    peer("admit", "guest", "--fingerprint", fingerprint)
+    peer("member", "admit", "guest", "--fingerprint", fingerprint)
     assert "guest is already a member" in second(*args, code=2).stderr
     command = second(*args, "--rekey", "--json").json["admit_command"]
-    assert command.startswith("peer admit guest --rekey --fingerprint ")
-    assert command in peer("admit", "guest", "--rekey", code=6).stderr
-    assert command in peer("admit", *command.split()[2:3], *command.split()[4:], code=2).stderr
+    assert command.startswith("peer member admit guest --rekey --fingerprint ")
+    assert command in peer("member", "admit", "guest", "--rekey", code=6).stderr
+    assert (
+        command
+        in peer("member", "admit", *command.split()[2:3], *command.split()[4:], code=2).stderr
+    )
     peer(*command.split()[1:])
     second("tick", "--as", "guest")
 
@@ -142,23 +149,23 @@ def test_admitting_lookalike_name_warns_and_asks_for_confirmation(peer: PeerCli)
     peer("join", str(peer.share), "--name", "c0re")
     code, output = run_in_terminal(peer, ("admit", "c0re"), [("anyway?", "n")])
     assert code == 6, output
-    assert "c0re looks like core" in peer("admit", "c0re").stderr
+    assert "c0re looks like core" in peer("member", "admit", "c0re").stderr
     peer("join", str(peer.share), "--name", "corner")
-    assert "looks like" not in peer("admit", "corner").stderr
+    assert "looks like" not in peer("member", "admit", "corner").stderr
 
 
 def test_steward_commands_fail_in_home_without_steward_key(peer: PeerCli) -> None:
     other = PeerCli(peer.base, {"PEER_HOME": str(peer.base / "other")})
-    other("admit", "core", code=3)
+    other("member", "admit", "core", code=3)
     other("join", str(peer.share), "--name", "guest")
     other("halt", code=3)
     # PEER_NAME selects a peer and does not affect the choice of steward.
-    peer("admit", "core", env={"PEER_NAME": "librarian"})
-    peer("admit", "core", "--as", "librarian", code=3)
+    peer("member", "admit", "core", env={"PEER_NAME": "librarian"})
+    peer("member", "admit", "core", "--as", "librarian", code=3)
 
 
 def test_halted_peer_stops_processing_and_sending_until_resumed(peer: PeerCli) -> None:
-    halted = peer("halt", "core", "--because", "it loops", "--json").json
+    halted = peer("halt", "core", "--reason", "it loops", "--json").json
     assert (halted["scope"], halted["reason"]) == ("core@lab", "it loops")
     peer("send", "--as", "librarian", "core", "wake up")
     result = peer("tick", "--as", "core", "--json")
@@ -172,7 +179,10 @@ def test_halted_peer_stops_processing_and_sending_until_resumed(peer: PeerCli) -
     assert peer("network", "show", "--json").json["halts"][0]["reason"] == "it loops"
     assert "it loops" in peer("network", "show").stdout
     peer("tick", "--as", "librarian")
-    rows = {row["name"]: row["state"] for row in peer("peers", "--as", "librarian", "--json").json}
+    rows = {
+        row["name"]: row["state"]
+        for row in peer("member", "list", "--as", "librarian", "--json").json
+    }
     assert rows["core"] == "halted"
     assert peer("resume", "--json").json["lifted"] == 1
     report = peer("tick", "--as", "core", "--json").json
@@ -184,8 +194,8 @@ def test_halt_accepts_network_and_cluster_scopes_and_rejects_invalid_input(peer:
     assert peer("halt", "--json").json["scope"] == "*"
     assert peer("halt", "lab", "--json").json["scope"] == "lab"
     peer("halt", "nobody", code=3)
-    peer("halt", "--because", "two\nlines", code=2)
-    peer("halt", "--because", "x" * 501, code=2)
+    peer("halt", "--reason", "two\nlines", code=2)
+    peer("halt", "--reason", "x" * 501, code=2)
     assert "whole network" in peer("halt").stdout
     assert peer("resume", "--json").json["lifted"] == 3
 
@@ -199,13 +209,16 @@ def test_scope_with_star_prefix_selects_a_region_not_a_member_of_the_same_name(
     peer(*create_args, "--no-passphrase")
     for name in ("core", "eu"):
         peer("join", "share", "--name", name)
-        peer("admit", name)
-    result = peer("halt", "*.eu", "--because", "the grid")
+        peer("member", "admit", name)
+    result = peer("halt", "*.eu", "--reason", "the grid")
     assert "peer resume '*.eu'" in result.stdout
     assert peer("network", "show", "--json").json["halts"][0]["scope"] == "eu"
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
     assert peer("resume", "*.eu", "--json").json["lifted"] == 1
-    assert peer("goal", "add", "x", "We want x.", "--scope", "*.eu", "--json").json["scope"] == "eu"
+    assert (
+        peer("charter", "goal", "add", "x", "We want x.", "--scope", "*.eu", "--json").json["scope"]
+        == "eu"
+    )
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
     for identity in ("kay", "core"):
         show = ("charter", "show", "--scope", "*.eu", "--as", identity, "--json")
@@ -231,7 +244,7 @@ def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
     """This includes a halt signed while the shared folder was unavailable (HALT-11, HALT-12)."""
     away = peer.base / "away"
     peer.share.rename(away)
-    assert "the shared folder is unavailable" in peer("halt", "--because", "drill").stdout
+    assert "the shared folder is unavailable" in peer("halt", "--reason", "drill").stdout
     assert "halted" in peer("send", "--as", "core", "scout", "x", code=6).stderr
     away.rename(peer.share)
     peer("tick", "--as", "core")
@@ -240,7 +253,7 @@ def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
     assert "not confirmed yet by librarian, scout" in peer("network", "show").stdout
     peer("resume")
     peer("join", str(peer.share), "--name", "kay")
-    peer("admit", "kay", "--steward")
+    peer("member", "admit", "kay", "--steward")
     peer("tick", "--as", "kay")
     peer("halt")
     assert "not confirmed yet by core, librarian, scout" in peer("status", "--as", "kay").stdout
@@ -249,24 +262,30 @@ def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
 def test_audit_with_details_option_prints_the_same_detail_lines_as_its_json_output(
     peer: PeerCli,
 ) -> None:
-    details = [line for row in peer("audit", "--json").json["history"] for line in row["details"]]
+    details = [
+        line
+        for row in peer("steward", "audit", "--json").json["history"]
+        for line in row["details"]
+    ]
     assert details
     indented = [
-        line for line in peer("audit", "--details").stdout.splitlines() if line.startswith(" ")
+        line
+        for line in peer("steward", "audit", "--details").stdout.splitlines()
+        if line.startswith(" ")
     ]
     assert [line.split() for line in indented] == [line.split() for line in details]
 
 
 def test_audit_reports_deleted_order_until_a_peer_restores_it(peer: PeerCli) -> None:
-    peer("audit")
+    peer("steward", "audit")
     peer("halt")
     [order] = (peer.share / "orders").iterdir()
     order.unlink()
-    (problem,) = peer("audit", "--json", code=1).json["problems"]
+    (problem,) = peer("steward", "audit", "--json", code=1).json["problems"]
     assert f"orders/{order.name}" in problem
-    assert problem in peer("audit", code=1).stdout
+    assert problem in peer("steward", "audit", code=1).stdout
     peer("tick", "--as", "core")
-    peer("audit")
+    peer("steward", "audit")
 
 
 def test_network_show_gives_same_result_for_stewards_and_peers(peer: PeerCli) -> None:

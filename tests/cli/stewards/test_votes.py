@@ -1,4 +1,4 @@
-"""End-to-end tests of the `peer vote` commands and the voting methods of `Peer`."""
+"""End-to-end tests of the `peer charter vote` commands and the voting methods of `Peer`."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def open_steward_session(cli: PeerCli) -> SigningSession:
 
 def propose_pace(peer: PeerCli, name: str, value: str) -> str:
     """Propose a value for `pace` and return the proposal's id."""
-    result = peer("vote", "propose", "--as", name, "pace", value, "--json").json
+    result = peer("charter", "vote", "propose", "--as", name, "pace", value, "--json").json
     assert (result["to"], result["state"]) == (["all"], "delivered")
     proposal_id: str = result["ids"][0]
     return proposal_id
@@ -67,56 +67,67 @@ def propose_pace(peer: PeerCli, name: str, value: str) -> str:
 
 def test_two_of_three_votes_agree_on_value_shown_by_all_peers(peer: PeerCli) -> None:
     """VOTE-9, VOTE-11, VOTE-12."""
-    empty = peer("vote", "list", "--as", "core")
+    empty = peer("charter", "vote", "list", "--as", "core")
     assert empty.stdout == "No open proposals, and nothing agreed yet\n"
-    result = peer("vote", "propose", "--as", "core", "pace", "slow", "--because", "drives are old")
+    result = peer(
+        "charter", "vote", "propose", "--as", "core", "pace", "slow", "--reason", "drives are old"
+    )
     slow = result.stdout.strip()
-    assert f"peer vote cast {slow[:8]} yes" in result.stderr
+    assert f"peer charter vote cast {slow[:8]} yes" in result.stderr
     peer.tick_all()
-    output = peer("vote", "list", "--as", "scout").stdout
+    output = peer("charter", "vote", "list", "--as", "scout").stdout
     assert f"{slow[:8]}  pace = slow  open\n" in output
     assert "  | drives are old\n" in output
     assert "0 of 3 voted yes, 2 are needed\n" in output
     assert "3 have not voted yet: core, librarian, scout\n" in output
-    reminder = "votes      1 open proposal: `peer vote list --as core`"
+    reminder = "votes      1 open proposal: `peer charter vote list --as core`"
     assert reminder in peer("status", "--as", "core").stdout
-    first = peer("vote", "cast", "--as", "core", slow[:8], "yes").stdout
+    first = peer("charter", "vote", "cast", "--as", "core", slow[:8], "yes").stdout
     assert reminder not in peer("status", "--as", "core").stdout, "it has voted"
-    assert peer("vote", "cast", "--as", "core", slow, "yes").stdout == first
-    refused = peer("vote", "cast", "--as", "core", slow, "no", code=1)
+    assert peer("charter", "vote", "cast", "--as", "core", slow, "yes").stdout == first
+    refused = peer("charter", "vote", "cast", "--as", "core", slow, "no", code=1)
     assert first[:8] in refused.stderr, "the error names the earlier vote"
     peer.tick_all()
-    peer("vote", "cast", "--as", "scout", slow[:8], "yes")
+    peer("charter", "vote", "cast", "--as", "scout", slow[:8], "yes")
     peer.tick_all(2)
     for name in NAMES:
-        (row,) = peer("vote", "list", "--as", name, "--json").json
+        (row,) = peer("charter", "vote", "list", "--as", name, "--json").json
         assert row["id"] == slow
         assert (row["state"], row["yes"], row["needed"]) == ("agreed", ["core", "scout"], 2)
         status = peer("status", "--as", name, "--json").json
         (agreed,) = status["agreed_values"]
         assert (agreed["key"], agreed["value"], agreed["proposal"]) == ("pace", "slow", slow)
     assert "agreed     pace = slow" in peer("status", "--as", "librarian").stdout
-    assert "pace = slow" in peer("feed", "--as", "librarian").stdout
+    assert "pace = slow" in peer("knowledge", "feed", "--as", "librarian").stdout
 
 
 def test_invalid_or_unauthorized_vote_commands_exit_with_matching_codes(peer: PeerCli) -> None:
     """VOTE-13."""
-    assert "pace" in (peer("vote", "propose", "--as", "core", "colour", "red", code=2).stderr)
-    peer("vote", "propose", "--as", "core", "Pace!", "slow", code=2)
-    peer("vote", "propose", "--as", "core", "pace", "two\nlines", code=2)
-    peer("vote", "propose", "--as", "core", "pace", " ", code=2)
+    assert "pace" in (
+        peer("charter", "vote", "propose", "--as", "core", "colour", "red", code=2).stderr
+    )
+    peer("charter", "vote", "propose", "--as", "core", "Pace!", "slow", code=2)
+    peer("charter", "vote", "propose", "--as", "core", "pace", "two\nlines", code=2)
+    peer("charter", "vote", "propose", "--as", "core", "pace", " ", code=2)
     slow = propose_pace(peer, "core", "slow")
-    assert "already" in peer("vote", "propose", "--as", "core", "pace", "slow", code=1).stderr
-    peer("vote", "cast", "--as", "core", "zzzzzzzz", "yes", code=3)
-    peer("vote", "cast", "--as", "core", "no id", "yes", code=2)
-    peer("vote", "cast", "--as", "core", slow, "perhaps", code=2)
-    peer("halt", "core", "--because", "rest")
+    assert (
+        "already"
+        in peer("charter", "vote", "propose", "--as", "core", "pace", "slow", code=1).stderr
+    )
+    peer("charter", "vote", "cast", "--as", "core", "zzzzzzzz", "yes", code=3)
+    peer("charter", "vote", "cast", "--as", "core", "no id", "yes", code=2)
+    peer("charter", "vote", "cast", "--as", "core", slow, "perhaps", code=2)
+    peer("halt", "core", "--reason", "rest")
     peer("tick", "--as", "core", code=0)
-    assert "halted" in peer("vote", "cast", "--as", "core", slow, "yes", code=6).stderr
-    assert "halted" in peer("vote", "propose", "--as", "core", "pace", "fast", code=6).stderr
+    assert "halted" in peer("charter", "vote", "cast", "--as", "core", slow, "yes", code=6).stderr
+    assert (
+        "halted"
+        in peer("charter", "vote", "propose", "--as", "core", "pace", "fast", code=6).stderr
+    )
     peer("join", str(peer.share), "--name", "late")
     assert (
-        "peer admit late" in peer("vote", "propose", "--as", "late", "pace", "fast", code=6).stderr
+        "peer member admit late"
+        in peer("charter", "vote", "propose", "--as", "late", "pace", "fast", code=6).stderr
     )
 
 
@@ -138,7 +149,8 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
             send_items(context, ["all"], [body])
     peer.tick_all(2)
     rows_by_id = {
-        row["id"]: row for row in peer("vote", "list", "--as", "librarian", "--json").json
+        row["id"]: row
+        for row in peer("charter", "vote", "list", "--as", "librarian", "--json").json
     }
     (void,) = rows_by_id[slow]["void"]
     assert void["name"] == "scout"
@@ -149,9 +161,9 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
     assert values == {"slow", "fast"}
     assert (
         "1 voted both yes and no, which does not count: scout"
-        in peer("vote", "list", "--as", "librarian").stdout
+        in peer("charter", "vote", "list", "--as", "librarian").stdout
     )
-    notices = peer("attention", "--as", "librarian", "--json").json
+    notices = peer("status", "attention", "--as", "librarian", "--json").json
     (notice,) = (row for row in notices if row["kind"] == "double_vote")
     assert "scout" in notice["text"]
     with Peer.open(home=str(peer.home), name="core") as core:
@@ -169,11 +181,14 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
     )
     signing.sign(veto)
     peer.tick_all()
-    assert peer("vote", "list", "--as", "core", "--json").json == []
-    rows = peer("vote", "list", "--all", "--json", "--as", "core").json
+    assert peer("charter", "vote", "list", "--as", "core", "--json").json == []
+    rows = peer("charter", "vote", "list", "--all", "--json", "--as", "core").json
     states = {row["value"]: row["state"] for row in rows}
     assert states == {"slow": "vetoed", "fast": "void"}
-    assert "denied by a steward" in peer("vote", "cast", "--as", "core", slow, "yes", code=1).stderr
+    assert (
+        "denied by a steward"
+        in peer("charter", "vote", "cast", "--as", "core", slow, "yes", code=1).stderr
+    )
 
 
 def test_python_api_proposes_votes_and_returns_agreed_value(peer: PeerCli) -> None:

@@ -44,7 +44,7 @@ def test_on_lists_missing_prerequisites_and_off_keeps_the_budget(cli: PeerCli) -
     assert (status["enabled"], status["budget"]) == (True, 2.5)
     assert list_missing(status) == {"engine", "goal", "schedule"}
     add_script_engine(cli, "mine", "true")
-    cli("goal", "add", "shop", "Open the shop", env={"PEER_NAME": "kay"})
+    cli("charter", "goal", "add", "shop", "Open the shop", env={"PEER_NAME": "kay"})
     assert list_missing(cli("autonomy", "show", "--json").json) == {"schedule"}
     assert cli("autonomy", "off", "--json").json["enabled"] is False
     with Peer.open(home=str(cli.home), name="core") as core:
@@ -76,7 +76,7 @@ def test_agent_cannot_turn_autonomy_on_or_raise_the_budget(cli: PeerCli) -> None
 
 def test_engine_that_reports_no_cost_uses_up_the_budget(cli: PeerCli) -> None:
     """AUTONOMY-2."""
-    cli("goal", "add", "shop", "Open the shop", env={"PEER_NAME": "kay"})
+    cli("charter", "goal", "add", "shop", "Open the shop", env={"PEER_NAME": "kay"})
     add_script_engine(cli, "mine", "echo no plan")
     cli("autonomy", "on", "--budget", "0.25")
     with open_peer_context(cli, "core") as core:
@@ -90,7 +90,7 @@ def test_engine_that_reports_no_cost_uses_up_the_budget(cli: PeerCli) -> None:
 
 
 def test_idle_tick_loads_neither_pydantic_nor_the_open_questions(cli: PeerCli) -> None:
-    cli("ask", "Why do the valves fail?", "--as", "scout")
+    cli("knowledge", "ask", "Why do the valves fail?", "--as", "scout")
     cli("autonomy", "on")
     cli("config", "set", "answer.max_per_day", "0")
     cli.tick_all(4)

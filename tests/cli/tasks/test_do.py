@@ -43,7 +43,7 @@ def commit_file(repository: Path, name: str) -> None:
 def halt_workers(peer: PeerCli) -> None:
     """Form a squad and halt it, so that no task starts in the background."""
     peer("squad", "add", "dev", "core", "scout")
-    peer("halt", "--because", "test")
+    peer("halt", "--reason", "test")
 
 
 def submit_and_get_repo(peer: PeerCli, *options: str, env: dict[str, str] | None = None) -> str:

@@ -1,4 +1,4 @@
-"""`peer spend` and the cluster's budget, with three homes and a stand-in for Claude Code."""
+"""`peer status spend` and the cluster's budget, with three homes and a stand-in for Claude Code."""
 
 from __future__ import annotations
 
@@ -42,7 +42,9 @@ def team(tmp_path: Path) -> tuple[PeerCli, PeerCli, PeerCli]:
     network = TwoHomeNetwork(tmp_path)
     scout = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "scouts")})
     scout("join", str(network.share), "--name", "scout")
-    network.kay("admit", "scout", "--fingerprint", scout("status", "--json").json["fingerprint"])
+    network.kay(
+        "member", "admit", "scout", "--fingerprint", scout("status", "--json").json["fingerprint"]
+    )
     for name in ("core", "scout"):
         network.kay("squad", "add", "dev", name)
     for cli in (scout, network.core):
@@ -53,7 +55,9 @@ def team(tmp_path: Path) -> tuple[PeerCli, PeerCli, PeerCli]:
 
 
 def get_costs(cli: PeerCli, by: str) -> dict[str, float]:
-    return {row[by]: row["cost"] for row in cli("spend", "--by", by, "--json").json["groups"]}
+    return {
+        row[by]: row["cost"] for row in cli("status", "spend", "--by", by, "--json").json["groups"]
+    }
 
 
 def show_task(cli: PeerCli, task_id: str) -> Any:
@@ -89,12 +93,14 @@ def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     assert get_costs(kay, "project") == get_costs(core, "project") == {"shop": 3, "(private)": 1.5}
     assert get_costs(kay, "label") == {"docs": 1.5, "(none)": 1.5, "(private)": 1.5}
     assert get_costs(kay, "model") == {"claude sonnet": 4.5}
-    printed = kay("spend", "--by", "peer", "--json").json
+    printed = kay("status", "spend", "--by", "peer", "--json").json
     with Peer.open(home=kay.env["PEER_HOME"], name="kay") as peer:
         summaries: list[Any] = [peer.spending("peer")]
         summaries.append(dict(JSON_ROUTES)["spending"](peer, {"by": "peer"}))
     assert [summary["groups"] for summary in summaries] == [printed["groups"]] * 2
-    assert all(len(line) <= 80 for line in kay("spend", "--by", "peer").stdout.splitlines())
+    assert all(
+        len(line) <= 80 for line in kay("status", "spend", "--by", "peer").stdout.splitlines()
+    )
 
 
 def test_budget_holds_another_members_task_until_the_steward_raises_it(

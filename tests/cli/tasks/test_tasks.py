@@ -27,9 +27,9 @@ def peer(tmp_path: Path) -> Iterator[PeerCli]:
     cli = make_network(tmp_path)
     cli.env["PEER_NAME"] = "core"
     yield cli
-    for task in cli("tasks", "--limit", "100", "--json").json:
+    for task in cli("task", "list", "--limit", "100", "--json").json:
         # The command fails if the task has finished since it was listed.
-        if cli.run(["task", "stop", task["id"]]).exit_code != 0:
+        if cli.run(["task", "cancel", task["id"]]).exit_code != 0:
             assert cli("task", "show", task["id"], "--json").json["state"] == "done"
 
 
@@ -73,7 +73,7 @@ def test_do_command_returns_immediately_with_task_id_and_follow_up_commands(peer
     result = peer("do", "sleep 1 minute")
     assert time.monotonic() - started < 10
     assert len(result.stdout.strip()) == 26
-    assert "peer task watch" in result.stderr
+    assert "peer task log --follow" in result.stderr
     assert "clerk" in peer("do", "count the copper").stderr
 
 
@@ -82,12 +82,12 @@ def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
 ) -> None:
     peer("config", "set", "work.normal", "nobody-has-this")
     result = peer("do", "count the copper", code=6)
-    assert "peer engines" in result.stderr
-    assert peer("tasks", "--all", "--json").json == []
+    assert "peer agent list" in result.stderr
+    assert peer("task", "list", "--all", "--json").json == []
     assert peer("do", "--wait", "echo plain").stdout == "plain\n", (
         "a built-in method needs no engine"
     )
-    assert peer("engines", "--json").json["levels"]["normal"] is None
+    assert peer("agent", "list", "--json").json["levels"]["normal"] is None
     assert "claude" in peer("do", "x", "--engine", "cluade", code=2).stderr
 
 
@@ -120,7 +120,7 @@ def test_concurrent_submissions_with_same_idempotency_key_create_one_task(peer: 
     outputs = {process.communicate()[0] for process in processes}
     assert [process.returncode for process in processes] == [0] * 10
     assert len(outputs) == 1
-    assert len(peer("tasks", "--all", "--json").json) == 1
+    assert len(peer("task", "list", "--all", "--json").json) == 1
 
 
 def test_task_of_killed_worker_is_resumed_and_finishes_once(peer: PeerCli) -> None:
@@ -137,7 +137,7 @@ def test_task_of_killed_worker_is_resumed_and_finishes_once(peer: PeerCli) -> No
     wait_for_condition(lambda: get_state(peer, last) == "done")
     task = show_task(peer, first)
     assert (task["result"], len(task["attempts"]), task["failed_attempts"]) == ("one", 2, 0)
-    assert peer("tasks", "--count", "--json").json == {"done": 2}
+    assert peer("task", "list", "--count", "--json").json == {"done": 2}
 
 
 def test_subtask_added_by_agent_belongs_to_parent_tasks_peer(peer: PeerCli) -> None:
@@ -148,9 +148,9 @@ def test_subtask_added_by_agent_belongs_to_parent_tasks_peer(peer: PeerCli) -> N
         f'{program} do --wait "echo child"; {program} do "echo other" --as scout || true',
     )
     assert peer("do", "--wait", "ask somebody else").stdout.startswith("child\n")
-    child, parent = peer("tasks", "--all", "--json").json
+    child, parent = peer("task", "list", "--all", "--json").json
     assert (child["text"], parent["text"]) == ("echo child", "ask somebody else")
-    assert peer("tasks", "--all", "--json", "--as", "scout").json == [], (
+    assert peer("task", "list", "--all", "--json", "--as", "scout").json == [], (
         "no task is added for another peer"
     )
 
@@ -169,18 +169,18 @@ def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: Peer
 def test_exported_peer_stops_running_and_accepting_tasks(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo begun; exec sleep 60")
     task = peer("do", "take your time").stdout.strip()
-    wait_for_condition(lambda: "begun" in peer("task", "tail", task).stdout)
-    peer("export", str(peer.base / "moved.peer"))
+    wait_for_condition(lambda: "begun" in peer("task", "log", task).stdout)
+    peer("member", "export", str(peer.base / "moved.peer"))
     wait_for_condition(lambda: get_state(peer, task) == "waiting")
     assert "moved to another machine" in show_task(peer, task)["reason"]
-    assert "peer export" in peer("do", "echo here", code=6).stderr
+    assert "peer member export" in peer("do", "echo here", code=6).stderr
 
 
 def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -> None:
     peer("do", "echo morning", "--every", "0 7 * * *")
     homes.corrupt_btree(peer.get_peer_dir("core") / "home.db", "neighbour", b"\xff")
-    peer("repair")
-    assert peer("tasks", "--count", "--json").json == {"scheduled": 1}
+    peer("member", "repair")
+    assert peer("task", "list", "--count", "--json").json == {"scheduled": 1}
 
 
 def test_doctor_warns_of_a_disabled_sandbox_even_if_a_wrapper_is_configured(peer: PeerCli) -> None:
@@ -195,37 +195,37 @@ def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     result = peer("do", "--wait", "the copper", "--method", "count", code=1)
     assert "/nowhere/count" in result.stderr
-    (failed,) = peer("tasks", "--json").json
+    (failed,) = peer("task", "list", "--json").json
     short_id = failed["id"][:8]
     assert f"peer task retry {short_id}" in result.stderr
     peer("do", "--wait", "echo fine")
     status = peer("status").stdout
     assert "1 done, 1 failed since yesterday" in status
     assert "1 issue needs your attention" in status.splitlines()[0]
-    assert f"peer task retry {short_id}" in peer("attention").stdout
+    assert f"peer task retry {short_id}" in peer("status", "attention").stdout
     peer("config", "set", "methods.count", "echo 12")
     peer("task", "retry", short_id)
     wait_for_condition(lambda: get_state(peer, short_id) == "done")
-    assert peer("attention", "--json").json == []
+    assert peer("status", "attention", "--json").json == []
 
 
 def test_stopping_a_failed_task_removes_it_from_the_task_list_and_notices(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     peer("do", "--wait", "the copper", "--method", "count", code=1)
-    (failed,) = peer("tasks", "--json").json
-    peer("task", "stop", failed["id"])
-    assert peer("tasks", "--json").json == []
-    assert peer("attention", "--json").json == []
+    (failed,) = peer("task", "list", "--json").json
+    peer("task", "cancel", failed["id"])
+    assert peer("task", "list", "--json").json == []
+    assert peer("status", "attention", "--json").json == []
 
 
 def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", 'echo "$1" | grep -c returned || true')
     result = peer("do", "--wait", "--review", "write it up", code=6)
     assert "peer task show" in result.stderr
-    (task,) = peer("tasks", "--json").json
+    (task,) = peer("task", "list", "--json").json
     assert (task["state"], task["result"]) == ("review", "0")
-    assert f"peer task accept {task['id'][:8]}" in peer("attention").stdout
-    peer("task", "return", task["id"], "the end is missing")
+    assert f"peer task accept {task['id'][:8]}" in peer("status", "attention").stdout
+    peer("task", "reject", task["id"], "the end is missing")
     wait_for_condition(lambda: get_state(peer, task["id"]) == "review")
     assert show_task(peer, task["id"])["result"] == "1"
     peer("task", "accept", task["id"])
@@ -236,7 +236,7 @@ def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerC
 def test_task_note_reaches_agent_and_is_recorded(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", 'echo "heard: $1"; sleep 1')
     task = peer("do", "count the copper").stdout.strip()
-    wait_for_condition(lambda: "heard" in peer("task", "tail", task).stdout)
+    wait_for_condition(lambda: "heard" in peer("task", "log", task).stdout)
     peer("task", "tell", task, "and the tin")
     wait_for_condition(lambda: get_state(peer, task) == "done")
     details = show_task(peer, task)
@@ -253,7 +253,7 @@ def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
     task = peer("do", "count").stdout.strip()
     leader, follower = os.openpty()
     watching = subprocess.Popen(
-        peer.build_argv("task", "watch", task),
+        peer.build_argv("task", "log", "--follow", task),
         stdin=follower,
         stdout=subprocess.PIPE,
         text=True,
@@ -261,7 +261,7 @@ def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
         env=peer.environment,
         cwd=peer.base,
     )
-    wait_for_condition(lambda: "heard" in peer("task", "tail", task).stdout)
+    wait_for_condition(lambda: "heard" in peer("task", "log", task).stdout)
     os.write(leader, b"and the tin\n")
     stdout, _ = watching.communicate(timeout=TIMEOUT_S)
     assert watching.returncode == 0
@@ -277,7 +277,7 @@ def test_task_stop_terminates_agent_process(peer: PeerCli) -> None:
     task = peer("do", "wait for it").stdout.strip()
     file = peer.get_peer_dir("core") / "pid"
     wait_for_condition(lambda: file.is_file() and file.read_text())
-    peer("task", "stop", task, "--because", "not needed")
+    peer("task", "cancel", task, "--reason", "not needed")
     wait_for_condition(lambda: not Path(f"/proc/{file.read_text().strip()}").exists())
     assert get_state(peer, task) == "cancelled"
     assert "not needed" in peer("task", "show", task).stdout
@@ -289,11 +289,11 @@ def test_task_drain_saves_and_cancels_only_the_pending_tasks_with_the_given_labe
     first = peer("do", "echo morning", "--every", "0 7 * * *", "--label", "daily").stdout.strip()
     peer("do", "echo evening", "--every", "0 19 * * *")
     assert peer("task", "drain", "--dry-run", "--json").json["saved"] is None
-    assert peer("tasks", "--count", "--json").json == {"scheduled": 2}
+    assert peer("task", "list", "--count", "--json").json == {"scheduled": 2}
     drained = peer("task", "drain", "--label", "daily", "--json").json
     assert drained["ids"] == [first]
     assert "echo morning" in Path(drained["saved"]).read_text()
-    assert peer("tasks", "--count", "--json").json == {"cancelled": 1, "scheduled": 1}
+    assert peer("task", "list", "--count", "--json").json == {"cancelled": 1, "scheduled": 1}
     peer("task", "retry", first)
     again = show_task(peer, first)
     assert (again["state"], again["starts_at"][11:16]) != ("open", ""), "it is still recurring"
@@ -302,8 +302,8 @@ def test_task_drain_saves_and_cancels_only_the_pending_tasks_with_the_given_labe
 
 def test_do_wait_timeout_leaves_task_running(peer: PeerCli) -> None:
     result = peer("do", "--wait", "--timeout", "0.5", "sleep 2 seconds", code=4)
-    assert "peer task watch" in result.stderr
-    (task,) = peer("tasks", "--json").json
+    assert "peer task log --follow" in result.stderr
+    (task,) = peer("task", "list", "--json").json
     wait_for_condition(lambda: get_state(peer, task["id"]) == "done")
 
 
@@ -325,10 +325,10 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
     wait_for_condition(started_file.exists)
     waiting.send_signal(signal.SIGINT)
     _, stderr = waiting.communicate(timeout=TIMEOUT_S)
-    (task,) = peer("tasks", "--json").json
+    (task,) = peer("task", "list", "--json").json
     may_end.touch()
     assert waiting.returncode == 130
-    assert f"peer task watch {task['id'][:8]}" in stderr
+    assert f"peer task log --follow {task['id'][:8]}" in stderr
     wait_for_condition(lambda: get_state(peer, task["id"]) == "done")
 
 
@@ -337,8 +337,8 @@ def test_task_result_that_fails_its_check_command_is_reported_with_the_output(
 ) -> None:
     add_script_engine(peer, "clerk", "echo done")
     peer("do", "--wait", "--check", "echo too few; false", "count the copper", code=1)
-    (task,) = peer("tasks", "--json").json
-    assert task["id"][:8] in peer("attention").stdout
+    (task,) = peer("task", "list", "--json").json
+    assert task["id"][:8] in peer("status", "attention").stdout
     details = peer("task", "show", task["id"], "--json").json
     assert details["check"] == {"status": 1, "output": "too few"}
     assert [attempt["outcome"] for attempt in details["attempts"]] == ["check_failed"] * 3
@@ -350,10 +350,10 @@ def test_task_command_in_wrong_state_is_usage_error(
 ) -> None:
     peer("do", "--wait", "echo fine")
     peer("do", "sleep 1 minute")
-    stopped, done = (row["id"] for row in peer("tasks", "--all", "--json").json)
-    peer("task", "stop", stopped)
-    assert "stopped" in peer("tasks", "--all").stdout
-    assert stopped[:8] in peer("task", "stop", stopped, code=2).stderr
+    stopped, done = (row["id"] for row in peer("task", "list", "--all", "--json").json)
+    peer("task", "cancel", stopped)
+    assert "stopped" in peer("task", "list", "--all").stdout
+    assert stopped[:8] in peer("task", "cancel", stopped, code=2).stderr
     assert done[:8] in peer("task", "retry", done, code=2).stderr
     assert (get_state(peer, stopped), get_state(peer, done)) == ("cancelled", "done")
     assert f"peer do --after {done[:8]}" in peer("task", "tell", done, "and?", code=2).stderr
@@ -372,7 +372,7 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
     result = peer("do", "--wait", "--repo", str(shop), "the price?")
     assert result.stdout == "old\n"
     assert "your last commit, without uncommitted changes in 1 file" in result.stderr
-    task = peer("tasks", "--all", "--json").json[0]["id"]
+    task = peer("task", "list", "--all", "--json").json[0]["id"]
     assert task[:8] in peer("task", "fetch", task, code=3).stderr
 
 
@@ -380,20 +380,20 @@ def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: Peer
     add_script_engine(peer, "clerk", "echo done")
     warning = peer("config", "set", "answer.engine", "cluade").stderr
     assert "cluade" in warning
-    assert "peer engines" in warning
+    assert "peer agent list" in warning
     assert peer("config", "set", "work.hard", "clerk claude:opus").stderr == ""
     peer("config", "set", "engines.gone", "nowhere")
-    engines = {row["name"]: row for row in peer("engines", "--json").json["engines"]}
+    engines = {row["name"]: row for row in peer("agent", "list", "--json").json["engines"]}
     assert engines["gone"]["installed"] is False
-    assert "nowhere" in peer("engines").stdout
+    assert "nowhere" in peer("agent", "list").stdout
 
 
 def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", f"printf '{ESCAPE}gone %0200d\\n' 1")
     result = peer("do", "--wait", f"{ESCAPE} count {'the copper ' * 20}")
-    task = peer("tasks", "--all", "--json").json[0]["id"]
+    task = peer("task", "list", "--all", "--json").json[0]["id"]
     texts = [peer("task", subcommand, task).stdout for subcommand in ("show", "tail", "watch")]
-    listed = run_on_terminal(peer, ["tasks", "--all"], 80)
+    listed = run_on_terminal(peer, ["task", "list", "--all"], 80)
     assert not any("\x1b" in text for text in (result.stdout, result.stderr, *texts, listed))
     for args in (["tasks", "--all"], ["task", "show", task], ["engines"]):
         assert all(len(line) <= 80 for line in run_on_terminal(peer, args, 80).splitlines()), args
@@ -403,10 +403,12 @@ def test_spend_groups_usage_by_label_peer_and_model(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
     for label in ("docs", "docs", "code"):
         peer("do", "--wait", "work", "--label", label)
-    labels = {row["label"] for row in peer("spend", "--by", "label", "--json").json["groups"]}
+    labels = {
+        row["label"] for row in peer("status", "spend", "--by", "label", "--json").json["groups"]
+    }
     assert labels == {"docs", "code"}
-    assert "core@lab" in peer("spend", "--by", "peer").stdout
-    assert "clerk" in peer("spend", "--since", "1h").stdout
+    assert "core@lab" in peer("status", "spend", "--by", "peer").stdout
+    assert "clerk" in peer("status", "spend", "--since", "1h").stdout
 
 
 def test_do_wait_exits_1_but_stores_the_task_result_when_stdout_is_unwritable(
@@ -423,7 +425,7 @@ def test_do_wait_exits_1_but_stores_the_task_result_when_stdout_is_unwritable(
         )
     assert process.returncode == 1
     assert "stdout" in process.stderr
-    assert peer("tasks", "--all", "--json").json[0]["result"] == "hello"
+    assert peer("task", "list", "--all", "--json").json[0]["result"] == "hello"
 
 
 @pytest.mark.parametrize(
@@ -446,5 +448,5 @@ def test_invalid_task_arguments_are_rejected_without_adding_task(
     peer: PeerCli, args: list[str]
 ) -> None:
     peer(*args, code=2)
-    assert peer("tasks", "--all", "--json").json == []
+    assert peer("task", "list", "--all", "--json").json == []
     peer("task", "show", "k3va", code=3)

@@ -1,4 +1,4 @@
-"""`peer tasks --watch` on a pseudo-terminal and in a pipe."""
+"""`peer task list --watch` on a pseudo-terminal and in a pipe."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 class Watcher:
-    """A running `peer tasks --watch`, and the output that it has written."""
+    """A running `peer task list --watch`, and the output that it has written."""
 
     def __init__(self, process: subprocess.Popen[bytes], descriptor: int) -> None:
         self.process = process
@@ -58,7 +58,7 @@ class Watcher:
 @contextmanager
 def start_watcher(peer: PeerCli, ends: tuple[int, int], *options: str) -> Iterator[Watcher]:
     """Run the command with the second of two connected descriptors as its output."""
-    argv = peer.build_argv("tasks", "--watch", *options)
+    argv = peer.build_argv("task", "list", "--watch", *options)
     with subprocess.Popen(
         argv,
         stdout=ends[1],
@@ -143,19 +143,19 @@ def test_json_has_one_line_for_each_change_of_a_matching_remote_task(peer: PeerC
 def test_plain_output_has_no_escapes_and_ends_with_its_reader(peer: PeerCli) -> None:
     with open_peer_context(peer, "core") as core:
         task = submit.add_task(core, "write \x1b[2J it")
-    argv = peer.build_argv("tasks", "--watch")
+    argv = peer.build_argv("task", "list", "--watch")
     with subprocess.Popen(argv, stdout=subprocess.PIPE, env=peer.environment) as process:
         assert process.stdout is not None
         line = process.stdout.readline().decode()
         process.stdout.close()
         assert process.wait(120) == 0
     assert (line.split()[:2], "\x1b" in line) == ([task.id[:8], "open"], False)
-    peer("tasks", "--watch", "--count", code=2)
+    peer("task", "list", "--watch", "--count", code=2)
 
 
 def test_watching_one_remote_task_receives_its_result_without_a_tick(peer: PeerCli) -> None:
     task_id = peer("do", "echo hi", "--on", "scout").stdout.strip()
-    command = peer.build_argv("task", "watch", task_id, "--json")
+    command = peer.build_argv("task", "log", "--follow", task_id, "--json")
     with subprocess.Popen(command, env=peer.environment, stdout=subprocess.PIPE) as watcher:
 
         def has_ended() -> bool:

@@ -42,7 +42,7 @@ class TwoHomeNetwork:
         self.passphrase_args = (
             () if passphrase_file is None else ("--passphrase-file", str(passphrase_file))
         )
-        self.kay("admit", "core", "--fingerprint", fingerprint, *self.passphrase_args)
+        self.kay("member", "admit", "core", "--fingerprint", fingerprint, *self.passphrase_args)
         self.core("tick")
 
     def sign_test_policy(self, base: Path) -> None:

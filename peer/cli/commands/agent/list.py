@@ -1,4 +1,4 @@
-"""`peer engines`: show which agent engines can run tasks on this machine."""
+"""`peer agent list`: show which agent engines can run tasks on this machine."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Json = dict[str, Any]
 
 
 @group.command(
-    "list", epilog=output.format_examples("peer engines", "peer engines --as core --json")
+    "list", epilog=output.format_examples("peer agent list", "peer agent list --as core --json")
 )
 @click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
 @common_options

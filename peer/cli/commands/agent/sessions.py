@@ -1,4 +1,4 @@
-"""`peer sessions`: list the open agent sessions of all machines."""
+"""`peer agent sessions`: list the open agent sessions of all machines."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from soma_protocol.errors import UsageError
 _NO_SESSIONS = "No open sessions; start an agent program that `peer connect` has connected"
 
 
-@group.command("sessions", epilog=output.format_examples("peer sessions", "peer sessions --json"))
+@group.command(
+    "sessions", epilog=output.format_examples("peer agent sessions", "peer agent sessions --json")
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """List the open agent sessions of all machines in the cluster.

@@ -1,4 +1,4 @@
-"""`peer skills`: list the skills that a peer's agents can follow, and those that are broken."""
+"""`peer agent skills`: list the usable and the broken skills of a peer's agents."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ from peer.views.skills import describe_skills
 _DESCRIPTION_CHARS = 48
 
 
-@group.command("skills", epilog=output.format_examples("peer skills", "peer skills --path"))
+@group.command(
+    "skills", epilog=output.format_examples("peer agent skills", "peer agent skills --path")
+)
 @click.option("--path", "shows_path", is_flag=True, help="Print the folder for your own skills")
 @common_options
 def command(invocation: Invocation, *, shows_path: bool) -> None:

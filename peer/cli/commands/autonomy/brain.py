@@ -1,4 +1,4 @@
-"""`peer brain`: show the files that define a peer's identity, goals and skills."""
+"""`peer autonomy brain`: show the files that define a peer's identity, goals and skills."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from peer.governance.refresh import read_local_documents
 from peer.tasks.lifecycle.methods import list_skill_problems, list_skills
 
 
-@group.command("brain", epilog=output.format_examples("peer brain", "peer autonomy on"))
+@group.command("brain", epilog=output.format_examples("peer autonomy brain", "peer autonomy on"))
 @common_options
 def command(invocation: Invocation) -> None:
     """Show this peer's identity files, goals and skills.
@@ -52,7 +52,7 @@ def _format_brain(summary: dict[str, Any]) -> Iterator[str]:
     for problem in summary["skill_problems"]:
         yield f"  broken  {output.sanitize_line(problem)}"
     every = summary["every"]
-    frequency = "on its own" if summary["autonomous"] else "when asked: `peer think`"
+    frequency = "on its own" if summary["autonomous"] else "when asked: `peer autonomy plan`"
     if every:
         frequency = f"at most every {every} minutes"
     yield f"  thinks  {frequency if summary['goals'] else 'once the peer has a goal'}"

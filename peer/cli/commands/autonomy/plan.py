@@ -1,4 +1,4 @@
-"""`peer think`: run one planning cycle of a peer's brain."""
+"""`peer autonomy plan`: run one planning cycle of a peer's brain."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from peer.cli.progress import Progress
 from peer.formatting import output
 
 
-@group.command("plan", epilog=output.format_examples("peer think", "peer think --dry-run"))
+@group.command(
+    "plan", epilog=output.format_examples("peer autonomy plan", "peer autonomy plan --dry-run")
+)
 @click.option("--dry-run", is_flag=True, help="Print the planning prompt without running an agent")
 @common_options
 def command(invocation: Invocation, dry_run: bool) -> None:
@@ -20,7 +22,7 @@ def command(invocation: Invocation, dry_run: bool) -> None:
 
     An agent reviews the goals, recent events, shared knowledge and other peers' work. It adds at
     most one task, or asks a question, or starts a vote. `peer autonomy on` runs this automatically.
-    `peer brain` shows where the goals are stored.
+    `peer autonomy brain` shows where the goals are stored.
     """
     peer = invocation.open_peer()
     if dry_run:
@@ -33,7 +35,7 @@ def command(invocation: Invocation, dry_run: bool) -> None:
         decided = run_planning_cycle(
             peer,
             lambda engine, task: progress.update(
-                f"{engine} is thinking · `peer task watch {task.id[: output.ID_CHARS]}`"
+                f"{engine} is thinking · `peer task log --follow {task.id[: output.ID_CHARS]}`"
             ),
         )
     output.print_result(invocation, decided, lambda: [output.sanitize_line(decided.result or "")])

@@ -133,7 +133,7 @@ def sign_documents(
 
     Each document and its changes are shown first. At a terminal you confirm documents that other
     stewards started. A document stays pending in the shared folder until enough stewards have
-    signed it (`peer charter waiting`). To sign offline, pass the document as FILE and save the
+    signed it (`peer charter pending`). To sign offline, pass the document as FILE and save the
     result with --to.
     """
     if file is None:
@@ -236,7 +236,7 @@ def _cosign_file(
     incomplete = (
         f"{missing_signatures.needed} more of {', '.join(missing)} must sign; send them the file"
     )
-    complete = f"fully signed; next: peer charter place {quote_argument(to)}"
+    complete = f"fully signed; next: peer charter publish {quote_argument(to)}"
     summary = (
         f"{format_title(document.body)} is in {to}: "
         f"{incomplete if missing_signatures.needed else complete}"
@@ -244,7 +244,7 @@ def _cosign_file(
     output.print_committed(invocation, value, lambda: [summary])
 
 
-@group.command("publish", epilog=output.format_examples("peer charter place signed.sig"))
+@group.command("publish", epilog=output.format_examples("peer charter publish signed.sig"))
 @click.argument("file", type=expand_user_path)
 @common_options
 def publish_document(invocation: Invocation, file: str) -> None:
@@ -270,7 +270,7 @@ def publish_document(invocation: Invocation, file: str) -> None:
 @group.command(
     "pending",
     short_help="List the documents that need more signatures.",
-    epilog=output.format_examples("peer charter waiting", "peer charter waiting --json"),
+    epilog=output.format_examples("peer charter pending", "peer charter pending --json"),
 )
 @common_options
 def list_pending(invocation: Invocation) -> None:

@@ -1,4 +1,4 @@
-"""`peer goal`: add, list and retire the network's goals."""
+"""`peer charter goal`: add, list and retire the network's goals."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from peer.cli.arguments import because_option, require_single_line, text_options
+from peer.cli.arguments import reason_option, require_single_line, text_options
 from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -27,7 +27,7 @@ Json = dict[str, Any]
     "goal",
     invoke_without_command=True,
     epilog=output.format_examples(
-        'peer goal add clean-stock "Know what we have."', "peer goal list"
+        'peer charter goal add clean-stock "Know what we have."', "peer charter goal list"
     ),
 )
 @common_options
@@ -44,8 +44,8 @@ def command(invocation: Invocation) -> None:
 @command.command(
     "add",
     epilog=output.format_examples(
-        'peer goal add clean-stock "Know what we have."',
-        'peer goal add dry-store "Keep it dry." --scope store.eu',
+        'peer charter goal add clean-stock "Know what we have."',
+        'peer charter goal add dry-store "Keep it dry." --scope store.eu',
     ),
 )
 @click.argument("id")
@@ -66,7 +66,9 @@ def add_network_goal(
     reactivates it.
     """
     if text is None and " " in id:
-        raise UsageError("a goal needs a short name before its text: `peer goal add ID TEXT`")
+        raise UsageError(
+            "a goal needs a short name before its text: `peer charter goal add ID TEXT`"
+        )
     id = validate_goal_id(id)
     goal_text = _validate_goal_text(text or "")
     signing = open_signing(invocation, passphrase_file)
@@ -81,20 +83,21 @@ def add_network_goal(
 @command.command(
     "retire",
     epilog=output.format_examples(
-        "peer goal retire clean-stock", 'peer goal retire clean-stock --because "We know it."'
+        "peer charter goal retire clean-stock",
+        'peer charter goal retire clean-stock --reason "We know it."',
     ),
 )
 @click.argument("id")
-@because_option()
+@reason_option()
 @scope_option
 @passphrase_option
 @common_options
 def retire_network_goal(
-    invocation: Invocation, id: str, because: str, scope: str | None, passphrase_file: str | None
+    invocation: Invocation, id: str, reason: str, scope: str | None, passphrase_file: str | None
 ) -> None:
     """Retire the goal ID; requires a steward's key in this home."""
     id = validate_goal_id(id)
-    reason = require_single_line(because, "the reason")
+    reason = require_single_line(reason, "the reason")
     signing = open_signing(invocation, passphrase_file)
     resolved_scope = resolve_scope(signing, scope)
     charter, changed = signing.retry_on_conflict(
@@ -105,7 +108,10 @@ def retire_network_goal(
 
 
 @command.command(
-    "list", epilog=output.format_examples("peer goal list", "peer goal list --all --as core --json")
+    "list",
+    epilog=output.format_examples(
+        "peer charter goal list", "peer charter goal list --all --as core --json"
+    ),
 )
 @click.option("--all", "include_all", is_flag=True, help="Include retired goals")
 @click.option("--scope", metavar="S", help="Only the goals of this scope's charter")
@@ -157,7 +163,7 @@ def _validate_goal_text(text: str) -> str:
 def _format_goals(rows: list[Json]) -> Iterator[str]:
     """Yield each goal with its scope, state and text."""
     if not rows:
-        yield "No goals yet; a steward adds one with `peer goal add ID TEXT`"
+        yield "No goals yet; a steward adds one with `peer charter goal add ID TEXT`"
     for row in rows:
         scope_note = "" if row["scope"] == "*" else f"  ({row['scope']})"
         state = row.get("state", "active")
@@ -166,4 +172,4 @@ def _format_goals(rows: list[Json]) -> Iterator[str]:
         yield f"{output.bold(row['id'])}{scope_note}{state_note}"
         yield f"  {output.sanitize_line(row['text'])}"
     if rows:
-        yield output.dim("to check a goal's signature: peer verify ID")
+        yield output.dim("to check a goal's signature: peer steward verify ID")

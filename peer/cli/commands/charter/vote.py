@@ -1,4 +1,4 @@
-"""`peer vote`: propose values and vote on them."""
+"""`peer charter vote`: propose values and vote on them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from peer.cli.arguments import because_option, parse_item_id
+from peer.cli.arguments import parse_item_id, reason_option
 from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
@@ -19,7 +19,9 @@ from peer.voting.regional import ClusterTally
 @group.group(
     "vote",
     epilog=output.format_examples(
-        "peer vote propose pace slow", "peer vote list", "peer vote cast k3vab2c7 yes"
+        "peer charter vote propose pace slow",
+        "peer charter vote list",
+        "peer charter vote cast k3vab2c7 yes",
     ),
 )
 @common_options
@@ -30,38 +32,41 @@ def command(invocation: Invocation) -> None:
 @command.command(
     "propose",
     epilog=output.format_examples(
-        "peer vote propose pace slow",
-        'peer vote propose pace slow --because "the drive cannot keep up"',
+        "peer charter vote propose pace slow",
+        'peer charter vote propose pace slow --reason "the drive cannot keep up"',
     ),
 )
 @click.argument("key")
 @click.argument("value")
-@because_option("Why the others should agree")
+@reason_option("Why the others should agree")
 @allow_secret_option
 @common_options
-def propose_value(invocation: Invocation, key: str, value: str, because: str) -> None:
+def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> None:
     """Publicly propose VALUE for KEY.
 
     The proposal passes once two thirds of the voters have voted yes. The charter defines the
-    votable keys and the voters. Proposing does not cast a vote; use `peer vote cast ID yes`.
+    votable keys and the voters. Proposing does not cast a vote; use `peer charter vote cast ID
+    yes`.
     """
     peer = invocation.open_peer()
-    sent = peer.propose(key, value, reason=because)
+    sent = peer.propose(key, value, reason=reason)
     output.print_sent(invocation, sent)
     if invocation.json:
         return
     if any(proposal.region and proposal.id in sent.ids for proposal in peer.proposals()):
         output.print_note("the members of the region's clusters can vote once their bridges sync")
     else:
-        output.print_note(f"to vote for it: peer vote cast {sent.ids[0][: output.ID_CHARS]} yes")
+        output.print_note(
+            f"to vote for it: peer charter vote cast {sent.ids[0][: output.ID_CHARS]} yes"
+        )
 
 
-@command.command("cast", epilog=output.format_examples("peer vote cast k3vab2c7 yes"))
+@command.command("cast", epilog=output.format_examples("peer charter vote cast k3vab2c7 yes"))
 @click.argument("id", callback=parse_item_id)
 @click.argument("ballot", metavar="yes|no", type=click.Choice(("yes", "no")))
 @common_options
 def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
-    """Publicly vote on a proposal from `peer vote list`.
+    """Publicly vote on a proposal from `peer charter vote list`.
 
     A vote is signed and final, and repeating it is safe. Voting both yes and no on a proposal, or
     yes on two values of one key, would void your votes, so the command refuses to do that.
@@ -70,7 +75,8 @@ def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
 
 
 @command.command(
-    "list", epilog=output.format_examples("peer vote list", "peer vote list --all --json")
+    "list",
+    epilog=output.format_examples("peer charter vote list", "peer charter vote list --all --json"),
 )
 @click.option(
     "--all", "include_all", is_flag=True, help="Include vetoed, void and outdated proposals"
@@ -79,10 +85,10 @@ def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
 def list_proposals(invocation: Invocation, include_all: bool) -> None:
     """List the open, agreed and rejected proposals as of your last tick.
 
-    open: vote with `peer vote cast ID yes|no`. agreed: the value is in effect. rejected: too many
-    members voted no. vetoed: a steward denied it. void: a steward closed the vote, or it was
-    decided twice. outdated: another value won, the vote ended long ago, or the charter changed the
-    voters. early: this peer has not yet seen an earlier vote on the key finish. unverified: a
+    open: vote with `peer charter vote cast ID yes|no`. agreed: the value is in effect. rejected:
+    too many members voted no. vetoed: a steward denied it. void: a steward closed the vote, or it
+    was decided twice. outdated: another value won, the vote ended long ago, or the charter changed
+    the voters. early: this peer has not yet seen an earlier vote on the key finish. unverified: a
     region reports it as agreed, but the ballots received here do not prove that.
     """
     proposals = invocation.open_peer().proposals(everything=include_all)
@@ -99,7 +105,7 @@ def _format_proposals(proposals: list[ProposalStatus], include_closed: bool) -> 
         if proposal == find_round_blocker([each for each in proposals if each.key == proposal.key]):
             yield "    no other value can pass, because a member votes yes only once per round"
             short_id = proposal.id[: output.ID_CHARS]
-            yield f"    a steward starts a new round with `peer deny {short_id}`"
+            yield f"    a steward starts a new round with `peer steward deny {short_id}`"
 
 
 def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
@@ -166,7 +172,7 @@ def _format_compromised_votes(proposal: ProposalStatus, short_id: str) -> Iterat
     if proposal.needed and proposal.state == "agreed" and len(proposal.yes) < proposal.needed:
         yield (
             "    the proposal passed only with a suspect key's vote; a steward can undo it with "
-            f"`peer deny {short_id}`"
+            f"`peer steward deny {short_id}`"
         )
     elif proposal.state == "open":
         yield "    to let new keys vote, a steward must name a newer roster in the charter"

@@ -1,4 +1,4 @@
-"""`peer completion`: print a shell completion script."""
+"""`peer config completion`: print a shell completion script."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from peer.formatting import output
 @group.command(
     "completion",
     epilog=output.format_examples(
-        "peer completion bash > ~/.local/share/bash-completion/completions/peer",
-        'peer completion zsh > "${fpath[1]}/_peer"',
-        "peer completion fish > ~/.config/fish/completions/peer.fish",
+        "peer config completion bash > ~/.local/share/bash-completion/completions/peer",
+        'peer config completion zsh > "${fpath[1]}/_peer"',
+        "peer config completion fish > ~/.config/fish/completions/peer.fish",
     ),
 )
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))

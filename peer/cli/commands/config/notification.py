@@ -1,4 +1,4 @@
-"""`peer notify`: send a test notification."""
+"""`peer config test-notification`: send a test notification."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from peer.integrations.notifications.sync import send_test_notification
 
 @group.command(
     "test-notification",
-    epilog=output.format_examples("peer notify", "peer notify --as core --json"),
+    epilog=output.format_examples(
+        "peer config test-notification", "peer config test-notification --as core --json"
+    ),
 )
 @common_options
 def command(invocation: Invocation) -> None:

@@ -1,4 +1,4 @@
-"""`peer schedule`: manage the system scheduler's job that runs a peer's ticks."""
+"""`peer config schedule`: manage the system scheduler's job that runs a peer's ticks."""
 
 from __future__ import annotations
 
@@ -28,15 +28,18 @@ from soma_protocol.errors import HomeError, SomaError
 SCHEDULERS = click.Choice(["systemd", "cron", "launchd", "windows"])
 ALL_OPTION = click.option("--all", "all_peers", is_flag=True, help="Every peer of this home")
 CRON_OPTION = click.option("--cron", metavar="EXPR", help='When to sync, such as "0 */6 * * *"')
-DAEMON_OPTION = click.option("--resident", is_flag=True, help="Keep `peer run` running instead")
+DAEMON_OPTION = click.option("--daemon", is_flag=True, help="Keep `peer run` running instead")
 SCHEDULER_OPTION = click.option(
-    "--with", "scheduler", type=SCHEDULERS, help="Scheduler to use  [default: the first that works]"
+    "--scheduler",
+    type=SCHEDULERS,
+    help="Scheduler to use  [default: the first that works]",
 )
 DRY_RUN_OPTION = click.option("--dry-run", is_flag=True, help="Show the steps without running them")
 
 
 @group.group(
-    "schedule", epilog=output.format_examples("peer schedule install", "peer schedule show")
+    "schedule",
+    epilog=output.format_examples("peer config schedule install", "peer config schedule show"),
 )
 @common_options
 def command(invocation: Invocation) -> None:
@@ -46,10 +49,10 @@ def command(invocation: Invocation) -> None:
 @command.command(
     "install",
     epilog=output.format_examples(
-        "peer schedule install",
-        'peer schedule install --cron "0 */2 * * *" --as core',
-        "peer schedule install --with cron --dry-run",
-        "peer schedule install --resident --all",
+        "peer config schedule install",
+        'peer config schedule install --cron "0 */2 * * *" --as core',
+        "peer config schedule install --scheduler cron --dry-run",
+        "peer config schedule install --daemon --all",
     ),
 )
 @CRON_OPTION
@@ -62,7 +65,7 @@ def install_job(
     invocation: Invocation,
     cron: str | None,
     scheduler: str | None,
-    resident: bool,
+    daemon: bool,
     all_peers: bool,
     dry_run: bool,
 ) -> None:
@@ -77,7 +80,7 @@ def install_job(
         invocation.home,
         cron=cron,
         scheduler=scheduler,
-        daemon=resident,
+        daemon=daemon,
         dry_run=dry_run,
         on_fallback=_warn_about_fallback,
     )
@@ -97,7 +100,10 @@ def install_job(
 
 
 @command.command(
-    "show", epilog=output.format_examples("peer schedule show", "peer schedule show --all --json")
+    "show",
+    epilog=output.format_examples(
+        "peer config schedule show", "peer config schedule show --all --json"
+    ),
 )
 @ALL_OPTION
 @common_options
@@ -109,7 +115,9 @@ def show_job(invocation: Invocation, all_peers: bool) -> None:
 
 @command.command(
     "remove",
-    epilog=output.format_examples("peer schedule remove", "peer schedule remove --dry-run"),
+    epilog=output.format_examples(
+        "peer config schedule remove", "peer config schedule remove --dry-run"
+    ),
 )
 @ALL_OPTION
 @DRY_RUN_OPTION
@@ -123,7 +131,9 @@ def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
 @command.command(
     "print",
     short_help="Print the files that `install` would write.",
-    epilog=output.format_examples("peer schedule print", "peer schedule print --with launchd"),
+    epilog=output.format_examples(
+        "peer config schedule print", "peer config schedule print --scheduler launchd"
+    ),
 )
 @CRON_OPTION
 @SCHEDULER_OPTION
@@ -131,11 +141,11 @@ def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
 @ALL_OPTION
 @common_options
 def print_job(
-    invocation: Invocation, cron: str | None, scheduler: str | None, resident: bool, all_peers: bool
+    invocation: Invocation, cron: str | None, scheduler: str | None, daemon: bool, all_peers: bool
 ) -> None:
     """Print the files that `install` would write, without changing anything."""
     action = partial(
-        preview_schedule, invocation.home, cron=cron, scheduler=scheduler, daemon=resident
+        preview_schedule, invocation.home, cron=cron, scheduler=scheduler, daemon=daemon
     )
     _run_for_peers(invocation, all_peers, action, _format_units)
 
@@ -176,7 +186,7 @@ def _run_for_peers(
 
 def _format_install(value: dict[str, Any]) -> Iterator[str]:
     name = output.bold(value["peer"])
-    schedule = "keeps running" if value["resident"] else f"runs at {value['cron']}"
+    schedule = "keeps running" if value["daemon"] else f"runs at {value['cron']}"
     if not value["changed"]:
         yield f"{name}  is already installed with {value['scheduler']}, and {schedule}"
     elif value["dry_run"]:
@@ -191,12 +201,14 @@ def _format_install(value: dict[str, Any]) -> Iterator[str]:
 def _format_schedule(value: dict[str, Any]) -> Iterator[str]:
     name = output.bold(value["peer"])
     if not value["installed"]:
-        yield f"{name}  is not installed; run `peer schedule install`"
+        yield f"{name}  is not installed; run `peer config schedule install`"
         return
     state = "" if value["running"] else output.style_error("  but is not active")
     yield f"{name}  is installed with {value['scheduler']} as {value['label']}{state}"
     if not value["current"]:
-        yield "  ! the settings or the installation have changed; run `peer schedule install`"
+        yield (
+            "  ! the settings or the installation have changed; run `peer config schedule install`"
+        )
     label = "times  " if value["current"] else "wanted "
     yield f"  {label}  {output.sanitize_line(value['cron'] or 'keeps running')}"
     if value["next_run"]:

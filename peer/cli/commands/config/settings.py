@@ -96,12 +96,12 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
         for warning in _check_engine_setting(invocation, name, str(row["value"])):
             output.print_note(warning)
     if name == "notify.urls" and value:
-        output.print_note(f"send a test with `peer notify --as {identity.name}`")
+        output.print_note(f"send a test with `peer config test-notification --as {identity.name}`")
     if name == "memory.postgres":
         output.print_note(f"run `peer knowledge index --as {identity.name}` to update the index")
     affects_schedule = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
     if affects_schedule and find_installed_scheduler(folder, identity) is not None:
-        output.print_note("run `peer schedule install` to apply the new schedule")
+        output.print_note("run `peer config schedule install` to apply the new schedule")
 
 
 def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iterator[str]:
@@ -109,7 +109,7 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
     peer = invocation.open_context()
     for agent in (entry.partition(":")[0] for entry in value.split()):
         if agent not in select_engine.list_engine_names(peer):
-            yield f"warning: unknown engine {agent}; run `peer engines` to list them"
+            yield f"warning: unknown engine {agent}; run `peer agent list` to list them"
     if name == "answer.engine" and value and get_authorization(peer).is_mailbox:
         yield (
             f"warning: agents never answer for the steward {peer.name}; select another peer with "

@@ -1,4 +1,4 @@
-"""`peer share`: publish an insight."""
+"""`peer knowledge add`: publish an insight."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from peer.knowledge.scope import describe_scope
 @group.command(
     "add",
     epilog=output.format_examples(
-        'peer share "copper conducts" --topic metal --confidence 0.9',
-        'peer share "the lab is closed" --topic lab --valid-until 14d',
-        'peer share "pure copper conducts" --topic metal --supersedes k3vab2c7',
-        'peer share "the VPN drops at midnight" --everywhere',
+        'peer knowledge add "copper conducts" --topic metal --confidence 0.9',
+        'peer knowledge add "the lab is closed" --topic lab --valid-until 14d',
+        'peer knowledge add "pure copper conducts" --topic metal --supersedes k3vab2c7',
+        'peer knowledge add "the VPN drops at midnight" --everywhere',
     ),
 )
 @text_options
@@ -33,7 +33,7 @@ from peer.knowledge.scope import describe_scope
 )
 @click.option("--evidence", multiple=True, metavar="LINE", help="Supporting evidence; repeatable")
 @click.option(
-    "--from-insight",
+    "--derived-from",
     "derived_from",
     multiple=True,
     metavar="ID",

@@ -1,4 +1,4 @@
-"""`peer ask`: publish a question."""
+"""`peer knowledge ask`: publish a question."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 
 
-@group.command("ask", epilog=output.format_examples('peer ask "what conducts?" --topic metal'))
+@group.command(
+    "ask", epilog=output.format_examples('peer knowledge ask "what conducts?" --topic metal')
+)
 @text_options
 @topic_option
 @click.option(
-    "--first",
+    "--preferred-peer",
+    "preferred_peers",
     multiple=True,
     metavar="NAME",
     help="Peer to ask first; repeatable  [default: the likeliest to know]",
@@ -29,7 +32,7 @@ def command(
     invocation: Invocation,
     text: str | None,
     topics: tuple[str, ...],
-    first: tuple[str, ...],
+    preferred_peers: tuple[str, ...],
     squad: str | None,
 ) -> None:
     """Ask all peers a question; answers arrive in your inbox.
@@ -39,7 +42,7 @@ def command(
     """
     question = require_text(text)
     valid_topics = validate_topics(topics)
-    names = [parse_peer(name) for name in first] or None
+    names = [parse_peer(name) for name in preferred_peers] or None
     sent = invocation.open_outbox().ask(
         question, topics=valid_topics, preferred_peers=names, squad=squad
     )

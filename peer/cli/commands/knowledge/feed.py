@@ -1,4 +1,4 @@
-"""`peer feed`: list published items."""
+"""`peer knowledge feed`: list published items."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ PREVIEW_LINES = 6
 
 @group.command(
     "feed",
-    epilog=output.format_examples("peer feed", "peer feed librarian --limit 5", "peer feed --json"),
+    epilog=output.format_examples(
+        "peer knowledge feed",
+        "peer knowledge feed librarian --limit 5",
+        "peer knowledge feed --json",
+    ),
 )
 @click.argument("name", required=False)
 @click.option(

@@ -7,7 +7,7 @@ from itertools import islice
 
 import click
 
-from peer.cli.arguments import because_option, id_argument, parse_peer, require_text, topic_option
+from peer.cli.arguments import id_argument, parse_peer, reason_option, require_text, topic_option
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option, common_options
@@ -79,7 +79,7 @@ def _print_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int
 def _format_topics(counts: dict[str, int], omitted: int, without_topic: int) -> Iterator[str]:
     """Yield each topic with its number of insights."""
     if not counts and not without_topic:
-        yield "No knowledge yet; publish an insight with `peer share TEXT`"
+        yield "No knowledge yet; publish an insight with `peer knowledge add TEXT`"
     for topic, count in counts.items():
         yield f"{topic}  {output.dim(format_count(count, 'insight'))}"
     if omitted:
@@ -87,8 +87,8 @@ def _format_topics(counts: dict[str, int], omitted: int, without_topic: int) -> 
         yield output.dim(f"{remainder}: peer knowledge list --limit {len(counts) + omitted}")
     if without_topic:
         yield (
-            f"{format_count(without_topic, 'insight')} without a topic; `peer feed` lists "
-            "the newest"
+            f"{format_count(without_topic, 'insight')} without a topic; `peer knowledge feed` "
+            "lists the newest"
         )
 
 
@@ -97,14 +97,16 @@ def _format_insights(
 ) -> Iterator[str]:
     """Yield a preview of each insight."""
     if not insights:
-        yield f"No knowledge about {', '.join(topics)}; ask all peers with `peer ask TEXT`"
+        yield (
+            f"No knowledge about {', '.join(topics)}; ask all peers with `peer knowledge ask TEXT`"
+        )
         return
     for number, insight in enumerate(insights):
         if number:
             yield ""
         yield from format_insight(insight, PREVIEW_LINES)
     if omitted > 0:
-        search_hint = f"`peer recall WORDS --topic {topics[0]}` searches this topic"
+        search_hint = f"`peer knowledge search WORDS --topic {topics[0]}` searches this topic"
         yield output.dim(f"{format_count(omitted, 'more insight')}; {search_hint}")
 
 
@@ -114,8 +116,8 @@ def _format_insights(
 def endorse_insight(invocation: Invocation, id: str) -> None:
     """Publicly endorse an item that another peer published.
 
-    `peer feed` lists published items. Endorsing an answer that was sent directly to you accepts it,
-    and notifies only its author.
+    `peer knowledge feed` lists published items. Endorsing an answer that was sent directly to you
+    accepts it, and notifies only its author.
     """
     output.print_sent(invocation, invocation.open_peer().endorse(id))
 
@@ -124,34 +126,34 @@ def endorse_insight(invocation: Invocation, id: str) -> None:
     "dispute",
     short_help="Publicly dispute another peer's item.",
     epilog=output.format_examples(
-        'peer knowledge dispute k3vab2c7 --because "measured twice, it is 58"'
+        'peer knowledge dispute k3vab2c7 --reason "measured twice, it is 58"'
     ),
 )
 @id_argument
-@because_option("What is wrong with the item", required=True)
+@reason_option("What is wrong with the item", required=True)
 @allow_secret_option
 @common_options
-def dispute_insight(invocation: Invocation, id: str, because: str) -> None:
+def dispute_insight(invocation: Invocation, id: str, reason: str) -> None:
     """Publicly dispute an item that another peer published, giving a reason."""
-    output.print_sent(invocation, invocation.open_peer().dispute(id, require_text(because)))
+    output.print_sent(invocation, invocation.open_peer().dispute(id, require_text(reason)))
 
 
 @group.command(
     "retract",
-    epilog=output.format_examples('peer knowledge retract k3vab2c7 --because "I measured wrongly"'),
+    epilog=output.format_examples('peer knowledge retract k3vab2c7 --reason "I measured wrongly"'),
 )
 @id_argument
-@because_option("Why you retract the item")
+@reason_option("Why you retract the item")
 @allow_secret_option
 @common_options
-def retract_insight(invocation: Invocation, id: str, because: str) -> None:
+def retract_insight(invocation: Invocation, id: str, reason: str) -> None:
     """Publicly retract an item that you published.
 
-    The item stays readable and is marked as retracted; `peer erase` also removes its text. A
-    retracted endorsement or dispute no longer counts. An item that still needs a steward's approval
-    is cancelled, and nothing is published.
+    The item stays readable and is marked as retracted; `peer message erase` also removes its text.
+    A retracted endorsement or dispute no longer counts. An item that still needs a steward's
+    approval is cancelled, and nothing is published.
     """
-    result = invocation.open_peer().retract(id, reason=because)
+    result = invocation.open_peer().retract(id, reason=reason)
     if isinstance(result, Cancelled):
         output.print_cancelled(invocation, result)
     else:
@@ -235,7 +237,10 @@ def list_experts(invocation: Invocation, topics: tuple[str, ...]) -> None:
 def _format_experts(ranking: list[Expert], topics: tuple[str, ...]) -> Iterator[str]:
     """Yield a table of experts with their scores and records."""
     if not ranking:
-        yield f"Nothing published about {' '.join(topics)}; ask all peers with `peer ask TEXT`"
+        yield (
+            f"Nothing published about {' '.join(topics)}; ask all peers with `peer knowledge ask "
+            "TEXT`"
+        )
         return
     cells = [
         (

@@ -1,4 +1,4 @@
-"""`peer mute`: hide the knowledge from a topic, a peer or a cluster."""
+"""`peer knowledge mute`: hide the knowledge from a topic, a peer or a cluster."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from soma_protocol.errors import NotFoundError, UsageError
 @group.command(
     "mute",
     epilog=output.format_examples(
-        "peer mute payroll",
-        "peer mute ada@lab.eu",
-        "peer mute @lab.eu",
-        "peer mute payroll --remove",
+        "peer knowledge mute payroll",
+        "peer knowledge mute ada@lab.eu",
+        "peer knowledge mute @lab.eu",
+        "peer knowledge mute payroll --remove",
     ),
 )
 @click.argument("subject", metavar="TOPIC|NAME|@CLUSTER", required=False)
@@ -34,14 +34,17 @@ def command(invocation: Invocation, subject: str | None, *, remove: bool) -> Non
     if subject is None:
         if remove:
             raise UsageError(
-                "--remove needs a topic, peer or cluster; run `peer mute` to list the muted ones"
+                "--remove needs a topic, peer or cluster; run `peer knowledge mute` to list the "
+                "muted ones"
             )
         muted = peer.muted()
         output.print_result(invocation, muted, lambda: muted or ["Nothing is muted"])
         return
     resolved, changed = peer.mute(subject, remove=remove)
     if remove and not changed:
-        raise NotFoundError(f"{resolved} is not muted; run `peer mute` to list what is muted")
+        raise NotFoundError(
+            f"{resolved} is not muted; run `peer knowledge mute` to list what is muted"
+        )
     summary = f"{resolved} is no longer muted" if remove else f"{resolved} is muted"
     if not (remove or peer.home.knowledge.has_subject(resolved)):
         summary += "; no stored knowledge matches it yet"

@@ -1,4 +1,4 @@
-"""`peer recall QUERY`: search knowledge by keyword and by meaning."""
+"""`peer knowledge search QUERY`: search knowledge by keyword and by meaning."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from peer.knowledge.recall import RecallResult
 @group.command(
     "search",
     epilog=output.format_examples(
-        "peer recall which metal conducts best",
-        "peer recall battery fire --topic power --from scout --since 30d",
-        "peer recall copper --budget 2000 --json",
-        "peer recall --since k3vab2c7.1532",
+        "peer knowledge search which metal conducts best",
+        "peer knowledge search battery fire --topic power --from scout --since 30d",
+        "peer knowledge search copper --max-tokens 2000 --json",
+        "peer knowledge search --since k3vab2c7.1532",
     ),
 )
 @click.argument("query", nargs=-1)
@@ -57,12 +57,13 @@ from peer.knowledge.recall import RecallResult
     help="Maximum number of results  [default: 20]",
 )
 @click.option(
-    "--budget",
+    "--max-tokens",
+    "budget",
     type=click.IntRange(400),
-    metavar="TOKENS",
+    metavar="N",
     help="Limit the output to this many tokens, at 3 bytes per token",
 )
-@click.option("--words-only", is_flag=True, help="Use only full-text search")
+@click.option("--keywords-only", is_flag=True, help="Use only full-text search")
 @click.option("--hybrid", is_flag=True, help="Also use semantic search; fail if it is unavailable")
 @click.option("--embed-all", is_flag=True, help="First compute embeddings for all new items")
 @common_options
@@ -70,7 +71,7 @@ def command(
     invocation: Invocation,
     /,
     query: tuple[str, ...],
-    words_only: bool,
+    keywords_only: bool,
     hybrid: bool,
     embed_all: bool,
     **filters: Any,
@@ -81,14 +82,14 @@ def command(
     not searched. The output ends with a cursor: --since CURSOR without a QUERY lists newer items.
     After `peer knowledge index`, semantic search is used as well.
     """
-    if words_only and (hybrid or embed_all):
-        raise click.UsageError("--words-only cannot be combined with --hybrid or --embed-all")
+    if keywords_only and (hybrid or embed_all):
+        raise click.UsageError("--keywords-only cannot be combined with --hybrid or --embed-all")
     peer = invocation.open_peer()
     with Progress() as progress:
         results = peer.recall(
             " ".join(query),
             **filters,
-            hybrid=False if words_only else hybrid or None,
+            hybrid=False if keywords_only else hybrid or None,
             embed_all=embed_all,
             private=not os.environ.get("PEER_TASK"),  # Other peers may read the task's result.
             all_squads=not is_called_by_agent(),
@@ -113,11 +114,13 @@ def _format_results(results: RecallResult) -> Iterator[str]:
         yield from format_search_hit(hit)
         yield ""
     omitted = f"{results.omitted} more; " if results.omitted else ""
-    yield output.dim(f"{omitted}to list newer items later: peer recall --since {results.cursor}")
+    yield output.dim(
+        f"{omitted}to list newer items later: peer knowledge search --since {results.cursor}"
+    )
 
 
 def _measure_text_bytes(results: RecallResult) -> int:
-    """Return the size of the text output, for `--budget`."""
+    """Return the size of the text output, for `--max-tokens`."""
     return sum(
         len(click.unstyle(complete_hints(text)).encode()) + 1 for text in _format_results(results)
     )

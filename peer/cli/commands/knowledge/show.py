@@ -1,4 +1,4 @@
-"""`peer why ID`: show the evidence for and against an insight."""
+"""`peer knowledge show ID`: show the evidence for and against an insight."""
 
 from __future__ import annotations
 
@@ -18,15 +18,18 @@ _PREVIEW_CHARS = 200
 
 
 @group.command(
-    "show", epilog=output.format_examples("peer why k3vab2c7", "peer why k3vab2c7 --json")
+    "show",
+    epilog=output.format_examples(
+        "peer knowledge show k3vab2c7", "peer knowledge show k3vab2c7 --json"
+    ),
 )
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:
     """Explain an insight's certainty: its endorsements, disputes and sources.
 
-    Each opinion is weighted by its author's reputation (`peer reputation`). Your own counts fully,
-    and an unknown peer's counts half.
+    Each opinion is weighted by its author's reputation (`peer member reputation`). Your own counts
+    fully, and an unknown peer's counts half.
     """
     explanation = invocation.open_peer().why(id)
     output.print_result(invocation, explanation, lambda: _format_explanation(explanation))

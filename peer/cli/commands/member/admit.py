@@ -1,4 +1,4 @@
-"""`peer admit`: add a peer that has joined to the roster."""
+"""`peer member admit`: add a peer that has joined to the roster."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ from soma_protocol.governance.documents import Roster
 @group.command(
     "admit",
     epilog=output.format_examples(
-        "peer admit",
-        "peer admit core",
-        "peer admit core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
-        "peer admit core --rekey",
-        "peer admit core --reuse --fingerprint FP",
-        "peer admit lee --steward --fingerprint FP",
-        "peer admit plant --link plant.eu --root FP",
+        "peer member admit",
+        "peer member admit core",
+        "peer member admit core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
+        "peer member admit core --rekey",
+        "peer member admit core --reuse --fingerprint FP",
+        "peer member admit lee --steward --fingerprint FP",
+        "peer member admit plant --link plant.eu --root FP",
     ),
 )
 @click.argument("name", required=False)
 @click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
-@click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer rekey`")
+@click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer member rekey`")
 @click.option(
     "--compromised",
     is_flag=True,
@@ -83,7 +83,7 @@ def command(
     if name is None:
         if fingerprint or rekey or compromised or reuse or steward or link or root:
             raise UsageError(
-                "these options need a peer name; run `peer admit` alone to list applicants"
+                "these options need a peer name; run `peer member admit` alone to list applicants"
             )
         _list_applicants(invocation)
         return
@@ -141,7 +141,9 @@ def _list_applicants(invocation: Invocation) -> None:
     lines = ["Confirm each fingerprint with its owner, then run:"]
     lines += [f"  {applicant.command}" for applicant in applicants]
     if not all(applicant.member for applicant in applicants):
-        lines += ["To admit a bridge, use the command that `peer link` prints on its machine"]
+        lines += [
+            "To admit a bridge, use the command that `peer network link` prints on its machine"
+        ]
     output.print_result(
         invocation, value, lambda: lines if applicants else ["No peers are waiting to be admitted"]
     )

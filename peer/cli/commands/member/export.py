@@ -1,4 +1,4 @@
-"""`peer export`: save a peer to a file, to move it to another machine."""
+"""`peer member export`: save a peer to a file, to move it to another machine."""
 
 from __future__ import annotations
 
@@ -17,14 +17,15 @@ from peer.scheduling.install import (
 from peer.storage.paths import expand_user_path
 
 
-@group.command("export", epilog=output.format_examples("peer export core.peer --as core"))
+@group.command("export", epilog=output.format_examples("peer member export core.peer --as core"))
 @click.argument("file", type=expand_user_path)
 @common_options
 def command(invocation: Invocation, file: str) -> None:
     """Export a peer with its key and all its data to FILE, and stop it on this machine.
 
     Protect FILE like a key: anyone who has it can act as this peer. Import it on one machine, then
-    delete it. If you lose it, export again. To keep the peer here after all, run `peer repair`.
+    delete it. If you lose it, export again. To keep the peer here after all, run `peer member
+    repair`.
     """
     folder, identity = invocation.identity()
     export_peer(folder, identity, file, SystemClock())
@@ -33,7 +34,7 @@ def command(invocation: Invocation, file: str) -> None:
             f"{output.bold(identity.name)} was exported to {output.sanitize_line(file)} and is "
             "stopped here"
         ),
-        f"next, on the other machine: peer import {quote_argument(file)} --network DIR",
+        f"next, on the other machine: peer member import {quote_argument(file)} --network DIR",
     ]
     output.print_committed(
         invocation,

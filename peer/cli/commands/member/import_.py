@@ -1,4 +1,4 @@
-"""`peer import`: restore an exported peer on this machine."""
+"""`peer member import`: restore an exported peer on this machine."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from peer.membership.export import import_peer
 from peer.storage.paths import expand_user_path
 
 
-@group.command("import", epilog=output.format_examples("peer import core.peer --network /mnt/team"))
+@group.command(
+    "import", epilog=output.format_examples("peer member import core.peer --network /mnt/team")
+)
 @click.argument("file", type=expand_user_path)
 @common_options
 def command(invocation: Invocation, file: str) -> None:

@@ -1,4 +1,4 @@
-"""`peer invite`: admit a peer in advance and print the command that adds it elsewhere."""
+"""`peer member invite`: admit a peer in advance and print the command that adds it elsewhere."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @group.command(
     "invite",
     epilog=output.format_examples(
-        "peer invite codex",
-        "peer invite server --squad dev",
-        "peer invite codex --for 2h",
-        "peer invite plant --link plant.eu",
-        "peer invite --cancel codex",
+        "peer member invite codex",
+        "peer member invite server --squad dev",
+        "peer member invite codex --for 2h",
+        "peer member invite plant --link plant.eu",
+        "peer member invite --cancel codex",
     ),
 )
 @click.argument("name")
@@ -72,7 +72,7 @@ def command(
         if (fingerprint := invitations.get_active_fingerprint(signing, name)) is not None:
             raise HumanNeededError(
                 f"{name} has no valid invitation code but is already a member, with the key "
-                f"{fingerprint}; remove it with `peer revoke {name}`"
+                f"{fingerprint}; remove it with `peer member revoke {name}`"
             )
         summary = f"{name} no longer has a valid invitation code"
         output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [summary])

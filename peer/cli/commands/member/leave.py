@@ -1,4 +1,4 @@
-"""`peer leave`: leave the network."""
+"""`peer member leave`: leave the network."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from peer.scheduling.install import (
 )
 
 
-@group.command("leave", epilog=output.format_examples("peer leave --as core"))
+@group.command("leave", epilog=output.format_examples("peer member leave --as core"))
 @common_options
 def command(invocation: Invocation) -> None:
     """Leave the network and notify the other peers, so that they do not report you as dead.

@@ -1,4 +1,4 @@
-"""`peer peers`: list the other members and their liveness."""
+"""`peer member list`: list the other members and their liveness."""
 
 from __future__ import annotations
 
@@ -18,13 +18,15 @@ from peer.views.peers import build_peer_rows
 _TITLE_CHARS = 55
 
 
-@group.command("list", epilog=output.format_examples("peer peers", "peer peers --as core --json"))
+@group.command(
+    "list", epilog=output.format_examples("peer member list", "peer member list --as core --json")
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """List the other members, their state, engines and announced work as of your last tick.
 
     A peer that misses its announced heartbeat becomes late, then suspect, then dead. `peer
-    reputation` explains the reputation column.
+    member reputation` explains the reputation column.
     """
     peer = invocation.open_peer()
     neighbours = peer.peers()
@@ -67,7 +69,7 @@ def _format_work(work: list[AnnouncedWork]) -> Iterator[str]:
 def _format_peers(neighbours: list[Neighbour]) -> Iterator[str]:
     """Yield a table of the other members."""
     if not neighbours:
-        yield "No other members yet; a steward can add one with `peer invite NAME`"
+        yield "No other members yet; a steward can add one with `peer member invite NAME`"
         return
     header = ("NAME", "STATE", "LAST SEEN", "DOING", "REPUTATION", "MENTORING")
     extra_cells = [

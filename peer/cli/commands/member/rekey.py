@@ -1,4 +1,4 @@
-"""`peer rekey`: request a new key."""
+"""`peer member rekey`: request a new key."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from peer.membership.join import RekeyResult, request_new_key
 
 @group.command(
     "rekey",
-    epilog=output.format_examples("peer rekey --as core", "peer rekey --as core --compromised"),
+    epilog=output.format_examples(
+        "peer member rekey --as core", "peer member rekey --as core --compromised"
+    ),
 )
 @click.option("--compromised", is_flag=True, help="The old key may be compromised")
 @common_options
@@ -27,7 +29,7 @@ def command(invocation: Invocation, compromised: bool) -> None:
     """
     result = request_new_key(invocation.open_context(), is_compromised=compromised)
     option = "--compromised" if compromised else "--rekey"
-    admit_command = f"peer admit {result.name} {option} --fingerprint {result.fingerprint}"
+    admit_command = f"peer member admit {result.name} {option} --fingerprint {result.fingerprint}"
     value = {
         "name": result.name,
         "old_fingerprint": result.old_fingerprint,

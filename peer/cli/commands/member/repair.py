@@ -1,4 +1,4 @@
-"""`peer repair`: recover a peer whose home was damaged or restored."""
+"""`peer member repair`: recover a peer whose home was damaged or restored."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ _RESTORED = "the git remote was restored; peers add any missing files at their n
 
 
 @group.command(
-    "repair", epilog=output.format_examples("peer repair --as core", "peer repair --remote")
+    "repair",
+    epilog=output.format_examples("peer member repair --as core", "peer member repair --remote"),
 )
 @click.option("--remote", is_flag=True, help="Only restore the git remote's ref, not the home")
 @common_options

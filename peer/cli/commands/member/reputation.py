@@ -1,4 +1,4 @@
-"""`peer reputation`: show other peers' reputation and its evidence."""
+"""`peer member reputation`: show other peers' reputation and its evidence."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from peer.views.reputation import ReputationSummary
 
 @group.command(
     "reputation",
-    epilog=output.format_examples("peer reputation", "peer reputation librarian --json"),
+    epilog=output.format_examples(
+        "peer member reputation", "peer member reputation librarian --json"
+    ),
 )
 @click.argument("name", required=False)
 @common_options
@@ -45,7 +47,7 @@ def command(invocation: Invocation, name: str | None) -> None:
 def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
     """Yield a table with one row per peer."""
     if not reputations:
-        yield "No other members yet; a steward admits them with `peer admit NAME`"
+        yield "No other members yet; a steward admits them with `peer member admit NAME`"
         return
     cells = [
         (

@@ -1,4 +1,4 @@
-"""`peer revoke`: revoke a key as a steward."""
+"""`peer member revoke`: revoke a key as a steward."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import click
 
-from peer.cli.arguments import because_option, require_single_line
+from peer.cli.arguments import reason_option, require_single_line
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -36,12 +36,12 @@ _MAX_LISTED_CHANGES = 50
 @group.command(
     "revoke",
     epilog=output.format_examples(
-        'peer revoke core --because "its laptop was stolen"', "peer revoke ann '*.eu'"
+        'peer member revoke core --reason "its laptop was stolen"', "peer member revoke ann '*.eu'"
     ),
 )
 @click.argument("subject", metavar="WHO")
 @click.argument("scope_", metavar="[SCOPE]", required=False)
-@because_option()
+@reason_option()
 @root_key_option
 @passphrase_option
 @common_options
@@ -49,7 +49,7 @@ def command(
     invocation: Invocation,
     subject: str,
     scope_: str | None,
-    because: str,
+    reason: str,
     passphrase_file: str | None,
 ) -> None:
     """Revoke the keys of WHO within SCOPE. Only a reset can undo this.
@@ -62,7 +62,7 @@ def command(
     WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
     rotate`.
     """
-    reason = require_single_line(because, "the reason")
+    reason = require_single_line(reason, "the reason")
     signing = open_signing(invocation, passphrase_file)
     before = signing.load_catalog()
     keys, default_scope = resolve_keys(signing, before, subject)
@@ -128,7 +128,7 @@ def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> 
         yield f"{describe_scope(scope)} is halted again; lift the halt with `peer resume`"
     for key, scope in sorted(before.trust.revoked - after.trust.revoked):
         if not after.trust.is_revoked(key, scope):
-            revoke_command = f"`peer revoke -- {key} '{scope}'`"
+            revoke_command = f"`peer member revoke -- {key} '{scope}'`"
             yield (
                 f"the key {format_key_fingerprint(key)} is valid again; revoke it again with "
                 f"{revoke_command}"

@@ -1,4 +1,4 @@
-"""`peer heartbeat`: show a member's latest heartbeat."""
+"""`peer member show`: show a member's latest heartbeat."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from peer.health.heartbeats import describe_heartbeat
 
 
 @group.command(
-    "show", epilog=output.format_examples("peer heartbeat", "peer heartbeat librarian --json")
+    "show", epilog=output.format_examples("peer member show", "peer member show librarian --json")
 )
 @click.argument("name", required=False)
 @common_options

@@ -1,4 +1,4 @@
-"""`peer alert`: publish or resolve an alert."""
+"""`peer message alert`: publish or resolve an alert."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from soma_protocol.messages import Severity
 @group.command(
     "alert",
     epilog=output.format_examples(
-        'peer alert "my disk is full" --severity critical', "peer alert --over 3543pxfg"
+        'peer message alert "my disk is full" --severity critical',
+        "peer message alert --resolve 3543pxfg",
     ),
 )
 @text_options
@@ -28,23 +29,23 @@ from soma_protocol.messages import Severity
     help="Severity of the problem  [default: warn]",
 )
 @click.option(
-    "--over",
-    "over",
+    "--resolve",
+    "alert_id",
     metavar="ID",
     callback=parse_item_id,
     help="Mark this earlier alert as resolved",
 )
 @allow_secret_option
 @common_options
-def command(invocation: Invocation, text: str | None, severity: str, over: str | None) -> None:
-    """Alert all peers to a problem, or mark an alert as resolved with --over ID.
+def command(invocation: Invocation, text: str | None, severity: str, alert_id: str | None) -> None:
+    """Alert all peers to a problem, or mark an alert as resolved with --resolve ID.
 
     Other peers see the alert in `peer status` until it is resolved; a critical alert needs a human.
     Failed self-checks (settings `checks.*`) are published and resolved automatically.
     """
-    if over is not None:
+    if alert_id is not None:
         message = "resolved" if text is None else require_text(text)
-        output.print_sent(invocation, invocation.open_peer().resolve_alert(over, message))
+        output.print_sent(invocation, invocation.open_peer().resolve_alert(alert_id, message))
         return
     message = require_text(text)
     output.print_sent(

@@ -1,4 +1,4 @@
-"""`peer erase ID`: delete something that you published."""
+"""`peer message erase ID`: delete something that you published."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from soma_protocol.errors import HumanNeededError
 
 
 @group.command(
-    "erase", epilog=output.format_examples("peer erase k3vab2c7", "peer erase k3va --json")
+    "erase",
+    epilog=output.format_examples("peer message erase k3vab2c7", "peer message erase k3va --json"),
 )
 @id_argument
 @common_options
@@ -20,7 +21,7 @@ def command(invocation: Invocation, id: str) -> None:
     """Delete an item that you published from the shared folder and from every peer's home.
 
     Other peers delete it at their next tick and show "erased by its author". Copies that have
-    already been read or saved cannot be recalled. Direct messages cannot be erased; `peer outbox
+    already been read or saved cannot be recalled. Direct messages cannot be erased; `peer message
     cancel` cancels one that has not left this home.
     """
     erasure = invocation.open_peer().erase(id)

@@ -1,4 +1,4 @@
-"""`peer outbox`: list and cancel messages that have not been received yet."""
+"""`peer message outbox`: list and cancel messages that have not been received yet."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ PREVIEW_CHARS = 36
 
 @group.command(
     "outbox",
-    epilog=output.format_examples("peer outbox", "peer outbox --json", "peer outbox cancel k3va"),
+    epilog=output.format_examples(
+        "peer message outbox", "peer message outbox --json", "peer message cancel k3va"
+    ),
 )
 @common_options
 def list_outbox(invocation: Invocation) -> None:
@@ -55,7 +57,7 @@ def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
         yield f"  {short_id}  {state:<9}  {format_minute(message.at)}  {message.kind}  {text}"
 
 
-@group.command("cancel", epilog=output.format_examples("peer outbox cancel k3vab2c7"))
+@group.command("cancel", epilog=output.format_examples("peer message cancel k3vab2c7"))
 @id_argument
 @common_options
 def cancel_message(invocation: Invocation, id: str) -> None:

@@ -1,4 +1,4 @@
-"""`peer quarantine`: inspect, retry and delete rejected files and messages."""
+"""`peer message quarantine`: inspect, retry and delete rejected files and messages."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ PREVIEW_CHARS = 4_000
 
 
 @group.group(
-    "quarantine", epilog=output.format_examples("peer quarantine list", "peer quarantine show 3")
+    "quarantine",
+    epilog=output.format_examples("peer message quarantine list", "peer message quarantine show 3"),
 )
 @common_options
 def command(invocation: Invocation) -> None:
@@ -30,7 +31,9 @@ def command(invocation: Invocation) -> None:
 @command.command(
     "list",
     short_help="List the quarantined entries with suggested fixes.",
-    epilog=output.format_examples("peer quarantine list", "peer quarantine list --json"),
+    epilog=output.format_examples(
+        "peer message quarantine list", "peer message quarantine list --json"
+    ),
 )
 @common_options
 def list_entries(invocation: Invocation) -> None:
@@ -44,7 +47,10 @@ def list_entries(invocation: Invocation) -> None:
 
 
 @command.command(
-    "show", epilog=output.format_examples("peer quarantine show 3", "peer quarantine show 3 --raw")
+    "show",
+    epilog=output.format_examples(
+        "peer message quarantine show 3", "peer message quarantine show 3 --raw"
+    ),
 )
 @click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
 @click.option("--raw", is_flag=True, help="Write only the raw bytes, for a file or a pipe")
@@ -61,7 +67,7 @@ def show_entry(invocation: Invocation, entry_id: int, raw: bool) -> None:
     output.print_result(invocation, value, lambda: [*_format_entry(value), *_format_content(text)])
 
 
-@command.command("retry", epilog=output.format_examples("peer quarantine retry 3"))
+@command.command("retry", epilog=output.format_examples("peer message quarantine retry 3"))
 @click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
 @common_options
 def retry_entry(invocation: Invocation, entry_id: int) -> None:
@@ -83,7 +89,7 @@ def retry_entry(invocation: Invocation, entry_id: int) -> None:
     )
 
 
-@command.command("drop", epilog=output.format_examples("peer quarantine drop 3"))
+@command.command("drop", epilog=output.format_examples("peer message quarantine drop 3"))
 @click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
 @common_options
 def drop_entry(invocation: Invocation, entry_id: int) -> None:
@@ -115,7 +121,7 @@ def _format_entries(rows: list[dict[str, Any]]) -> Iterator[str]:
     for row in rows:
         yield from _format_entry(row)
     if rows:
-        yield output.dim("peer quarantine show N · retry N · drop N")
+        yield output.dim("peer message quarantine show N · retry N · drop N")
     else:
         yield "Nothing in quarantine"
 

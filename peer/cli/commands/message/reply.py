@@ -1,4 +1,4 @@
-"""`peer reply ID TEXT`: reply to a message."""
+"""`peer message reply ID TEXT`: reply to a message."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from peer.formatting import output
 @group.command(
     "reply",
     epilog=output.format_examples(
-        'peer reply k3vab2c7 "thank you"', "peer reply k3va --file answer.txt"
+        'peer message reply k3vab2c7 "thank you"', "peer message reply k3va --file answer.txt"
     ),
 )
 @id_argument

@@ -1,4 +1,4 @@
-"""`peer save ID`: save a message's attachments as files."""
+"""`peer message save ID`: save a message's attachments as files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from peer.storage.paths import expand_user_path
 @group.command(
     "save",
     epilog=output.format_examples(
-        "peer save k3vab2c7", "peer save k3va --to ~/Downloads", "peer save k3va --name report.pdf"
+        "peer message save k3vab2c7",
+        "peer message save k3va --to ~/Downloads",
+        "peer message save k3va --name report.pdf",
     ),
 )
 @id_argument

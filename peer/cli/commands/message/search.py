@@ -1,4 +1,4 @@
-"""`peer search WORDS`: search messages and published items by keyword."""
+"""`peer message search WORDS`: search messages and published items by keyword."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from peer.mail.message import Message
 @group.command(
     "search",
     epilog=output.format_examples(
-        "peer search copper",
-        "peer search battery fire --from scout --since 7d",
-        "peer search tin --json",
+        "peer message search copper",
+        "peer message search battery fire --from scout --since 7d",
+        "peer message search tin --json",
     ),
 )
 @click.argument("words", nargs=-1, required=True)

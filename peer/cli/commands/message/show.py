@@ -1,4 +1,4 @@
-"""`peer read ID`: show one message in full."""
+"""`peer message show ID`: show one message in full."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from peer.formatting import output
 from peer.formatting.messages import format_message
 
 
-@group.command("show", epilog=output.format_examples("peer read k3vab2c7", "peer read k3va --json"))
+@group.command(
+    "show",
+    epilog=output.format_examples("peer message show k3vab2c7", "peer message show k3va --json"),
+)
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:

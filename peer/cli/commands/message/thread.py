@@ -1,4 +1,4 @@
-"""`peer thread ID`: show a conversation."""
+"""`peer message thread ID`: show a conversation."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from peer.mail.message import Message
 MAX_INDENT_LEVELS = 8  # Deeper replies are not indented further, to fit the screen.
 
 
-@group.command("thread", epilog=output.format_examples("peer thread k3vab2c7"))
+@group.command("thread", epilog=output.format_examples("peer message thread k3vab2c7"))
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:

@@ -1,4 +1,4 @@
-"""`peer trace ID`: show the delivery history of a message."""
+"""`peer message trace ID`: show the delivery history of a message."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ _EVENT_LABELS = {
 
 
 @group.command(
-    "trace", epilog=output.format_examples("peer trace k3vab2c7", "peer trace k3va --json")
+    "trace",
+    epilog=output.format_examples("peer message trace k3vab2c7", "peer message trace k3va --json"),
 )
 @id_argument
 @click.option("--offline", is_flag=True, help="Do not check the shared folder")

@@ -1,4 +1,4 @@
-"""`peer clusters`: show every reachable cluster, from the summaries that their bridges sign."""
+"""`peer network clusters`: show every reachable cluster, from its bridge's signed summary."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from peer.formatting import output
 from peer.formatting.clusters import format_cluster_report
 
 
-@group.command("clusters", epilog=output.format_examples("peer clusters", "peer clusters --json"))
+@group.command(
+    "clusters",
+    epilog=output.format_examples("peer network clusters", "peer network clusters --json"),
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """Show the health, critical alerts and spending of every reachable cluster.

@@ -42,19 +42,19 @@ from soma_protocol.governance.documents import describe_halt
     epilog=output.format_examples(
         "peer network create DIR --cluster lab --steward kay --no-passphrase",
         "peer network create DIR --cluster lab.eu --steward kay --passphrase-file F",
-        "peer network create DIR --cluster plant --under FOLDER",
+        "peer network create DIR --cluster plant --parent FOLDER",
     ),
 )
 @click.argument("dir")
 @click.option("--cluster", required=True, metavar="C", help="The cluster's address, e.g. lab.eu")
 @click.option("--steward", metavar="NAME", help="Your name; your key signs for the network")
 @click.option(
-    "--under",
+    "--parent",
     metavar="FOLDER",
     help="Add a cluster to the network in FOLDER, sharing its stewards and charters",
 )
 @click.option(
-    "--stick", is_flag=True, help="DIR is on removable media; its absence is not an error"
+    "--removable", is_flag=True, help="DIR is on removable media; its absence is not an error"
 )
 @new_passphrase_options
 @common_options
@@ -63,8 +63,8 @@ def create_network(
     dir: str,
     cluster: str,
     steward: str | None,
-    under: str | None,
-    stick: bool,
+    parent: str | None,
+    removable: bool,
     no_passphrase: bool,
     passphrase_file: str | None,
 ) -> None:
@@ -74,16 +74,16 @@ def create_network(
     can admit peers, set goals and issue halts. You also get a mailbox that peers can write to. You
     are asked for a passphrase unless you give one of the passphrase options.
 
-    With --under, DIR instead becomes another cluster of an existing network, signed with your
+    With --parent, DIR instead becomes another cluster of an existing network, signed with your
     existing key. Later commands act on the cluster that --network names, or by default on the
     cluster where the key was created.
     """
     share = parse_shared_folder(dir)
-    if under is not None:
+    if parent is not None:
         if no_passphrase:
-            raise UsageError("--under uses your existing key; remove --no-passphrase")
+            raise UsageError("--parent uses your existing key; remove --no-passphrase")
         value = _create_subcluster(
-            invocation, share, cluster, steward, parse_shared_folder(under), passphrase_file
+            invocation, share, cluster, steward, parse_shared_folder(parent), passphrase_file
         )
     elif steward is None:
         raise UsageError("the network needs a steward; give your name with --steward NAME")
@@ -96,7 +96,7 @@ def create_network(
             no_passphrase=no_passphrase,
             passphrase_file=passphrase_file,
         )
-    if stick:
+    if removable:
         mark_share_removable(invocation.home, value["mailbox"], share)
     output.print_committed(invocation, value, lambda: _format_next_steps(value))
 
@@ -106,18 +106,20 @@ def _create_subcluster(
     share: str,
     cluster: str,
     steward: str | None,
-    under: str,
+    parent: str,
     passphrase_file: str | None,
 ) -> dict[str, Any]:
-    """Add a cluster to the network in `under` and return its JSON summary."""
+    """Add a cluster to the network in `parent` and return its JSON summary."""
     check_not_a_network(share)
-    parent = Invocation(home=invocation.home, network=under, name=steward, json=invocation.json)
-    signing = open_signing(parent, passphrase_file)
+    parent_invocation = Invocation(
+        home=invocation.home, network=parent, name=steward, json=invocation.json
+    )
+    signing = open_signing(parent_invocation, passphrase_file)
     create_cluster_with_mailbox(signing, share, cluster)
-    key_folder, signer = parent.steward()
+    key_folder, signer = parent_invocation.steward()
     created = CreatedNetwork(signer.network, cluster, signer.name, key_folder)
     return network_to_json(created, share, encrypted=is_key_encrypted(key_folder)) | {
-        "parent": under,
+        "parent": parent,
         "root": format_root_fingerprint(signing.load_catalog().trust.digest),
     }
 
@@ -137,7 +139,7 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  mailbox  {mailbox}; read your messages: peer inbox --as {mailbox}"
     yield "next, for each peer:"
     yield f"  peer join {quote_argument(summary['share'])} --name core --root {summary['root']}"
-    yield f"  peer admit core{network_option}"
+    yield f"  peer member admit core{network_option}"
 
 
 @group.command(

@@ -1,4 +1,4 @@
-"""`peer link`: manage the links over which clusters gossip knowledge and route messages."""
+"""`peer network link`: manage the links over which clusters gossip knowledge and route messages."""
 
 from __future__ import annotations
 
@@ -42,7 +42,9 @@ _PREVIEW_CHARS = 60
 @group.group(
     "link",
     invoke_without_command=True,
-    epilog=output.format_examples("peer link add /mnt/plant/peers", "peer link list"),
+    epilog=output.format_examples(
+        "peer network link add /mnt/plant/peers", "peer network link list"
+    ),
 )
 @click.pass_context
 @common_options
@@ -56,7 +58,9 @@ def command(invocation: Invocation, ctx: click.Context) -> None:
         _print_links(invocation)
 
 
-@command.command("add", epilog=output.format_examples("peer link add /mnt/plant/peers --as gate"))
+@command.command(
+    "add", epilog=output.format_examples("peer network link add /mnt/plant/peers --as gate")
+)
 @click.argument("dir")
 @click.option("--name", metavar="NAME", help="Your peer's name in that cluster  [default: cluster]")
 @passphrase_option
@@ -113,7 +117,7 @@ def _schedule_bridge(invocation: Invocation, bridge: Identity, cron: str | None)
     """Schedule a bridge's ticks if `cron` is given, and return the outcome or the next step."""
     if cron and schedule_new_peer(invocation, bridge, cron):
         return f"{bridge.address} syncs {describe_cron(cron)}"
-    return f"next, schedule its syncs: peer schedule install --as {bridge.address}"
+    return f"next, schedule its syncs: peer config schedule install --as {bridge.address}"
 
 
 @contextmanager
@@ -142,7 +146,9 @@ def _open_steward_session(
         yield open_signing_with_ring(side, rings[folder])
 
 
-@command.command("list", epilog=output.format_examples("peer link list", "peer link list --json"))
+@command.command(
+    "list", epilog=output.format_examples("peer network link list", "peer network link list --json")
+)
 @common_options
 def list_links(invocation: Invocation) -> None:
     """List your links and the items that are waiting to be forwarded."""
@@ -157,7 +163,7 @@ def _print_links(invocation: Invocation) -> None:
     )
 
 
-@command.command("remove", epilog=output.format_examples("peer link remove plant.eu"))
+@command.command("remove", epilog=output.format_examples("peer network link remove plant.eu"))
 @click.argument("cluster")
 @passphrase_option
 @common_options
@@ -171,7 +177,7 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
     local_cluster = signing.identity.cluster
     if not cancel_link_request(invocation.home, local_cluster, cluster) and not names:
         raise NotFoundError(
-            f"{local_cluster} has no link with {cluster}; run `peer link` to list its links"
+            f"{local_cluster} has no link with {cluster}; run `peer network link` to list its links"
         )
     value = {"cluster": cluster, "bridges": names}
     summary = f"forwarding between {cluster} and {local_cluster} is no longer allowed"
@@ -183,13 +189,16 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
 def _format_unused_bridges(invocation: Invocation) -> Iterator[str]:
     """Yield a removal hint for each peer whose link no longer exists."""
     for address in list_unused_bridges(invocation.home):
-        yield f"{address} is the bridge of a removed link; to remove it: peer leave --as {address}"
+        yield (
+            f"{address} is the bridge of a removed link; to remove it: peer member leave --as "
+            f"{address}"
+        )
 
 
 def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
     """Yield the state of each link direction and its pending items."""
     if not link_ends:
-        yield "No links; `peer link add DIR` links your cluster with the one in DIR"
+        yield "No links; `peer network link add DIR` links your cluster with the one in DIR"
     for end in link_ends:
         heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.bridge}"
         if end.error is not None:
@@ -213,7 +222,7 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
             has_reverse = any(
                 (other.source, other.cluster) == (end.cluster, end.source) for other in link_ends
             )
-            hint = "" if has_reverse else "; create it with `peer link add DIR`"
+            hint = "" if has_reverse else "; create it with `peer network link add DIR`"
             yield f"{heading} forwards once its peer in {end.source} is admitted{hint}"
             continue
         last_forward = (

@@ -1,4 +1,4 @@
-"""`peer attention`: list a peer's action items."""
+"""`peer status attention`: list a peer's action items."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from peer.views.models import ActionItem
 
 
 @group.command(
-    "attention", epilog=output.format_examples("peer attention", "peer attention --as core --json")
+    "attention",
+    epilog=output.format_examples(
+        "peer status attention", "peer status attention --as core --json"
+    ),
 )
 @common_options
 def command(invocation: Invocation) -> None:

@@ -1,4 +1,4 @@
-"""`peer log`: show a peer's log."""
+"""`peer status log`: show a peer's log."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 
 
 @group.command(
-    "log", epilog=output.format_examples("peer log", "peer log -n 5 --level warning --since 1h")
+    "log",
+    epilog=output.format_examples(
+        "peer status log", "peer status log -n 5 --level warning --since 1h"
+    ),
 )
 @click.option(
     "-n",

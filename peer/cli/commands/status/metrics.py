@@ -1,4 +1,4 @@
-"""`peer metrics`: print Prometheus metrics."""
+"""`peer status metrics`: print Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from peer.health.metrics import PREFIX, collect_metrics, format_metrics
 
 
 @group.command(
-    "metrics", epilog=output.format_examples("peer metrics", "peer metrics --as core --json")
+    "metrics",
+    epilog=output.format_examples("peer status metrics", "peer status metrics --as core --json"),
 )
 @common_options
 def command(invocation: Invocation) -> None:

@@ -1,4 +1,4 @@
-"""`peer report`: summarize recent tasks, costs and open issues."""
+"""`peer status report`: summarize recent tasks, costs and open issues."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from peer.views.report import build_report
 
 
 @group.command(
-    "report", epilog=output.format_examples("peer report", 'peer report --every "0 7 * * *"')
+    "report",
+    epilog=output.format_examples("peer status report", 'peer status report --every "0 7 * * *"'),
 )
 @click.option(
     "--hours",

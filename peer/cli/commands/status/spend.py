@@ -1,4 +1,4 @@
-"""`peer spend`: show the token usage and cost of all members' agents."""
+"""`peer status spend`: show the token usage and cost of all members' agents."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ from soma_protocol import DAY_MS
 @group.command(
     "spend",
     epilog=output.format_examples(
-        "peer spend", "peer spend --by peer", "peer spend --by project --since 30d"
+        "peer status spend",
+        "peer status spend --by peer",
+        "peer status spend --by project --since 30d",
     ),
 )
 @click.option("--by", type=click.Choice(GROUPINGS), default="model", help="[default: model]")

@@ -1,4 +1,4 @@
-"""`peer approvals`: list approval requests."""
+"""`peer steward approvals`: list approval requests."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ PREVIEW_LINES = 6
 @group.command(
     "approvals",
     epilog=output.format_examples(
-        "peer approvals", "peer approvals --as core --json", "peer approvals --all"
+        "peer steward approvals",
+        "peer steward approvals --as core --json",
+        "peer steward approvals --all",
     ),
 )
 @click.option("--all", "include_all", is_flag=True, help="Include decided and expired requests")
@@ -50,7 +52,10 @@ def _format_approvals(approvals: list[Approval], summary: tuple[str, ...]) -> It
     for approval in approvals:
         yield from _format_approval(approval)
     if any(approval.state == "open" and approval.request for approval in approvals):
-        yield output.dim("peer approve ID · peer deny ID --because TEXT · peer read REQUEST")
+        yield output.dim(
+            "peer steward approve ID · peer steward deny ID --reason TEXT · peer message show "
+            "REQUEST"
+        )
     for line in summary:
         yield f"in the next summary sent to stewards: {output.sanitize_line(line)}"
 
@@ -67,7 +72,9 @@ def _format_approval(approval: Approval) -> Iterator[str]:
     yield f"{output.bold(short_id)}  {state}  {summary}"
     if approval.text:
         yield from format_quoted_text(
-            approval.text, PREVIEW_LINES, f"peer read {(approval.request or approval.id)[:8]}"
+            approval.text,
+            PREVIEW_LINES,
+            f"peer message show {(approval.request or approval.id)[:8]}",
         )
     for file in approval.attachments:
         yield (

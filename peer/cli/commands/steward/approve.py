@@ -1,4 +1,4 @@
-"""`peer approve ID`: approve one request as a steward."""
+"""`peer steward approve ID`: approve one request as a steward."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from peer.formatting import output
 
 @group.command(
     "approve",
-    epilog=output.format_examples("peer approve k3vab2c7", "peer approve k3va --passphrase-file F"),
+    epilog=output.format_examples(
+        "peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"
+    ),
 )
 @id_argument
 @passphrase_option
 @common_options
 def command(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
-    """Approve the request ID from `peer approvals`; requires a steward's key and mailbox.
+    """Approve the request ID from `peer steward approvals`; requires a steward's key and mailbox.
 
     The request is shown first. The approval covers exactly that text, sender and recipients, for 7
     days. The peer sends the item at its next tick.

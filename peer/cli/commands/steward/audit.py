@@ -1,4 +1,4 @@
-"""`peer audit`: list and verify the documents that stewards signed."""
+"""`peer steward audit`: list and verify the documents that stewards signed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ from peer.stewards.audit import (
 @group.command(
     "audit",
     epilog=output.format_examples(
-        "peer audit", "peer audit --details", "peer audit --network DIR --json"
+        "peer steward audit",
+        "peer steward audit --details",
+        "peer steward audit --network DIR --json",
     ),
 )
 @click.option("--details", is_flag=True, help="Show the full content of each document")

@@ -1,8 +1,8 @@
-"""`peer deny ID`: deny one request or proposal as a steward."""
+"""`peer steward deny ID`: deny one request or proposal as a steward."""
 
 from __future__ import annotations
 
-from peer.cli.arguments import because_option, id_argument, require_single_line
+from peer.cli.arguments import id_argument, reason_option, require_single_line
 from peer.cli.commands.steward import group
 from peer.cli.decisions import decide_request
 from peer.cli.invocation import Invocation
@@ -12,15 +12,17 @@ from peer.formatting import output
 
 
 @group.command(
-    "deny", epilog=output.format_examples('peer deny k3vab2c7 --because "not before the review"')
+    "deny",
+    epilog=output.format_examples('peer steward deny k3vab2c7 --reason "not before the review"'),
 )
 @id_argument
-@because_option()
+@reason_option()
 @passphrase_option
 @common_options
-def command(invocation: Invocation, id: str, because: str, passphrase_file: str | None) -> None:
-    """Deny the request ID from `peer approvals`, or veto a proposal from `peer vote list`.
+def command(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
+    """Deny a request, or veto a proposal.
 
+    ID comes from `peer steward approvals` or `peer charter vote list`.
     The peer is given the reason and does not send the item. This also works for an item that was
     approved but has not been sent yet.
     """
@@ -29,5 +31,5 @@ def command(invocation: Invocation, id: str, because: str, passphrase_file: str 
         id,
         passphrase_file,
         approve=False,
-        reason=require_single_line(because, "the reason"),
+        reason=require_single_line(reason, "the reason"),
     )

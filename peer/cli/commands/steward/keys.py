@@ -101,7 +101,7 @@ def create_steward_key(
 @group.command(
     "backup",
     short_help="Back up your steward key.",
-    epilog=output.format_examples("peer steward backup /media/stick", "peer steward backup --done"),
+    epilog=output.format_examples("peer steward backup /media/usb", "peer steward backup --done"),
 )
 @click.argument("dir", required=False)
 @click.option("--done", is_flag=True, help="Only record that you already have a backup")
@@ -129,7 +129,7 @@ def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
     "restore",
     short_help="Restore your steward key from a backup.",
     epilog=output.format_examples(
-        "peer steward restore /media/stick", "peer steward restore /media/stick --network /mnt/team"
+        "peer steward restore /media/usb", "peer steward restore /media/usb --network /mnt/team"
     ),
 )
 @click.argument("dir")
@@ -256,7 +256,7 @@ def rotate_stewards(
     epilog=output.format_examples(
         "peer steward delegate '*.eu' --to ann:KEY",
         "peer steward delegate lab.eu --to ann:KEY --role roster --until 90d",
-        "peer steward delegate lab.eu --take-back",
+        "peer steward delegate lab.eu --revoke",
     ),
 )
 @click.argument("scope_", metavar="SCOPE")
@@ -281,7 +281,7 @@ def rotate_stewards(
     "--members-max", type=click.IntRange(0), metavar="N", help="Maximum members per cluster"
 )
 @click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
-@click.option("--take-back", is_flag=True, help="End the delegation for SCOPE")
+@click.option("--revoke", is_flag=True, help="End the delegation for SCOPE")
 @root_key_option
 @passphrase_option
 @common_options
@@ -294,7 +294,7 @@ def delegate_scope(
     threshold: int,
     members_max: int | None,
     until: str | None,
-    take_back: bool,
+    revoke: bool,
     passphrase_file: str | None,
 ) -> None:
     """Let other stewards sign for SCOPE, which is a region or a cluster.
@@ -303,12 +303,12 @@ def delegate_scope(
     A new delegation for SCOPE replaces the previous one. If documents of the former delegates are
     still in effect, a new root must list them, which needs a root key.
     """
-    if take_back == bool(stewards):
+    if revoke == bool(stewards):
         raise UsageError(
-            "specify either --to NAME:KEY to delegate, or --take-back to end the delegation"
+            "specify either --to NAME:KEY to delegate, or --revoke to end the delegation"
         )
-    if take_back and (roles or members_max is not None or until):
-        raise UsageError("--take-back ends the whole delegation; remove the other options")
+    if revoke and (roles or members_max is not None or until):
+        raise UsageError("--revoke ends the whole delegation; remove the other options")
     scope = parse_scope(scope_)
     delegates = _parse_steward_keys(stewards)
     expires_ms = SystemClock().wall_ms() + parse_duration_ms(until, "--until") if until else None
@@ -317,7 +317,7 @@ def delegate_scope(
         signing,
         scope,
         delegates,
-        () if take_back else roles or DEFAULT_DELEGATED_ROLES,
+        () if revoke else roles or DEFAULT_DELEGATED_ROLES,
         threshold=threshold,
         members_max=members_max,
         until=expires_ms,
@@ -327,10 +327,10 @@ def delegate_scope(
         "version": document.number,
         "digest": document.digest,
         "stewards": sorted(delegates),
-        "revoked": take_back,
+        "revoked": revoke,
     }
     names = ", ".join(sorted(delegates))
-    summary = "the delegation has ended" if take_back else f"{names} may now sign for this scope"
+    summary = "the delegation has ended" if revoke else f"{names} may now sign for this scope"
     output.print_committed(
         invocation,
         value,

@@ -146,7 +146,7 @@ def reset_stewards(
         lines.append("a halt or pause was kept; lift it with `peer resume`")
     if exposed := value["exposed_peers"]:
         lines.append("a thief who copied this home can still act as its peers; replace their keys:")
-        lines += [f"  peer rekey --compromised --as {address}" for address in exposed]
+        lines += [f"  peer member rekey --compromised --as {address}" for address in exposed]
     output.print_committed(invocation, value, lambda: lines)
 
 

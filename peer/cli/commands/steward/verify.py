@@ -1,4 +1,4 @@
-"""`peer verify ID`: verify that stewards signed a goal, a halt or an approval."""
+"""`peer steward verify ID`: verify that stewards signed a goal, a halt or an approval."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from peer.stewards.verify import SignatureProof
 
 @group.command(
     "verify",
-    epilog=output.format_examples("peer verify clean-stock", "peer verify k3vab2c7 --json"),
+    epilog=output.format_examples(
+        "peer steward verify clean-stock", "peer steward verify k3vab2c7 --json"
+    ),
 )
 @click.argument("id")
 @common_options

@@ -120,7 +120,7 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
         condition = " once it receives this request" if task.pending_action else ""
         coordinator = output.sanitize_line(task.coordinator)
         lines.append(f"{coordinator} rebuilds the tasks on your latest commit{condition}")
-    lines.append("follow them with `peer tasks`" if tasks else "no task is behind your branch")
+    lines.append("follow them with `peer task list`" if tasks else "no task is behind your branch")
     coordinators = [task.coordinator for task in tasks]
     output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
 
@@ -144,7 +144,7 @@ def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
     if task.state == "running" and task.result is not None:
         summary = "has a result, which is being submitted"
     elif task.state == "running" and task.lifecycle != "dead":
-        summary = f"continues; see `peer task watch {task.id[: output.ID_CHARS]}`"
+        summary = f"continues; see `peer task log --follow {task.id[: output.ID_CHARS]}`"
     _print_task_change(invocation, task, summary)
 
 
@@ -214,9 +214,7 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
 
 @group.command("cancel", epilog=output.format_examples("peer task cancel k3vab2c7"))
 @id_argument
-@click.option(
-    "--because", "reason", default="", metavar="TEXT", help="The reason for stopping the task"
-)
+@click.option("--reason", default="", metavar="TEXT", help="The reason for stopping the task")
 @_plan_option
 @common_options
 def stop_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
@@ -264,7 +262,9 @@ def retry_task(
         )
 
 
-@group.command("claim", epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
+@group.command(
+    "claim", epilog=output.format_examples("peer task claim", "peer task claim k3vab2c7")
+)
 @click.argument("id", default="")
 @common_options
 def take_task(invocation: Invocation, id: str) -> None:
@@ -323,7 +323,7 @@ def accept_result(invocation: Invocation, id: str) -> None:
 
 @group.command(
     "reject",
-    epilog=output.format_examples('peer task return k3vab2c7 "the second table is missing"'),
+    epilog=output.format_examples('peer task reject k3vab2c7 "the second table is missing"'),
 )
 @id_argument
 @text_options

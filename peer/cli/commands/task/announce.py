@@ -1,4 +1,4 @@
-"""`peer announce`: publish what you are working on."""
+"""`peer task announce`: publish what you are working on."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from peer.formatting import output
 @group.command(
     "announce",
     epilog=output.format_examples(
-        'peer announce "sorting the alloys" --topic metal',
-        'peer announce "sorting the alloys" --goal clean-stock',
+        'peer task announce "sorting the alloys" --topic metal',
+        'peer task announce "sorting the alloys" --goal clean-stock',
     ),
 )
 @text_options
@@ -26,7 +26,7 @@ from peer.formatting import output
     "goals",
     multiple=True,
     metavar="ID",
-    help="The goal that the work serves (`peer goal list`); repeatable",
+    help="The goal that the work serves (`peer charter goal list`); repeatable",
 )
 @allow_secret_option
 @common_options

@@ -1,4 +1,4 @@
-"""`peer tasks`: list unfinished, failed and unmerged tasks."""
+"""`peer task list`: list unfinished, failed and unmerged tasks."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ _MAX_QUESTION_CHARS = 300
 @group.command(
     "list",
     epilog=output.format_examples(
-        "peer tasks",
-        "peer tasks --watch",
-        "peer tasks --all --label docs",
-        "peer tasks --count --as core --json",
+        "peer task list",
+        "peer task list --watch",
+        "peer task list --all --label docs",
+        "peer task list --count --as core --json",
     ),
 )
 @click.option("--all", "include_all", is_flag=True, help="Include finished and stopped tasks")
@@ -93,7 +93,7 @@ def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> I
             yield f"{short_id} has a question; answer with `peer task answer {short_id} TEXT`"
             yield from format_quoted_text(one_line(task.question, _MAX_QUESTION_CHARS))
     if any(task.is_unassigned for task in tasks):
-        yield "claim an unassigned task with `peer task take ID`"
+        yield "claim an unassigned task with `peer task claim ID`"
     if any(task.is_unmerged and task.is_own for task in tasks):
         yield "review with `peer task diff`, then run `peer task merge`"
     if total > len(tasks):
