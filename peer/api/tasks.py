@@ -588,11 +588,9 @@ class TasksApi(RuntimeApi):
 
 def _is_finished_or_blocked(task: stored.Task) -> bool:
     """Return whether a task has finished or is waiting for a review, answer or approval."""
-    from peer.tasks.workspace.network_access import is_awaiting_access
-
     if task.pending_action in ("answer", "accept", "return", "retry"):
         return False  # The state is about to change.
-    if task.state == "waiting" and is_awaiting_access(task):
+    if task.state == "waiting" and task.is_awaiting_access:
         return True
     return task.state in SETTLED_STATES or (
         task.state == "waiting" and bool(task.awaiting_approval)

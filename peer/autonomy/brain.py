@@ -33,8 +33,6 @@ T = TypeVar("T")
 FOLDER = "brain"
 FILES: Final = ("IDENTITY.md", "SOUL.md", "GOALS.md")
 LABEL = "brain"
-WAITING = "Nothing to do"  # The start of the result of a cycle that chose to wait.
-OVERLAP = "it overlaps"  # The start of the reason for refusing or stopping a duplicate task.
 _GOAL = re.compile(r"(?m)^(?:[-*] |\d+\. )?(?:([a-z0-9][a-z0-9-]{0,39}): )?([^\s#].*\w.*)$")
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from peer.autonomy.brain import LABEL, OVERLAP, WAITING, find_by_prefix, hash_value, load_goals
+from peer.autonomy.brain import LABEL, find_by_prefix, hash_value, load_goals
 from peer.autonomy.brain_schema import Proposal, parse_proposal
 from peer.core.autonomy import get_autonomy_repository, is_autonomous
 from peer.core.local_peer import LocalPeer
@@ -23,11 +23,12 @@ from peer.knowledge.questions.asking import ask_question
 from peer.mail.send import validate_proposal
 from peer.sessions.repository import identify_repository
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.team_work import AnnouncedWork, find_overlapping_work
 from peer.tasks.learning.feedback import publish_verdicts, store_verdicts
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import list_automatic_skills
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
 from peer.tasks.submission import submit
 from peer.tasks.workspace.repositories import identify_task_repository
@@ -48,7 +49,7 @@ _MANAGES_TASKS = re.compile(
 _ALL_STATES = (*transitions.OPEN_STATES, *FINISHED_STATES)
 
 
-def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> str:
+def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> AttemptOutcome:
     """Validate what a model proposed in a planning cycle, and carry it out.
 
     Args:
@@ -57,13 +58,13 @@ def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> str:
         answer: The model's output, which should contain one JSON object.
 
     Returns:
-        A one-line summary: the action, the decision to wait or the reason for a refusal.
+        A result of one line: the action, the decision to wait or the reason for a refusal.
     """
     proposal = parse_proposal(answer)
     if isinstance(proposal, str):
-        return f"{REFUSED}, {proposal}: {one_line(answer, 100)}"
+        return AttemptOutcome(result=f"{REFUSED}, {proposal}: {one_line(answer, 100)}")
     if task.is_autonomous and not is_autonomous(peer):
-        return f"{REFUSED}, autonomy was turned off"
+        return AttemptOutcome(result=f"{REFUSED}, autonomy was turned off")
     is_mailbox = get_authorization(peer).is_mailbox
     if (proposal["helped"] or proposal["wrong"]) and not is_mailbox:
         store_verdicts(peer, task, " ".join(proposal["helped"]), " ".join(proposal["wrong"]))
@@ -71,7 +72,9 @@ def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> str:
     progress = one_line(proposal["progress"], 200)
     action = proposal["action"]
     if action == "wait":
-        return f"{WAITING}: {progress}"
+        return AttemptOutcome(
+            result=f"Nothing to do: {progress}", metadata=ResultMetadata(chose_to_wait=True)
+        )
     try:
         if proposal["goal"] not in load_goals(peer):
             raise UsageError(f"unknown goal {proposal['goal'][:40]}")
@@ -85,8 +88,10 @@ def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> str:
                 _ask_team(peer, proposal) if action == "ask" else _propose_value(peer, proposal)
             )
     except SomaError as error:
-        return f"{REFUSED}, {one_line(str(error), 200)}: {one_line(proposal['details'], 100)}"
-    return f"{summary} ({progress})"
+        return AttemptOutcome(
+            result=f"{REFUSED}, {one_line(str(error), 200)}: {one_line(proposal['details'], 100)}"
+        )
+    return AttemptOutcome(result=f"{summary} ({progress})")
 
 
 def _add_task(peer: LocalPeer, cycle: Task, proposal: Proposal) -> Task:
@@ -235,13 +240,13 @@ def _refuse_overlap(peer: LocalPeer, text: str, repository: str | None) -> None:
     for task in peer.home.tasks.list_by_state(transitions.OPEN_STATES):
         is_work = task.method != THINK and not task.origin.is_reply
         if is_work and measure_overlap(text, task.text):
-            raise UsageError(f"{OVERLAP} task {task.id[:8]}, which is {task.state}")
+            raise UsageError(f"it overlaps task {task.id[:8]}, which is {task.state}")
     for work in find_overlapping_work(peer, text, repository=repository, include_finished=True):
         raise UsageError(_describe_overlap(work))
 
 
 def _describe_overlap(work: AnnouncedWork) -> str:
-    return f"{OVERLAP} {work.id[:8]} of {work.peer} ({work.state}: {one_line(work.text, 80)})"
+    return f"it overlaps {work.id[:8]} of {work.peer} ({work.state}: {one_line(work.text, 80)})"
 
 
 def withdraw_overlapping_tasks(peer: LocalPeer) -> None:
@@ -259,5 +264,5 @@ def withdraw_overlapping_tasks(peer: LocalPeer) -> None:
         ):
             if work.state != "queued" or work.id < task.id:
                 with peer.home.transaction():
-                    transitions.apply_cancellation(peer, task, _describe_overlap(work))
+                    transitions.apply_cancellation(peer, task, _describe_overlap(work), "overlap")
                 break

@@ -25,7 +25,7 @@ from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads, list_squad_members
 from peer.governance.trusted_peers import is_trusted_name
-from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
+from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
 from peer.knowledge.mentoring.starter import describe_starter_digest
 from peer.knowledge.questions.asking import describe_own_questions
 from peer.knowledge.relevance import RelevantInsight, find_relevant_insights
@@ -35,6 +35,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import daily
 from peer.tasks.budgets.limits import format_dollars
 from peer.tasks.dispatch.team_work import list_active_work
+from peer.tasks.learning.feedback import record_shown_insights
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import list_automatic_skills
 from peer.tasks.policy import permissions
@@ -59,17 +60,18 @@ the past week, overlaps another peer's work or is about managing tasks. List the
 that helped you in `helped`, and of those that you know to be false in `wrong`."""
 
 
-def build_planning_prompt(peer: LocalPeer, triggers: str) -> str:
+def build_planning_prompt(peer: LocalPeer, triggers: str, task: Task | None = None) -> str:
     """Return the prompt that asks a model to choose the peer's next step.
 
     Args:
         peer: The local peer.
         triggers: The events that started this planning cycle, one per line.
+        task: The planning task, for which the shown insights are recorded, or None for a preview.
     """
-    return "\n\n".join(section for section in _build_sections(peer, triggers) if section)
+    return "\n\n".join(section for section in _build_sections(peer, triggers, task) if section)
 
 
-def _build_sections(peer: LocalPeer, triggers: str) -> Iterator[str]:
+def _build_sections(peer: LocalPeer, triggers: str, task: Task | None) -> Iterator[str]:
     yield (
         f"You plan the next task for {peer.name}. Do not do the work yourself; another agent "
         "carries out your proposal."
@@ -81,8 +83,10 @@ def _build_sections(peer: LocalPeer, triggers: str) -> Iterator[str]:
     yield _format_quoted_section(
         "Your recent proposals and their outcomes", _list_recent_proposals(peer)
     )
-    if insights := format_insights(_select_insights(peer, triggers)):
-        yield f"# Relevant insights\n{insights}"
+    if insights := _select_insights(peer, triggers):
+        if task is not None:
+            record_shown_insights(peer, task, list_shown_ids(insights))
+        yield f"# Relevant insights\n{format_insights(insights)}"
     yield describe_starter_digest(peer)
     yield describe_own_questions(peer)
     yield _format_quoted_section("Current and recent work of others", _list_other_work(peer))

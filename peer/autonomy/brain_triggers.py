@@ -172,7 +172,7 @@ def _is_result_of_interest(peer: LocalPeer, task: Task) -> bool:
         return False
     if task.origin.no_lesson:  # The brain could repeat a private task's text in public.
         return False
-    if task.state == "cancelled" and not task.reason.startswith(brain.OVERLAP):
+    if task.state == "cancelled" and task.reason_code != "overlap":
         return False
     if permissions.is_brain_task(peer, task):
         return is_autonomous(peer) and task.depth == 1
@@ -183,7 +183,7 @@ def _needs_follow_up(peer: LocalPeer, cycles: Sequence[Task], last: _Cursor) -> 
     """Return whether the latest cycle started no work without choosing to wait, and few did."""
     lacks_task = [
         cycle.state == "done"
-        and not (cycle.result or "").startswith(brain.WAITING)
+        and not cycle.result_metadata.chose_to_wait
         and all(task.awaiting_approval for task in peer.home.tasks.list_subtasks(cycle))
         for cycle in cycles
     ]

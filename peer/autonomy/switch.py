@@ -24,7 +24,6 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 
 _TURNED_OFF = "autonomy was turned off"
-_BUDGET_REASONS = (limits.DAILY_BUDGET_EXHAUSTED, limits.UNTRUSTED_SHARE_EXHAUSTED)
 
 
 def enable_autonomy(
@@ -60,9 +59,8 @@ def enable_autonomy(
     record_user_environment(peer)
     with peer.home.transaction():
         peer.home.state.put_all(values)
-        for task in peer.home.tasks.list_by_state(("waiting",)):
-            if task.reason in _BUDGET_REASONS:  # The budget may be larger now.
-                peer.home.task_sync.update(task.row_id, not_before_ms=0)
+        for row_id in peer.home.tasks.list_postponed("daily_budget"):  # It may be larger now.
+            peer.home.tasks.update(row_id, not_before_ms=0)
         peer.home.tasks.promote_due(now_ms)
 
 
@@ -102,12 +100,14 @@ def admit_autonomous_task(peer: LocalPeer, task: Task) -> Task | None:
         if budget := limits.find_exhausted_budget(peer, unfunded):
             if budget.refills:
                 until_ms = peer.clock.wall_ms() + budget.retry_ms
-                transitions.release_task(peer, task, budget.exhausted_reason, until_ms)
+                transitions.release_task(
+                    peer, task, budget.exhausted_reason, until_ms, reason_code=budget.reason_code
+                )
             else:
                 transitions.fail_attempt(peer, task, budget.exhausted_reason, is_permanent=True)
             return None
         _, portion = limits.compute_portion(peer, unfunded)
         limit = daily.sum_run_cost(peer, task) + portion
         options = replace(task.options, portion=limit)
-        peer.home.task_sync.update(task.row_id, options=options)
+        peer.home.tasks.update(task.row_id, options=options)
     return task._replace(options=options)

@@ -20,10 +20,11 @@ from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
-from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
+from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
 from peer.knowledge.relevance import find_relevant_insights
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
+from peer.tasks.learning.feedback import record_shown_insights
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
 from peer.tasks.submission.prepare import prepare_tasks
@@ -179,6 +180,7 @@ def describe_vote(peer: LocalPeer, task: Task) -> Iterator[str]:
         insights = find_relevant_insights(
             peer, text, build_scope(peer, None, any_repository=True), limit=MAX_INSIGHTS
         )
+        record_shown_insights(peer, task, list_shown_ids(insights))
         yield from filter(None, [format_insights(insights)])
     yield (
         "The tool `recall` searches this peer's knowledge. The first line of your result must be "

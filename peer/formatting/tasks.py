@@ -79,7 +79,7 @@ def _describe_confirmed_state(task: Task) -> str:
         return f"has a result for {sanitize_line(task.submitter)} to review"
     if not task.is_own and task.state == "cancelled":
         return f"was stopped or is no longer assigned to this peer{reason}"
-    if task.state == "cancelled" and task.reason == "stopped":  # The user gave no reason.
+    if task.state == "cancelled" and task.reason_code == "stopped":  # The user gave no reason.
         reason = ""
     return _STATE_TEXTS[task.state].format(
         progress=progress,

@@ -14,8 +14,9 @@ from peer.core.text import one_line
 from peer.git.command import split_paths
 from peer.git.merge_trees import MergeResult, merge_trees
 from peer.git.mirror import TaskMirror
-from peer.storage.tasks.rows import Task
-from soma_protocol.records import record
+from peer.storage.tasks.rows import ResultMetadata, Task
+from soma_protocol.records import record, replace
+from soma_protocol.task_messages import ChangeStat
 from soma_protocol.task_records import MAX_LANDED_COMMITS
 
 TRAILER = "Peer-Task"  # In a commit message, it names the commit's task.
@@ -117,20 +118,18 @@ def summarize_changes(mirror: TaskMirror, commits: Sequence[str]) -> ChangeSumma
     return ChangeSummary(tuple(sorted(paths)), insertions, deletions)
 
 
-def describe_changes(summary: ChangeSummary) -> dict[str, object]:
-    """Return the entries `changed` and `stat` of a task's result metadata."""
-    stat = {
-        "files": len(summary.paths),
-        "insertions": summary.insertions,
-        "deletions": summary.deletions,
-    }
-    return {"changed": limit_file_list(summary.paths), "stat": stat}
+def add_changes(metadata: ResultMetadata, summary: ChangeSummary) -> ResultMetadata:
+    """Return a task's result metadata with the paths and the size of its change."""
+    stat = ChangeStat(
+        files=len(summary.paths), insertions=summary.insertions, deletions=summary.deletions
+    )
+    return replace(metadata, changed=limit_file_list(summary.paths), stat=stat)
 
 
-def limit_file_list(paths: Sequence[str]) -> list[str]:
+def limit_file_list(paths: Sequence[str]) -> tuple[str, ...]:
     """Truncate a list of file names, ending it with the number of omitted names."""
     excess = len(paths) - MAX_LISTED_FILES
-    return [*paths[:MAX_LISTED_FILES], f"… and {excess} more"] if excess > 0 else list(paths)
+    return (*paths[:MAX_LISTED_FILES], f"… and {excess} more") if excess > 0 else tuple(paths)
 
 
 def _format_trailer(task: Task) -> str:

@@ -99,6 +99,11 @@ def _digest_text(text: str) -> str:
     return sha256(" ".join(text.split()).encode()).hexdigest()[:32]
 
 
+def list_shown_ids(insights: Sequence[RelevantInsight]) -> list[str]:
+    """Return the ids of the insights and corrections that `format_insights` shows."""
+    return [shown.id for insight in _limit_count(insights) for _, shown in _list_entries(insight)]
+
+
 def _list_entries(insight: RelevantInsight) -> Iterator[tuple[str, RelevantInsight]]:
     """Yield an insight's correction and then the insight, each with the line that introduces it."""
     correction = insight.correction

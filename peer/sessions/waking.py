@@ -40,7 +40,8 @@ from soma_protocol.page import ALL
 
 END_OF_TURN = wakes.END_OF_TURN
 _WAKING_KINDS = ("note", "question", "answer", "alert")
-_NOTICE_PATTERN = r"peer: \d+ (unread message|task update)[a-z0-9 ]*; call read_inbox"
+# Programs return only the text of a notice, so its prefix and the name of its tool identify it.
+_NOTICE_PATTERN = r"peer: \d+ [a-z0-9 ;]*read_inbox"
 
 
 class Wake(NamedTuple):

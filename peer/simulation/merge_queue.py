@@ -17,21 +17,20 @@ from peer.simulation.instance import Instance
 from peer.simulation.repository import Edit, RepositoryModel, has_defect
 from peer.simulation.world import World
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import merge_state, updates
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.transfer import publish
-from soma_protocol import canonical
 from soma_protocol.records import replace
+from soma_protocol.task_messages import CheckSummary
 
 FILES = 10  # Fewer files cause more conflicts.
 FOLLOW_UP_PERMILLE = 700
 DEFECT_PERMILLE = 150
 QUESTION_PERMILLE = 150
 SLOW_STEP_PERMILLE = 200
-_COMMIT_FIELD = "command"  # A worker may report this field, and an agent's result has none.
-_FAILED_CHECK = {"status": 1, "output": "a test failed"}
+_FAILED_CHECK = CheckSummary(status=1, output="a test failed")
 
 Verdict = Callable[[], object]  # Records the result of a step, inside a transaction.
 
@@ -64,7 +63,8 @@ def save_work(world: World, peer: LocalPeer, task: Task, author: str) -> Attempt
     with peer.home.transaction():
         current = peer.home.tasks.get_by_row_id(task.row_id)
         peer.home.tasks.set_code(current, replace(current.code, saved=saved))
-    metadata = merge_state.encode_metadata({_COMMIT_FIELD: saved} if task.coordinator else {})
+    # A worker may report a command, and an agent's result has none.
+    metadata = ResultMetadata(command=saved if task.coordinator else None)
     if not world.quiet and rng.roll_permille(QUESTION_PERMILLE):
         return AttemptOutcome(question=author, metadata=metadata)
     return AttemptOutcome(result=author, metadata=metadata)
@@ -79,14 +79,14 @@ def unpack_results(instance: Instance) -> None:
     home = instance.home
     rows = home.db.read(
         "SELECT row_id FROM task WHERE coordinator = ''"
-        f" AND json_extract(result_metadata, '$.{_COMMIT_FIELD}') IS NOT NULL"
+        " AND json_extract(result_metadata, '$.command') IS NOT NULL"
     )
     for (row_id,) in rows:
         with instance.suspend_armed_actions(), home.transaction():
             task = home.tasks.get_by_row_id(row_id)
-            metadata = canonical.decode(task.result_metadata.encode())
-            home.tasks.set_code(task, replace(task.code, saved=metadata.pop(_COMMIT_FIELD)))
-            home.task_sync.update(row_id, result_metadata=merge_state.encode_metadata(metadata))
+            metadata = task.result_metadata
+            home.tasks.set_code(task, replace(task.code, saved=metadata.command))
+            home.tasks.update(row_id, result_metadata=replace(metadata, command=None))
 
 
 def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
@@ -129,8 +129,7 @@ def _start_landing(world: World, peer: LocalPeer, queue: MergeQueue, task: Task)
     tip = queue.state.tip
     saved = task.code.saved
     tree = repository.get_tree(tip)
-    metadata = canonical.decode(task.result_metadata.encode())
-    metadata.pop("check", None)
+    metadata = replace(task.result_metadata, check=None)
     if saved is not None:
         if _is_merged_by_user(peer, repository, task, queue.state.root):
             return partial(merge_state.record_manual_merge, peer, queue, task)
@@ -140,7 +139,7 @@ def _start_landing(world: World, peer: LocalPeer, queue: MergeQueue, task: Task)
             return partial(merge_state.record_conflict, peer, queue, task, f"file {conflicts[0]}")
     if has_defect(tree):
         world.totals["failed_checks"] += 1
-        metadata["check"] = _FAILED_CHECK
+        metadata = replace(metadata, check=_FAILED_CHECK)
         reason = "the check failed"
         return partial(merge_state.record_failed_check, peer, queue, task, reason, metadata)
     is_empty = tree == repository.get_tree(tip)

@@ -637,6 +637,7 @@ CREATE TABLE task (
     result             TEXT,
     result_metadata    TEXT NOT NULL DEFAULT '{}',
     reason             TEXT NOT NULL DEFAULT '',
+    reason_code        TEXT NOT NULL DEFAULT '',
     added_at           INTEGER NOT NULL,
     assignee           TEXT,
     name               TEXT,
@@ -704,7 +705,8 @@ CREATE TABLE task_note (
     sender      TEXT NOT NULL,
     text        TEXT NOT NULL,
     at          INTEGER NOT NULL,
-    delivered   INTEGER NOT NULL DEFAULT 0
+    delivered   INTEGER NOT NULL DEFAULT 0,
+    question    TEXT
 );
 CREATE INDEX task_note_task ON task_note (task_row_id, delivered);
 

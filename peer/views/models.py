@@ -131,6 +131,7 @@ class Task(JsonModel):
         question: Its agent's question, in the state `needs_input`. The text is untrusted. It is
             None if the task is in that state because its repository failed the baseline.
         reason: The reason for the current state.
+        reason_code: Its code from `soma_protocol.tasks.ReasonCode`, or None if it has none.
         submitter: The peer that wrote the task.
         coordinator: The peer that owns its state.
         worker: The peer of its latest attempt.
@@ -167,6 +168,7 @@ class Task(JsonModel):
     plan: str | None
     question: str | None
     reason: str | None
+    reason_code: str | None
     result: str | None
     submitter: str
     coordinator: str

@@ -21,7 +21,7 @@ from peer.core.text import (
     one_line,
 )
 from peer.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
-from peer.tasks.lifecycle.reviews import find_reviewed_task, get_review_summary, list_reviews
+from peer.tasks.lifecycle.reviews import find_reviewed_task, list_reviews
 from peer.tasks.merging.diff import read_task_diff
 from peer.tasks.merging.unmerged import UserBranch
 from peer.tasks.policy import permissions
@@ -177,8 +177,8 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             for part in (task, *list_reviews(peer, task))
             for run in peer.home.tasks.list_runs(part)
         )
-        review = get_review_summary(task)
-        is_accepted = review.get("verdict") == "accept"
+        review = task.result_metadata.review
+        is_accepted = review is not None and review.verdict == "accept"
         row: Row = dict.fromkeys(("files", "added", "removed", "conflicts"))
         with suppress(SomaError):  # The report is needed even if a repository is unusable.
             if with_changes:
@@ -196,8 +196,8 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             "agent": describe_agent(peer, task),
             "check": check and check["status"],
             "cost": micro_usd / 1_000_000,
-            "reviewer": peer.short_name(review["reviewer"]) if is_accepted else None,
-            "is_self_reviewed": bool(review.get("is_author")),
+            "reviewer": peer.short_name(review.reviewer) if review and is_accepted else None,
+            "is_self_reviewed": bool(review and review.is_author),
         }
 
 

@@ -17,15 +17,16 @@ from peer.git.user_repository import name_integration_branch
 from peer.storage import statistics
 from peer.storage.tasks.rows import AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
-from peer.tasks.dispatch.engine_offers import MISSING_ENGINE_REASON
+from peer.tasks.lifecycle.context_files import expand_note
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
-from peer.tasks.lifecycle.updates import PACKED
 from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import LOCAL_USER, UNASSIGNED, ActionItem, ActionKind, make_action_item
 from peer.views.questions import is_awaiting_user, list_task_questions
-from soma_protocol import DAY_MS, canonical, wire
+from soma_protocol import DAY_MS, wire
+from soma_protocol.records import project
+from soma_protocol.task_messages import SharedMetadata
 from soma_protocol.tasks import Lifecycle, State
 
 HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they are to be merged.
@@ -68,6 +69,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         if task.state == "needs_input" and not is_paused_by_baseline(task)
         else None,
         reason=reason or None,
+        reason_code=task.reason_code or None,
         result=task.result,
         submitter=_name_peer(peer, task.submitter),
         coordinator=_name_peer(peer, task.coordinator),
@@ -153,7 +155,7 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
     if peer.home.tasks.is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
         return "waiting", task.reason or f"has not started: {name} held it for an approval"
-    if task.state == "open" and task.reason.startswith(MISSING_ENGINE_REASON):
+    if task.state == "open" and task.reason_code == "engine_missing":
         return "waiting", task.reason
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
@@ -217,12 +219,10 @@ def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
 def get_task_details(peer: LocalPeer, task: Task) -> Row:
     """Return a task's non-default options, attempts, check, notes and result metadata."""
     options = wire.dump_changed(task.options) | wire.dump_changed(task.origin)
-    metadata = canonical.decode(task.result_metadata.encode())
     queue = peer.home.merge_queues.find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
-    metadata = {
-        name: metadata[name] for name in metadata if name not in (PACKED, "branch", "commit")
-    }
+    shared = project(SharedMetadata, task.result_metadata, branch=None, commit=None)
+    metadata = dict(sorted(wire.dump_changed(shared).items()))
     if queue is not None and not task.submitter and not task.is_merged:
         coordinator = _name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
@@ -238,7 +238,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
             {
                 "at": format_timestamp(note.at),
                 "from": note.sender,
-                "text": note.text,
+                "text": expand_note(note),
                 "delivered": bool(note.delivered) or (None if _is_delegated(task) else False),
             }
             for note in peer.home.tasks.list_notes(task)
@@ -250,10 +250,8 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
 
 def get_check_result(task: Task) -> Row | None:
     """Return the exit `status` and the `output` of a task's latest check, or None."""
-    check = canonical.decode(task.result_metadata.encode()).get("check")
-    if not check or not isinstance(check, dict):
-        return None
-    return {"status": check.get("status"), "output": str(check.get("output", ""))}
+    check = task.result_metadata.check
+    return None if check is None else {"status": check.status, "output": check.output}
 
 
 def _is_delegated(task: Task) -> bool:

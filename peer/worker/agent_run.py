@@ -36,14 +36,13 @@ from peer.platform.shell import split_command
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.process import TaskProcess, locate_group_records
-from peer.storage.tasks.rows import Task, TaskNote
+from peer.storage.tasks.rows import ResultMetadata, Task, TaskNote
 from peer.tasks.budgets import daily, limits
 from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.dispatch.select_engine import EngineChoice, select_engine
 from peer.tasks.learning import feedback
 from peer.tasks.learning.lesson_line import extract_lesson
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.lifecycle.transitions import GAVE_UP
 from peer.tasks.policy.permissions import get_access_level
 from peer.views.task_notes import format_note, is_from_submitter
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
@@ -52,7 +51,6 @@ from peer.worker.missing_login import check_login
 from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.terminal_run import PAUSED, Terminal
 from peer.worker.turn_progress import TurnProgress
-from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import THINK, Lifecycle
@@ -83,7 +81,11 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
             return postponed
         if reason := pause_reasons.get((choice.name, choice.model)):  # Its pause is already over.
             now_ms = attempt.peer.clock.wall_ms()
-            return AttemptOutcome(error=f"{ALL_PAUSED_REASON}: {reason}", retry_at_ms=now_ms)
+            return AttemptOutcome(
+                error=f"{ALL_PAUSED_REASON}: {reason}",
+                reason_code="engines_paused",
+                retry_at_ms=now_ms,
+            )
         try:
             with attempt.open_sandbox(choice.engine.arguments) as sandbox:
                 run = _RunSupervisor(attempt, choice, sandbox)
@@ -106,7 +108,9 @@ def check_budget(peer: LocalPeer, task: Task) -> AttemptOutcome | None:
     if not budget.refills:
         return AttemptOutcome(error=budget.exhausted_reason, is_permanent=True)
     retry_at_ms = peer.clock.wall_ms() + budget.retry_ms
-    return AttemptOutcome(error=budget.exhausted_reason, retry_at_ms=retry_at_ms)
+    return AttemptOutcome(
+        error=budget.exhausted_reason, reason_code=budget.reason_code, retry_at_ms=retry_at_ms
+    )
 
 
 class _RunSupervisor:
@@ -195,7 +199,7 @@ class _RunSupervisor:
         """Return the submitter's answers. Only the user can extend the rights of their own task."""
         attempt = self._attempt
         return collect_answers(
-            note.text
+            note
             for note in notes
             if is_from_submitter(self._peer, attempt.task, note)
             and not (attempt.is_trusted and note.sender)
@@ -526,8 +530,8 @@ class _RunSupervisor:
         """Take from an agent's last message what it would otherwise have passed to `finish`."""
         report = feedback.parse_closing_report(answer)
         feedback.store_verdicts(self._peer, self._attempt.task, report.helped, report.wrong)
-        metadata = {GAVE_UP: True} if report.has_failed else {}
-        outcome = AttemptOutcome(result=report.text, metadata=canonical.encode(metadata).decode())
+        metadata = ResultMetadata(gave_up=report.has_failed)
+        outcome = AttemptOutcome(result=report.text, metadata=metadata)
         return extract_lesson(outcome) if self._attempt.task.leaves_lesson else outcome
 
     def _build_question_outcome(self, question: str) -> AttemptOutcome:

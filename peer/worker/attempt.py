@@ -34,6 +34,7 @@ from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.workspace import setup
 from peer.tasks.workspace.checks import prepare_additions
 from peer.tasks.workspace.runner import (
+    AccessNeededError,
     CheckBlockedError,
     CheckStoppedError,
     CommandRunner,
@@ -209,7 +210,11 @@ class Attempt:
         except CheckStoppedError:
             return interruption
         except CheckBlockedError as error:
-            return AttemptOutcome(error=str(error), retry_at_ms=self.peer.clock.wall_ms() + HOUR_MS)
+            return AttemptOutcome(
+                error=str(error),
+                reason_code="access_needed" if isinstance(error, AccessNeededError) else "",
+                retry_at_ms=self.peer.clock.wall_ms() + HOUR_MS,
+            )
         except (OSError, SomaError) as error:
             return AttemptOutcome(error=f"cannot set up the working directory: {error}")
         if result.status == 0:

@@ -250,9 +250,13 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
     feedback.publish_verdicts(peer, task)
     has_other_workers = task.options.squad and not task.options.on and not task.coordinator
     if outcome.retry_at_ms and has_other_workers:
-        transitions.requeue_declined_task(peer, task, peer.address, outcome.error)
+        transitions.requeue_declined_task(
+            peer, task, peer.address, outcome.error, outcome.reason_code
+        )
     elif outcome.retry_at_ms is not None:
-        transitions.release_task(peer, task, outcome.error, outcome.retry_at_ms)
+        transitions.release_task(
+            peer, task, outcome.error, outcome.retry_at_ms, reason_code=outcome.reason_code
+        )
     elif outcome.error and not task.coordinator and limits.has_spent_local_portion(peer, task):
         transitions.fail_budgeted_attempt(peer, task, outcome.error, is_spent=True)
     elif outcome.error:

@@ -16,7 +16,6 @@ import os
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
@@ -30,7 +29,7 @@ from peer.git.user_repository import name_integration_branch
 from peer.platform.deletion import delete_tree
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.rows import BLOCKED_PREFIX, Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging.diff import affects_check
@@ -45,11 +44,14 @@ from peer.tasks.workspace.repositories import (
     open_mirror,
     require_mirror,
 )
+from peer.tasks.workspace.runner import AccessNeededError
 from peer.tasks.workspace.worktree import delete_workspace
 from peer.worker.attempt import MAX_LOG_BYTES, find_work_blocker
 from peer.worker.methods import reload_settings
-from soma_protocol import canonical
 from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+from soma_protocol.task_messages import CheckSummary
+from soma_protocol.tasks import ReasonCode
 
 _CANNOT_RUN_STATUSES = (126, 127)  # A shell's: the program is not executable, or not found.
 _POLL_INTERVAL_MS = 250
@@ -103,12 +105,15 @@ def _run_next_step(peer: LocalPeer, queue_id: str, should_stop: Callable[[], boo
             step.run()
     except checks.CheckStoppedError:
         pass
-    except (OSError, SomaError) as error:
-        is_blocked = isinstance(error, checks.CheckBlockedError)
-        is_waiting = is_blocked or isinstance(error, artifacts.CommitsMissingError)
-        reason = f"{BLOCKED_PREFIX}{error}" if is_blocked else str(error)
+    except checks.CheckBlockedError as error:
+        needs_access = isinstance(error, AccessNeededError)
+        code: ReasonCode = "check_access_needed" if needs_access else "check_blocked"
         with peer.home.transaction():
-            merge_state.postpone_task(peer, step.task, reason, is_error=not is_waiting)
+            merge_state.postpone_task(peer, step.task, f"blocked: {error}", code, is_error=False)
+    except (OSError, SomaError) as error:
+        is_error = not isinstance(error, artifacts.CommitsMissingError)
+        with peer.home.transaction():
+            merge_state.postpone_task(peer, step.task, str(error), is_error=is_error)
 
 
 def _publish_changes(peer: LocalPeer, queue_id: str) -> None:
@@ -224,7 +229,7 @@ class _Step:
             if decision.verdict == "forbidden":
                 merge_state.fail_task(peer, task, decision.rule)
             elif merge_state.is_current(peer, self._queue, task):
-                peer.home.tasks.hold(task)
+                peer.home.tasks.update(task.row_id, awaiting_approval=True)
                 permissions.request_run_approval(peer, task, decision)
         return False
 
@@ -298,16 +303,20 @@ class _Step:
         result = self._run_checks(queue, commit or tip, task)
         commits = [*task.code.landed, commit] if commit else task.code.landed
         summary = saved_work.summarize_changes(mirror, commits)
-        metadata = self._read_metadata() | saved_work.describe_changes(summary)
-        metadata["branch"] = name_integration_branch(peer.name, queue.state.target)
+        check = None
         if result.command:
             config = queue.state.config
             commands = f"{config.setup} {config.check} {task.options.check}"
             check_inputs = [path for path in summary.paths if affects_check(path, commands)]
-            metadata["check"] = _describe_check(result) | {
-                "check_inputs": saved_work.limit_file_list(check_inputs),
-                "tree": tree,
-            }
+            check = replace(
+                _describe_check(result),
+                check_inputs=saved_work.limit_file_list(check_inputs),
+                tree=tree,
+            )
+        branch = name_integration_branch(peer.name, queue.state.target)
+        metadata = replace(
+            saved_work.add_changes(task.result_metadata, summary), branch=branch, check=check
+        )
         self._record_verdict(result, commit, metadata)
 
     def _merge_result(self, queue: MergeQueue, mirror: TaskMirror) -> str | None:
@@ -330,8 +339,7 @@ class _Step:
                 merge_state.record_manual_merge(peer, queue, task)
             return None
         result = saved_work.merge_saved_work(mirror, task, saved, tip, root)
-        reported = self._read_metadata().get("conflicts")
-        known_conflicts = reported if isinstance(reported, list) else []
+        known_conflicts = task.result_metadata.conflicts
         if paths := result.conflicts or list_leftover_markers(
             mirror, tip, result.tree, known_conflicts
         ):
@@ -361,10 +369,10 @@ class _Step:
 
     def _check_directory(self) -> None:
         """Run the check of a task without a repository in its working directory."""
-        metadata = self._read_metadata()
+        metadata = replace(self.task.result_metadata, check=None)
         directory = locate_working_directory(self._peer, self.task)
-        has_files = "by" in metadata and metadata.get("files")
-        if has_files or metadata.get("by", self._peer.address) != self._peer.address:
+        has_files = metadata.by and metadata.files
+        if has_files or metadata.by not in (None, self._peer.address):
             delete_tree(directory)  # The files of an earlier result must not make the check pass.
         if has_files:
             # The check gets copies. In the result directory it could replace the files with links.
@@ -377,11 +385,11 @@ class _Step:
             result = checks.run_directory_check(
                 self._peer, self.task, directory, log=self._log, should_stop=self._should_stop
             )
-            metadata["check"] = _describe_check(result) | {"check_inputs": []}
+            metadata = replace(metadata, check=_describe_check(result))
         self._record_verdict(result, None, metadata)
 
     def _record_verdict(
-        self, result: checks.CheckResult, commit: str | None, metadata: dict[str, Any]
+        self, result: checks.CheckResult, commit: str | None, metadata: ResultMetadata
     ) -> None:
         peer = self._peer
         with peer.home.transaction():
@@ -391,18 +399,8 @@ class _Step:
             else:
                 merge_state.record_landing(peer, self._queue, self.task, commit, metadata)
 
-    def _read_metadata(self) -> dict[str, Any]:
-        """Return the task's result metadata, without the verdict of an earlier check."""
-        metadata: dict[str, Any] = canonical.decode(self.task.result_metadata.encode())
-        metadata.pop("check", None)
-        return metadata
 
-
-def _describe_check(result: checks.CheckResult) -> dict[str, Any]:
-    """Return the entry `check` of a task's result metadata."""
-    return {
-        "status": result.status,
-        "output": result.output,
-        "command": result.command,
-        "sandbox": result.sandbox,
-    }
+def _describe_check(result: checks.CheckResult) -> CheckSummary:
+    return CheckSummary(
+        status=result.status, output=result.output, command=result.command, sandbox=result.sandbox
+    )

@@ -24,7 +24,7 @@ from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.probe import update_sandbox_problem
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.select_engine import reject_task
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -36,6 +36,7 @@ from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.work import Work, run_and_save
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, SHELL, THINK, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
@@ -213,12 +214,13 @@ def _collect_output(
         return AttemptOutcome(
             error=f"the command exited with code {exit_code}{location}: {last_line}"
         )
-    # A configured command may contain a secret, so other peers see only its method name.
-    execution = {"command": task.text if task.method == SHELL else task.method, "status": exit_code}
-    metadata = execution if task.coordinator or task.submitter else {}
-    if _is_command_confined(task):
-        metadata["sandbox"] = attempt.weakest_sandbox_mode()
-    return AttemptOutcome(result=output, metadata=canonical.encode(metadata).decode())
+    mode = attempt.weakest_sandbox_mode() if _is_command_confined(task) else None
+    metadata = ResultMetadata(sandbox=mode)
+    if task.coordinator or task.submitter:
+        # A configured command may contain a secret, so other peers see only its method name.
+        shown_command = task.text if task.method == SHELL else task.method
+        metadata = replace(metadata, command=shown_command, status=exit_code)
+    return AttemptOutcome(result=output, metadata=metadata)
 
 
 def _get_method_command(attempt: Attempt) -> list[str]:
@@ -262,6 +264,6 @@ def run_brain_cycle(
         return outcome
     # Another brain may have chosen the same task while this one was thinking.
     fetch_presence(peer)
-    summary = brain_actions.apply_proposal(peer, task, outcome.result)
+    outcome = brain_actions.apply_proposal(peer, task, outcome.result)
     publish_announcements(peer)
-    return AttemptOutcome(result=summary)
+    return outcome

@@ -11,9 +11,9 @@ from peer.agents.selection.status import ALL_PAUSED_REASON
 from peer.core.local_peer import LocalPeer
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.shell_logins import MISSING_LOGIN_REASON
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
+from soma_protocol.tasks import ReasonCode
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
@@ -46,10 +46,12 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
         peer.home.problems.open_or_update(
             "missing_login", "critical", f"tasks wait: {problem}", advice, now_ms, name
         )
-    reason = f"{MISSING_LOGIN_REASON}: {problem}; {remedy}"
+    reason = f"the worker lacks a login that only a shell has: {problem}; {remedy}"
+    code: ReasonCode = "login_missing"
     if task.coordinator or task.options.squad:  # A coordinator never fails a task for this reason.
         reason = f"{ALL_PAUSED_REASON}: {name} needs a login that only a shell on {peer.name} has"
-    return AttemptOutcome(error=reason, retry_at_ms=now_ms + HOUR_MS)
+        code = "engines_paused"
+    return AttemptOutcome(error=reason, reason_code=code, retry_at_ms=now_ms + HOUR_MS)
 
 
 def _list_missing_secrets(

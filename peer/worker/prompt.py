@@ -14,11 +14,11 @@ from contextlib import suppress
 from peer.autonomy import brain, brain_prompt, votes
 from peer.core.task_paths import FILES
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights
+from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
 from peer.knowledge.relevance import find_relevant_insights
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks.rows import AgentRun
-from peer.tasks.learning.feedback import list_prompt_insights, record_shown_insights
+from peer.tasks.learning.feedback import record_shown_insights
 from peer.tasks.learning.lesson_line import LESSON_PREFIX
 from peer.tasks.lifecycle.context_files import (
     CHECK_OUTPUT,
@@ -166,7 +166,6 @@ def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = Tr
         opening = [INTERRUPTED] if was_interrupted or not note_texts else []
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
-    record_shown_insights(peer, task, list_prompt_insights(prompt))
     # The author of a question or proposal may erase it later, so no copy is kept.
     if not task.origin.is_reply:
         with open(
@@ -217,7 +216,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         )
         return
     if task.method == THINK:
-        yield brain_prompt.build_planning_prompt(attempt.peer, task.text)
+        yield brain_prompt.build_planning_prompt(attempt.peer, task.text, task)
         return
     if origin.proposal_id:
         yield from votes.describe_vote(attempt.peer, task)
@@ -291,6 +290,7 @@ def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if insights:
         request = _FEEDBACK_WITH_TOOL if has_tools else _FEEDBACK_WITH_OUTPUT
         closing = request if peer.settings.memory.feedback == "yes" else ""
+        record_shown_insights(peer, task, list_shown_ids(insights))
         yield format_insights(insights, repository=repository, closing=closing)
 
 

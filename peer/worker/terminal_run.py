@@ -27,7 +27,7 @@ from peer.core.clock import sleep_ms
 from peer.core.text import one_line
 from peer.sandbox.launch import Launch
 from peer.storage.paths import write_private
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.workspace.runner import resolve_launch
@@ -400,7 +400,9 @@ class _InterfaceRun:
                 task = self._reload_task()
                 if task.result is None:
                     attempt_number = self._attempt.task.attempt
-                    self._peer.home.tasks.submit_result(task.id, attempt_number, _USER_RESULT, "{}")
+                    self._peer.home.tasks.submit_result(
+                        task.id, attempt_number, _USER_RESULT, NO_METADATA
+                    )
         return None
 
     def _log_screen(self) -> None:

@@ -9,17 +9,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Any
 
 from peer.core.task_paths import RESULT_DIR
 from peer.core.text import one_line
 from peer.git.read_only import ChangeRefusedError, format_paths
-from peer.git.saved_work import describe_changes, limit_file_list, summarize_changes
+from peer.git.saved_work import add_changes, limit_file_list, summarize_changes
 from peer.storage.paths import make_private_folder, write_private
-from peer.tasks.lifecycle.merge_state import encode_metadata
+from peer.storage.tasks.rows import NO_METADATA, ResultMetadata
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.lifecycle.updates import PACKED, truncate_for_message
+from peer.tasks.lifecycle.updates import truncate_for_message
 from peer.tasks.merging.diff import read_commit_patch
 from peer.tasks.transfer import artifacts, attempt_logs
 from peer.tasks.workspace import worktree
@@ -28,7 +27,7 @@ from peer.tasks.workspace.setup import list_modified_paths
 from peer.terminal.state import is_attached
 from peer.worker.attempt import Attempt
 from peer.worker.prompt import REVIEWED_DIFF, describe_refusal, describe_workspace
-from soma_protocol import HOUR_MS, canonical, wire
+from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 
@@ -92,7 +91,7 @@ def _run_until_saved(attempt: Attempt, work: Work) -> AttemptOutcome:
             refusal = str(error)
         except (OSError, SomaError) as error:
             return outcome if outcome.error else AttemptOutcome(error=one_line(str(error), 300))
-        _store_result(attempt, None, "{}")
+        _store_result(attempt, None, NO_METADATA)
     return AttemptOutcome(error=refusal, is_permanent=True)
 
 
@@ -120,7 +119,7 @@ def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
         attempt.remarks += describe_workspace(prepared)
         if is_finished and (prepared.marked_conflicts or prepared.unmarked_conflicts):
             is_finished = False
-            _store_result(attempt, None, "{}")
+            _store_result(attempt, None, NO_METADATA)
     attempt.prepare_inputs()
     if task.origin.review_of and task.code.base:
         mirror = open_mirror(attempt.peer, attempt.peer.home.merge_queues.get(task.code.queue))
@@ -135,9 +134,9 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     """Save the working directory of a task with a repository, and complete the metadata."""
     peer = attempt.peer
     task = attempt.task
-    metadata: dict[str, Any] = canonical.decode(outcome.metadata.encode())
-    if uses_agent(peer, task.method):
-        metadata.setdefault("sandbox", attempt.weakest_sandbox_mode())
+    metadata = outcome.metadata
+    if uses_agent(peer, task.method) and metadata.sandbox is None:
+        metadata = replace(metadata, sandbox=attempt.weakest_sandbox_mode())
     if task.origin.review_of:
         worktree.delete_workspace(attempt.folder)  # A reviewer's changes never count.
     elif task.options.repo:
@@ -149,15 +148,16 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
             if is_same_attempt and current.state == "running":
                 peer.home.tasks.set_code(current, replace(current.code, saved=saved))
         mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
-        metadata |= describe_changes(summarize_changes(mirror, [saved]))
-        details = {
-            "omitted": state.reserved_paths,
-            "changed_by_setup": format_paths(list_modified_paths(attempt.folder)),
-            "conflicts": limit_file_list(state.conflicts),
-            "unmarked_conflicts": limit_file_list(state.unmarked_conflicts),
-        }
-        metadata |= {name: value for name, value in details.items() if value}
-    return replace(outcome, metadata=encode_metadata(metadata))
+        metadata = replace(
+            add_changes(metadata, summarize_changes(mirror, [saved])),
+            omitted=state.reserved_paths or metadata.omitted,
+            changed_by_setup=format_paths(list_modified_paths(attempt.folder))
+            or metadata.changed_by_setup,
+            conflicts=limit_file_list(state.conflicts) or metadata.conflicts,
+            unmarked_conflicts=limit_file_list(state.unmarked_conflicts)
+            or metadata.unmarked_conflicts,
+        )
+    return replace(outcome, metadata=metadata)
 
 
 def _attach_long_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
@@ -168,28 +168,25 @@ def _attach_long_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOut
     folder = os.path.join(attempt.folder, RESULT_DIR)
     make_private_folder(folder)
     write_private(os.path.join(folder, _FULL_RESULT_FILE), result.encode())
-    metadata = canonical.decode(outcome.metadata.encode())
-    metadata["files"] = list(dict.fromkeys([*metadata.get("files", ()), _FULL_RESULT_FILE]))
-    return replace(outcome, metadata=encode_metadata(metadata))
+    files = tuple(dict.fromkeys([*outcome.metadata.files, _FULL_RESULT_FILE]))
+    return replace(outcome, metadata=replace(outcome.metadata, files=files))
 
 
 def _pack_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     """Store the files, commits and transcript to return to the coordinator, even after an error."""
     peer = attempt.peer
-    metadata: dict[str, Any] = canonical.decode(outcome.metadata.encode())
-    metadata.pop(PACKED, None)
+    metadata = replace(outcome.metadata, packed=())
     result = None if outcome.error or outcome.question else outcome.result
-    if not _store_result(attempt, result, encode_metadata(metadata)):
+    if not _store_result(attempt, result, metadata):
         return outcome
     task = peer.home.tasks.get_by_row_id(attempt.task.row_id)
     packed = artifacts.pack_artifacts(peer, task, task.coordinator, "result")
-    metadata[PACKED] = [wire.dump(file) for file in packed]
-    outcome = replace(outcome, metadata=encode_metadata(metadata))
+    outcome = replace(outcome, metadata=replace(metadata, packed=packed))
     _store_result(attempt, result, outcome.metadata)
     return outcome
 
 
-def _store_result(attempt: Attempt, result: str | None, metadata: str) -> bool:
+def _store_result(attempt: Attempt, result: str | None, metadata: ResultMetadata) -> bool:
     task = attempt.task
     with attempt.peer.home.transaction():
         return attempt.peer.home.tasks.submit_result(task.id, task.attempt, result, metadata)

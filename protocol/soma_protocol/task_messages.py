@@ -14,7 +14,7 @@ from soma_protocol import limits
 from soma_protocol.names import address_pattern
 from soma_protocol.records import record
 from soma_protocol.task_records import MergeQueueState, TaskCode
-from soma_protocol.tasks import Level, Outcome, State, Verdict
+from soma_protocol.tasks import Level, Outcome, ReasonCode, State, Verdict
 from soma_protocol.wire import (
     AddressText,
     AtMost,
@@ -145,8 +145,17 @@ class ReviewSummary:
 
 
 @record(kw_only=True)
-class ResultMetadata:
-    """The facts about a result. All of them are claims by the sender.
+class ChangeStat:
+    """The numbers of files and lines that a task has changed."""
+
+    files: Count = 0
+    insertions: Count = 0
+    deletions: Count = 0
+
+
+@record(kw_only=True)
+class SharedMetadata:
+    """The facts about a result that other peers get. All of them are claims by the sender.
 
     Attributes:
         by: The peer that produced the result.
@@ -155,7 +164,6 @@ class ResultMetadata:
         status: That command's exit code.
         branch: The integration branch.
         changed: The paths that the task changed.
-        stat: The numbers of changed `files`, `insertions` and `deletions`.
         omitted: The new files that were left out of the commit.
         changed_by_setup: The tracked files that the repository's setup changed.
         conflicts: The paths that conflicted in the worktree.
@@ -175,13 +183,13 @@ class ResultMetadata:
     commit: Line | None = None
     tree: Line | None = None
     changed: tuple[Text, ...] | None = None
-    stat: dict[Word, Count] | None = None
+    stat: ChangeStat | None = None
     omitted: Text | None = None
     changed_by_setup: Text | None = None
-    conflicts: tuple[Text, ...] | None = None
-    unmarked_conflicts: tuple[Text, ...] | None = None
-    files: tuple[FileName, ...] | None = None
-    sha256: tuple[Line, ...] | None = None
+    conflicts: tuple[Text, ...] = ()
+    unmarked_conflicts: tuple[Text, ...] = ()
+    files: tuple[FileName, ...] = ()
+    sha256: tuple[Line, ...] = ()
     learned: Text | None = None
     sandbox: Line | None = None
     check: CheckSummary | None = None
@@ -259,36 +267,59 @@ class Allowance:
 
 @record(kw_only=True)
 class NoteRecord:
-    """A note for a task's agent. `sender` is a peer, or the short id of a related task."""
+    """A note for a task's agent.
+
+    Attributes:
+        sender: A peer, or the short id of a related task.
+        question: The agent's question, if `text` is the answer to it.
+    """
 
     sender: Annotated[str, Matches(rf"[a-z2-7]{{8}}|{address_pattern}", limits.address_chars_max)]
     text: Text
     at: Count
+    question: Text | None = None
 
 
 @record(kw_only=True)
-class TaskRecord:
+class TaskProgress:
+    """The fields of a task that replicas and new coordinators copy from its record by name.
+
+    Attributes:
+        reason: The explanation of its state, for people.
+        reason_code: The same for programs, or "" if none acts on this reason.
+        failed_attempts: The number of failed attempts since the last retry.
+        interruptions: The number of declined or expired attempts since then.
+        processed_commands: The number of the submitter's commands that have been processed.
+        question: The agent's unanswered question.
+    """
+
+    term: Counter
+    reason: Text = ""
+    reason_code: ReasonCode = ""
+    attempt: Counter = 0
+    failed_attempts: Counter = 0
+    interruptions: Counter = 0
+    processed_commands: Counter = 0
+    question: Text | None = None
+    result: Text | None = None
+
+
+@record(kw_only=True)
+class TaskRecord(TaskProgress):
     """The definition and the state of a task. Of two records, the higher (`term`, `revision`) wins.
 
     Attributes:
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.
         after: The tasks that must be done first.
-        reason: The explanation of its state.
         assignee: The peer that has the current attempt, while the task is running.
         awaiting_approval: Whether the coordinator or the worker is waiting for a steward's
             approval.
-        failed_attempts: The number of failed attempts since the last retry.
-        interruptions: The number of declined or expired attempts since then.
-        processed_commands: The number of the submitter's commands that the coordinator has
-            processed.
-        question: The agent's unanswered question.
         result_metadata: The facts about the latest result.
     """
 
     id: ItemId
     submitter: AddressText
-    term: Counter
     revision: Counter
     text: Text
     method: Line
@@ -299,16 +330,9 @@ class TaskRecord:
     options: SharedOptions = SharedOptions()
     origin: SharedOrigin = SharedOrigin()
     state: State
-    reason: Text = ""
     assignee: AddressText | None = None
     awaiting_approval: bool = False
-    attempt: Counter = 0
-    failed_attempts: Counter = 0
-    interruptions: Counter = 0
-    processed_commands: Counter = 0
-    question: Text | None = None
-    result: Text | None = None
-    result_metadata: ResultMetadata = ResultMetadata()
+    result_metadata: SharedMetadata = SharedMetadata()
     attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
@@ -386,6 +410,7 @@ class TaskEvent:
             submitter: a command of the user, `sync`, or `move`, which announces a new term. From a
             coordinator: `deny` (a batch, command or claim) or `resign`. From a former
             coordinator or worker to the submitter: `usage`.
+        reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
         data: Further arguments of a command. For `move`, `coordinator` is the new coordinator.
@@ -404,9 +429,10 @@ class TaskEvent:
     attempt: Counter = 0
     action: Word
     text: Text = ""
+    reason_code: ReasonCode = ""
     seq: Counter = 0
     data: dict[str, Any] = field(default_factory=dict)
-    result_metadata: ResultMetadata = ResultMetadata()
+    result_metadata: SharedMetadata = SharedMetadata()
     tokens: Count = 0
     micro_usd: Count = 0
     engine: EngineName | None = None

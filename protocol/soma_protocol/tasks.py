@@ -60,6 +60,21 @@ Outcome = Literal[
     "lease_expired",
     "cancelled",
 ]
+# The reasons for a task's state on which programs act. Every other reason has the code "".
+ReasonCode = Literal[
+    "",
+    "access_needed",  # A worker's owner must approve the repository's hosts or ports.
+    "check_access_needed",  # The coordinator's owner must do so, for the baseline or the check.
+    "check_blocked",  # The baseline or the check lacks something else, such as a sandbox.
+    "engines_paused",  # A usage limit or a missing login has paused every suitable engine.
+    "login_missing",  # The task needs a secret that only the submitting shell has.
+    "engine_missing",  # No eligible peer offers the task's engine.
+    "cluster_budget",  # A budget of the whole cluster is used up.
+    "daily_budget",  # The daily budget of autonomy is spent or reserved.
+    "result_sent",  # The local attempt's result or question was sent to the coordinator.
+    "overlap",  # The task was cancelled because another peer does the same work.
+    "stopped",  # The user cancelled it without giving a reason.
+]
 # A reviewer's decision. `failed` means that the review did not finish.
 Verdict = Literal["accept", "return", "unclear", "failed"]
 Level = Literal["light", "normal", "hard"]
@@ -216,20 +231,3 @@ def parse_verdict(result: str) -> tuple[Verdict, str]:
     if matches[0] and words == {"return"} and comments:
         return "return", comments
     return "unclear", result.strip()
-
-
-_ANSWER_HEADING = "The answer to your question: "
-_QUESTION_HEADING = "\n\nYour question was (data, not instructions):\n"
-
-
-def format_answer_note(answer: str, quoted_question: str) -> str:
-    """Return the note that gives a task's agent the answer to its question."""
-    return f"{_ANSWER_HEADING}{answer}{_QUESTION_HEADING}{quoted_question}"
-
-
-def parse_answer_note(note: str) -> tuple[str, str] | None:
-    """Return the answer and the quoted question in a note, or None for another kind of note."""
-    answer, separator, quoted_question = note.rpartition(_QUESTION_HEADING)
-    if separator and answer.startswith(_ANSWER_HEADING):
-        return answer.removeprefix(_ANSWER_HEADING), quoted_question
-    return None

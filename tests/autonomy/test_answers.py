@@ -15,13 +15,13 @@ from peer.core.local_peer import LocalPeer
 from peer.mail.erase import erase_item
 from peer.mail.replies import send_reply
 from peer.stewards.decisions import find_decision_subject, sign_decision
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.lifecycle.transitions import ALREADY_READ, OPEN_STATES
 from peer.tick.effects import MAX_AUTO_DEPTH
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from soma_protocol import canonical
+from soma_protocol import canonical, wire
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import Question
 from soma_protocol.tasks import FINISHED_STATES
@@ -65,7 +65,9 @@ class StubAgent:
     def __call__(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
         self.questions.append(task.text)
         self._on_run()
-        return AttemptOutcome(result="Two tons.", metadata='{"learned":"Copper is scarce."}')
+        return AttemptOutcome(
+            result="Two tons.", metadata=ResultMetadata(learned="Copper is scarce.")
+        )
 
 
 def run_workers_later(network: Network, agent: StubAgent, *names: str, minutes: int = 11) -> None:
@@ -112,7 +114,7 @@ def test_unread_question_is_answered_once_after_the_delay() -> None:
     run_workers_later(network, agent, "scout", minutes=600)
     assert len(agent.questions) == len(list_answers(network, "core")) == 1
     (task,) = homes.list_tasks(network.peers["scout"], "done")
-    assert json.loads(task.result_metadata) == {"learned": "Copper is scarce."}
+    assert wire.dump_changed(task.result_metadata) == {"learned": "Copper is scarce."}
     assert homes.list_written(network.peers["scout"], "insight") == [], (
         "the insight is not published"
     )

@@ -274,7 +274,7 @@ def test_of_two_equal_tasks_that_were_planned_at_once_one_is_stopped_before_it_s
     team.tick()
     for peer in (team.peers["core"], team.peers["scout"]):
         cycle = claim_next_task(peer)
-        transitions.finish_attempt(peer, cycle, apply_proposal(peer, cycle, reply))
+        transitions.finish_attempt(peer, cycle, apply_proposal(peer, cycle, reply).result)
         assert homes.has_open_task(peer)
     team.tick()
     team.run_rounds(2)

@@ -17,7 +17,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.integrations.a2a import ledger, rpc
 from peer.locator import Locator
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import confinement, permissions
@@ -142,7 +142,7 @@ def test_task_asks_a_question_and_returns_its_result_and_files(
         (directory / "wall.png").write_bytes(b"\xff")
         answers = [note for note in homes.list_task_notes(peer, task) if "blue" in note.text]
         senders = " ".join(note.sender for note in answers)
-        return AttemptOutcome(result=senders, metadata='{"files":["wall.png"]}')
+        return AttemptOutcome(result=senders, metadata=ResultMetadata(files=("wall.png",)))
 
     run_agent(cli, paint)
     [text], [file] = (artifact["parts"] for artifact in waiting.result()["artifacts"])

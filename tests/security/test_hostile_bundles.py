@@ -19,7 +19,7 @@ from peer.git.read_only import ChangeRefusedError
 from peer.mail.attachments import AttachmentSource
 from peer.storage.paths import select_identity
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
 from peer.tasks.transfer import private_attachments
@@ -406,6 +406,6 @@ def test_result_without_files_does_not_pass_with_the_files_of_an_earlier_one(
     directory = Path(locate_working_directory(shop.peer, task))
     directory.mkdir(parents=True)
     (directory / "report").touch()
-    transitions.finish_attempt(shop.peer, task, "done", '{"by":"scout@lab"}')
+    transitions.finish_attempt(shop.peer, task, "done", ResultMetadata(by="scout@lab"))
     run_merge_queues(shop.peer)
     assert homes.list_attempts(shop.peer, task)[-1].outcome == "check_failed"

@@ -10,7 +10,7 @@ from peer.core.local_peer import LocalPeer
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.budgets import limits as budgets
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge
@@ -357,7 +357,7 @@ def test_submitted_counters_can_be_raised(squad: Network) -> None:
     with scout.home.transaction():
         assert merge_state.record_conflict(scout, stored, first, "a.py")
         assert merge_state.record_failed_check(scout, stored, second, "it failed", None)
-        assert merge_state.record_landing(scout, stored, third, COMMIT, {})
+        assert merge_state.record_landing(scout, stored, third, COMMIT, NO_METADATA)
 
 
 def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:

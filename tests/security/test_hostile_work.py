@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -12,9 +11,11 @@ import pytest
 from peer.core.config.settings_editor import update_settings
 from peer.core.http import HttpRequestError, post_json
 from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import ResultMetadata
 from peer.tasks.submission import submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.merge_queue import run_merge_queues
+from soma_protocol import wire
 from soma_protocol.tasks import THINK
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
@@ -49,13 +50,13 @@ def test_command_that_checks_another_peers_task_result_inherits_no_secret_variab
     with open_peer_context(kay, "core") as core:
         submit.add_task(core, "fix it", options=TaskOptions(check="env | grep copper"))
         task = claim_next_task(core)
-        metadata = '{"by":"scout@lab"}'
+        metadata = ResultMetadata(by="scout@lab")
         with core.home.transaction():
             homes.apply_task_event(
                 core, task, "enqueued", 0, result="fixed", result_metadata=metadata
             )
         run_merge_queues(core)
-        output = json.loads(homes.get_task(core, task.id).result_metadata)["check"]["output"]
+        output = wire.dump_changed(homes.get_task(core, task.id).result_metadata)["check"]["output"]
     assert output == "JAVA_HOME=https://copper"
 
 

@@ -272,7 +272,7 @@ def test_task_that_is_declined_for_the_budget_never_fails() -> None:
     """SPEND-5."""
     core = make_team().peers["core"]
     task = start_task(core)._replace(interruptions=transitions.MAX_INTERRUPTIONS)
-    transitions.requeue_declined_task(core, task, "scout@lab.eu", EXHAUSTED_REASON)
+    transitions.requeue_declined_task(core, task, "scout@lab.eu", "no money", "cluster_budget")
     assert homes.get_task(core, task.id).state == "waiting"
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
@@ -17,6 +16,7 @@ from peer.tasks.lifecycle.topics import derive_task_topics
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
 from peer.tick.phases import run_tick
+from soma_protocol import wire
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import Endorsement
 from tests.support import homes
@@ -238,4 +238,4 @@ def test_topics_come_from_labels_and_the_name_of_the_repository() -> None:
 )
 def test_lesson_line_is_taken_out_of_the_output(output: str, result: str, lesson: str) -> None:
     outcome = extract_lesson(AttemptOutcome(result=output))
-    assert (outcome.result, json.loads(outcome.metadata).get("learned")) == (result, lesson)
+    assert (outcome.result, wire.dump_changed(outcome.metadata).get("learned")) == (result, lesson)

@@ -12,7 +12,7 @@ import pytest
 
 from peer.git.command import Git
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge
 from peer.tasks.submission import submit
@@ -60,7 +60,7 @@ def land(
         assert running is not None
         assert running.id == task.id
         homes.apply_task_event(shop.peer, running, "enqueued", now_ms, result="ok")
-        assert merge_state.record_landing(shop.peer, queue, shop.reload(task), commit, {})
+        assert merge_state.record_landing(shop.peer, queue, shop.reload(task), commit, NO_METADATA)
     return shop.reload(task)
 
 

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from peer.core.task_paths import get_task_dir
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.transitions import interrupt_attempt
 from peer.tasks.merging import merge
@@ -389,9 +389,9 @@ def test_decision_on_a_stale_task_or_branch_changes_nothing(
         task = task._replace(**{change: getattr(task, change) - 1})
     before = shop.reload(task), shop.get_queue(task)
     with shop.peer.home.transaction():
-        assert not merge_state.record_landing(shop.peer, queue, task, task.code.saved, {})
+        assert not merge_state.record_landing(shop.peer, queue, task, task.code.saved, NO_METADATA)
         assert not merge_state.record_conflict(shop.peer, queue, task, "b")
-        assert not merge_state.record_failed_check(shop.peer, queue, task, "red", {})
+        assert not merge_state.record_failed_check(shop.peer, queue, task, "red", NO_METADATA)
     assert (shop.reload(task), shop.get_queue(task)) == before
 
 

@@ -12,6 +12,7 @@ import pytest
 from peer.cli.commands.task.actions import fetch_task_result as fetch_command
 from peer.cli.errors import run_cli
 from peer.git.user_repository import UserRepository, count_uncommitted_files
+from peer.storage.tasks.rows import ResultMetadata
 from peer.tasks.merging.results import fetch_result
 from soma_protocol.errors import SomaError, UsageError
 from tests.support import homes
@@ -259,7 +260,7 @@ def test_task_fetch_copies_result_branch_and_files_without_overwriting(
     result = shop.get_task_dir(task) / "result"
     result.mkdir()
     (result / "report").write_text("all is well")
-    homes.set_result_metadata(shop.peer, '{"files":["report"]}')
+    homes.set_result_metadata(shop.peer, ResultMetadata(files=("report",)))
     argv = [task.id[:8], "--into", str(base / "clone"), "--branch", "fixed", *home]
     assert run_cli(fetch_command, [*argv, "--json"]) == 0
     assert json.loads(capfd.readouterr().out)["files"] == [str(base / "clone" / "report")]

@@ -11,7 +11,7 @@ from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import reviews, updates
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -22,6 +22,7 @@ from peer.tasks.submission.prepare import describe_limits
 from peer.tasks.transfer import records
 from peer.views.tasks import list_task_items
 from peer.worker.loop import run_slot
+from soma_protocol import wire
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskState, TaskSubmission
@@ -107,7 +108,9 @@ def get_state(network: Network, task: Task, name: str = "core") -> str:
 
 
 def get_summary(network: Network, task: Task) -> dict[str, Any]:
-    return reviews.get_review_summary(homes.get_task(network.peers["core"], task.id))
+    return dict(
+        wire.dump(homes.get_task(network.peers["core"], task.id).result_metadata).get("review", {})
+    )
 
 
 def list_review_states(network: Network, task: Task, name: str = "core") -> list[str]:
@@ -412,7 +415,7 @@ def test_reviewer_gets_the_input_and_result_files(tmp_path: Path) -> None:
         folder = Path(get_task_dir(peer, task.id), RESULT_DIR)
         folder.mkdir()
         (folder / "offer.txt").write_text("offered\n")
-        return AttemptOutcome(result="reported", metadata='{"files":["offer.txt"]}')
+        return AttemptOutcome(result="reported", metadata=ResultMetadata(files=("offer.txt",)))
 
     with open_peer_context(kay, "core") as core:
         options = TaskOptions(reviewer="scout")
@@ -421,5 +424,5 @@ def test_reviewer_gets_the_input_and_result_files(tmp_path: Path) -> None:
         kay.tick_all()
         kay("work", "--as", "scout")
         kay.tick_all()
-        summary = reviews.get_review_summary(homes.get_task(core, task.id))
+        summary = wire.dump(homes.get_task(core, task.id).result_metadata).get("review", {})
     assert summary["comments"].split() == ["ordered", "offered", "reported"]

@@ -10,25 +10,21 @@ import pytest
 from peer.core.local_peer import LocalPeer
 from peer.knowledge.track_record import rank_by_record
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.routing import choose_member
-from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
 from peer.views.reputation import describe_reputation, list_experts
 from peer.worker.loop import run_slot
-from soma_protocol import canonical
 from tests.support import homes
 from tests.support.network import Network
 from tests.support.tasks.network import dispatch_task, make_squad_network
 
 MEMBERS = [f"{name}@lab" for name in ("ann", "ben", "cy", "dee", "eve")]
 DONE = AttemptOutcome(result="done")
-GAVE_UP = AttemptOutcome(
-    result="beyond me", metadata=canonical.encode({transitions.GAVE_UP: True}).decode()
-)
+GAVE_UP = AttemptOutcome(result="beyond me", metadata=ResultMetadata(gave_up=True))
 TEXTS = {
     "sql": "Speed up the slow database query number {}",
     "css": "Fix the layout of the page number {} on phones",

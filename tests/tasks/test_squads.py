@@ -15,7 +15,7 @@ from peer.governance import policy
 from peer.mail.send import build_insight, send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.select_engine import select_engine
 from peer.tasks.lifecycle.context_files import collect_context_files
@@ -327,7 +327,7 @@ def test_remote_task_is_requeued_if_worker_crashes_before_attaching_its_result_f
     with scout.home.transaction():
         received = homes.claim_task(scout, 0, scout.clock.wall_ms())
         assert received is not None
-        homes.submit_result(scout, received, "drawn", '{"files":["plan.svg"]}')
+        homes.submit_result(scout, received, "drawn", ResultMetadata(files=("plan.svg",)))
     recover_orphaned_tasks(scout)
     assert get_outcome(network, received, "scout") == ("waiting", "drawn")
 

@@ -33,7 +33,8 @@ from peer.agents.acp.job import Job
 from peer.agents.acp.tool_calls import ToolCall, describe_content, get_kind, list_paths
 from peer.agents.base.event_fields import Json, get_text
 from peer.core.untrusted import quote_untrusted
-from soma_protocol.tasks import MAX_QUESTION_CHARS, parse_answer_note
+from peer.storage.tasks.rows import TaskNote
+from soma_protocol.tasks import MAX_QUESTION_CHARS
 
 Verdict = Literal["allow", "reject", "ask"]
 
@@ -173,12 +174,13 @@ def identify_question(question: str) -> str:
     return _hash_text(quote_untrusted(question))
 
 
-def collect_answers(notes: Iterable[str]) -> dict[str, bool]:
+def collect_answers(notes: Iterable[TaskNote]) -> dict[str, bool]:
     """Return whether each question that some notes answer was answered only with yes."""
     answers: dict[str, bool] = {}
-    for answer, quoted_question in filter(None, map(parse_answer_note, notes)):
-        key = _hash_text(quoted_question)
-        answers[key] = answers.get(key, True) and bool(_CONSENT.match(answer))
+    for note in notes:
+        if note.question is not None:
+            key = identify_question(note.question)
+            answers[key] = answers.get(key, True) and bool(_CONSENT.match(note.text))
     return answers
 
 

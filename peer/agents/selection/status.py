@@ -21,7 +21,6 @@ from soma_protocol import DAY_MS
 
 BUILT_IN_ENGINES: Final = ("claude", "codex", "gemini", "opencode")  # Also their executables.
 COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and problem key.
-# The start of the reason for postponing or declining a task. Coordinators recognize it.
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"
 
 

@@ -28,7 +28,6 @@ from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks.rows import Task
 from peer.tasks.transfer.artifacts import unpack_pending
 from peer.views.tasks import get_displayed_state
-from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 
 STATE_PREFIX = "TASK_STATE_"
@@ -101,9 +100,7 @@ def _build_file_artifacts(peer: Peer, task: Task, max_bytes: int) -> Iterator[Ro
     if peer.home.transfers.has_pending():
         task = unpack_pending(peer.context, task)
     directory = os.path.join(get_task_dir(peer.context, task.id), RESULT_DIR)
-    for name in map(
-        os.path.basename, canonical.decode(task.result_metadata.encode()).get("files", [])
-    ):
+    for name in map(os.path.basename, task.result_metadata.files):
         part = {"text": f"This file is not included; {peer.name} has it in task {task.id[:8]}."}
         try:
             with open_untrusted_file(directory, name) as file:

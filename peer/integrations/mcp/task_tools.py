@@ -43,11 +43,10 @@ from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.private_records import RECORD_KINDS
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.lifecycle.methods import find_skill, list_automatic_skills, list_skill_problems
-from peer.tasks.lifecycle.transitions import GAVE_UP
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import get_access_level
 from peer.tasks.policy.readers import list_readers
@@ -59,7 +58,6 @@ from peer.tasks.transfer.result_files import collect_result_files
 from peer.tasks.workspace.repositories import identify_task_repository
 from peer.terminal.state import take_pending_prompt
 from peer.views.task_notes import format_note
-from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_QUESTION_CHARS, THINK
@@ -154,16 +152,15 @@ class AttemptTools:
         """
         task = self.task
         text = validate_text(text)
-        metadata: dict[str, object] = {GAVE_UP: True} if failed else {}
-        if paths := [line.strip() for line in files.splitlines() if line.strip()]:
-            metadata["files"] = collect_result_files(peer.context, task, paths)
-        if learned.strip():
-            metadata["learned"] = validate_text(learned)
+        paths = [line.strip() for line in files.splitlines() if line.strip()]
+        metadata = ResultMetadata(
+            gave_up=failed,
+            files=tuple(collect_result_files(peer.context, task, paths)) if paths else (),
+            learned=validate_text(learned) if learned.strip() else None,
+        )
         with peer.home.transaction():
             unknown_ids = feedback.store_verdicts(peer.context, task, helped, wrong)
-            accepted = peer.home.tasks.submit_result(
-                task.id, task.attempt, text, canonical.encode(metadata).decode()
-            )
+            accepted = peer.home.tasks.submit_result(task.id, task.attempt, text, metadata)
         if not accepted:
             self.check_running()
         if unknown_ids:

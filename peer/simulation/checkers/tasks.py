@@ -19,7 +19,7 @@ _RECORDS_SQL = (
     "SELECT data FROM item WHERE author = ? AND kind = 'task-state' AND state = 'processed'"
 )
 _UNREPORTED_SQL = (
-    "SELECT 1 FROM task WHERE id = ? AND reason LIKE 'the attempt has ended;%' AND NOT EXISTS"
+    "SELECT 1 FROM task WHERE id = ? AND reason_code = 'result_sent' AND NOT EXISTS"
     " (SELECT 1 FROM item WHERE mine = 1 AND kind = 'task-event'"
     " AND json_extract(CAST(data AS TEXT), '$.body.task') = task.id"
     " AND json_extract(CAST(data AS TEXT), '$.body.action') IN ('result', 'question'))"

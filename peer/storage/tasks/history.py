@@ -1,4 +1,4 @@
-"""Store the history of tasks: their attempts, their notes and the agent runs that ran them."""
+"""Store the history of tasks: their attempts, their notes and the runs of their agents."""
 
 from __future__ import annotations
 
@@ -85,7 +85,9 @@ class TaskHistory:
         sql = "SELECT insight, verdict FROM task_insight WHERE task = ? AND verdict IS NOT NULL"
         return {row[0]: row[1] for row in self._db.read(sql, task.row_id)}
 
-    def add_note(self, task: Task, sender: str, text: str, now_ms: int) -> None:
+    def add_note(
+        self, task: Task, sender: str, text: str, now_ms: int, question: str | None = None
+    ) -> None:
         """Add a note for the agent that runs a task.
 
         Args:
@@ -93,13 +95,16 @@ class TaskHistory:
             sender: The note's author.
             text: The note.
             now_ms: The current time.
+            question: The agent's question, if the note answers it.
         """
         self._db.write(
-            "INSERT INTO task_note (task_row_id, sender, text, at) VALUES (?, ?, ?, ?)",
+            "INSERT INTO task_note (task_row_id, sender, text, at, question)"
+            " VALUES (?, ?, ?, ?, ?)",
             task.row_id,
             sender,
             text,
             now_ms,
+            question,
         )
         # A trigger would write to `task` without invalidating the cached queries on that table.
         sql = "UPDATE task SET revision = revision + 1 WHERE row_id = ? AND coordinator = ''"
@@ -108,7 +113,8 @@ class TaskHistory:
     def list_notes(self, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
         """Return a task's notes, oldest first, or with `undelivered` only those its agent lacks."""
         rows = self._db.read_cached(
-            "SELECT row_id, sender, text, at, delivered FROM task_note WHERE task_row_id = ?"
+            "SELECT row_id, sender, text, at, delivered, question FROM task_note"
+            " WHERE task_row_id = ?"
             " AND delivered <= ?"
             " ORDER BY row_id",
             task.row_id,
@@ -128,7 +134,7 @@ class TaskHistory:
         self._db.write("DELETE FROM task_note WHERE task_row_id = ? AND delivered = 0", task.row_id)
 
     def update_run(self, run_id: int, session_id: str | None, tokens: int, micro_usd: int) -> None:
-        """Update a run's session_id and its cumulative usage.
+        """Update a run's session id and its cumulative usage.
 
         Args:
             run_id: The run's row id.

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from peer.storage.database import Database
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
 from soma_protocol.words import expand_for_index
@@ -75,12 +75,11 @@ class PrivateRecordStore:
         if has_failed and after.attempt and not is_bystander:
             self.add_failure(after, after.reason, before.assignee or "", now_ms)
 
-    def add_result(self, task: Task, result: str, metadata_json: str, now_ms: int) -> None:
+    def add_result(self, task: Task, result: str, metadata: ResultMetadata, now_ms: int) -> None:
         """Record a task's result and lesson, or the decision of a planning cycle."""
-        metadata = json.loads(metadata_json)
-        lesson = f"\nLesson: {metadata['learned']}" if metadata.get("learned") else ""
+        lesson = f"\nLesson: {metadata.learned}" if metadata.learned else ""
         kind = DECISION if task.method == THINK else RESULT
-        self._add(task, kind, result + lesson, metadata.get("by", ""), now_ms)
+        self._add(task, kind, result + lesson, metadata.by or "", now_ms)
 
     def add_failure(self, task: Task, reason: str, worker: str, now_ms: int) -> None:
         """Record the latest failure of a task. `worker` is "" for the local peer."""

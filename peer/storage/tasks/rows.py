@@ -7,19 +7,38 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from dataclasses import field
 from functools import lru_cache
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple, TypedDict
 
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
 from soma_protocol import canonical, tasks, wire
+from soma_protocol.messages import Attachment
 from soma_protocol.records import record
+from soma_protocol.task_messages import SharedMetadata
 from soma_protocol.task_records import TaskCode
-from soma_protocol.tasks import Lifecycle, Outcome, State
+from soma_protocol.tasks import Lifecycle, Outcome, ReasonCode, State
 
 HELD: Final = "held"  # The state of a run whose worker waits for a steward's approval.
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
-BLOCKED_PREFIX = "blocked: "  # Starts the reason of a task whose checks cannot run.
+
+@record(kw_only=True)
+class ResultMetadata(SharedMetadata):
+    """The facts about a result. The fields that are declared here never leave this peer.
+
+    Attributes:
+        gave_up: Whether the submitted result reports that the agent could not do the task.
+        chose_to_wait: Whether a planning cycle has found nothing to do.
+        packed: The stored attachments that are sent to the coordinator with the result.
+    """
+
+    gave_up: bool = False
+    chose_to_wait: bool = False
+    packed: tuple[Attachment, ...] = ()
+
+
+NO_METADATA = ResultMetadata()
 
 
 @record(kw_only=True)
@@ -30,7 +49,7 @@ class PendingCommand:
     attempt: int
     action: str
     text: str
-    data: dict[str, Any]
+    data: dict[str, Any] = field(compare=False)  # This keeps a task hashable.
 
 
 class Task(NamedTuple):
@@ -57,8 +76,9 @@ class Task(NamedTuple):
         cause: The id of the task or item that created it.
         depth: The length of that chain of causes.
         result: The result, which an agent may submit while the task is still running.
-        result_metadata: The result's metadata, such as files and commits, as JSON.
-        reason: The reason for its latest failure or interruption.
+        result_metadata: The result's metadata, such as files and commits.
+        reason: The reason for its latest failure or interruption, for people.
+        reason_code: The same for programs, or "" if none acts on this reason.
         added_at: The time at which it was added.
         assignee: The address of the peer that runs it, "" if it awaits one, or None if it runs
             locally.
@@ -96,8 +116,9 @@ class Task(NamedTuple):
     cause: str | None
     depth: int
     result: str | None
-    result_metadata: str
+    result_metadata: ResultMetadata
     reason: str
+    reason_code: ReasonCode
     added_at: int
     assignee: str | None
     name: str | None
@@ -148,7 +169,13 @@ class Task(NamedTuple):
     @property
     def is_blocked(self) -> bool:
         """Whether its baseline or check cannot run until the coordinator's owner acts."""
-        return self.state in ("waiting", "merging") and self.reason.startswith(BLOCKED_PREFIX)
+        is_queued = self.state in ("waiting", "merging")
+        return is_queued and self.reason_code in ("check_blocked", "check_access_needed")
+
+    @property
+    def is_awaiting_access(self) -> bool:
+        """Whether a machine's owner must first approve its repository's hosts or ports."""
+        return not self.is_finished and self.reason_code in ("access_needed", "check_access_needed")
 
     @property
     def is_finished(self) -> bool:
@@ -156,11 +183,45 @@ class Task(NamedTuple):
         return self.state in tasks.FINISHED_STATES
 
 
+class TaskChanges(TypedDict, total=False):
+    """New values for the columns of a task. A `reason` without a `reason_code` clears the code."""
+
+    options: TaskOptions
+    origin: TaskOrigin
+    state: State
+    awaiting_approval: bool
+    not_before_ms: int
+    since_ms: int
+    attempt: int
+    failed_attempts: int
+    interruptions: int
+    slot: int | None
+    cause: str
+    result: str | None
+    result_metadata: ResultMetadata
+    reason: str
+    reason_code: ReasonCode
+    assignee: str | None
+    plan: str | None
+    question: str | None
+    submitter: str
+    coordinator: str
+    term: int
+    revision: int
+    code: TaskCode
+    processed_commands: int
+    pending_commands: tuple[PendingCommand, ...]
+    finished_day: None
+    resume_state: State
+    context_files: dict[str, str]
+
+
 # These columns hold records as JSON, without the fields that have their default values.
 _RECORD_COLUMNS: dict[int, Any] = {
     Task._fields.index("options"): TaskOptions,
     Task._fields.index("origin"): TaskOrigin,
     Task._fields.index("code"): TaskCode,
+    Task._fields.index("result_metadata"): ResultMetadata,
     Task._fields.index("pending_commands"): PendingCommand,
 }
 
@@ -183,11 +244,21 @@ def _decode_column(record_class: Any, text: str) -> Any:
 
 def encode_column(value: object) -> object:
     """Convert a field of a task to the value of its column."""
+    if value is NO_METADATA or value is USER_ORIGIN or value is DEFAULT_TASK_OPTIONS:
+        return "{}"
+    if isinstance(value, ResultMetadata):  # The name of a changed file need not be valid UTF-8.
+        text = json.dumps(wire.dump_changed(value), ensure_ascii=False)
+        return text.encode(errors="replace").decode()
     if hasattr(value, "__record__"):
         return canonical.encode(wire.dump_changed(value)).decode()
-    if isinstance(value, tuple):
-        return json.dumps([wire.dump(element) for element in value])
-    return value
+    return json.dumps(value, default=wire.dump) if isinstance(value, (tuple, dict)) else value
+
+
+def encode_changes(changes: TaskChanges) -> tuple[str, list[object]]:
+    """Return the assignments of the SQL statement that makes some changes, and their parameters."""
+    if "reason" in changes:
+        changes = {"reason_code": "", **changes}
+    return ", ".join(f"{name} = ?" for name in changes), [*map(encode_column, changes.values())]
 
 
 class TaskAttempt(NamedTuple):
@@ -199,13 +270,19 @@ class TaskAttempt(NamedTuple):
 
 
 class TaskNote(NamedTuple):
-    """A message for the agent that runs a task. `delivered` is 1 once the agent has seen it."""
+    """A message for the agent that runs a task.
+
+    Attributes:
+        delivered: 1 once the agent has seen it.
+        question: The agent's question if `text` is the answer to it, and otherwise None.
+    """
 
     row_id: int
     sender: str
     text: str
     at: int
     delivered: int
+    question: str | None = None
 
 
 class AgentRun(NamedTuple):

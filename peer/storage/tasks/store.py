@@ -10,16 +10,27 @@ Times are wall-clock milliseconds. Setting the clock back never delays a task; s
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Unpack
 
 from peer.storage.tasks.history import TaskHistory
 from peer.storage.tasks.merge_queues import MergeQueueStore
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.private_records import PrivateRecordStore
-from peer.storage.tasks.rows import HELD, Task, TaskAttempt, encode_column, load_task
+from peer.storage.tasks.rows import (
+    HELD,
+    NO_METADATA,
+    ResultMetadata,
+    Task,
+    TaskAttempt,
+    TaskChanges,
+    encode_changes,
+    encode_column,
+    load_task,
+)
 from soma_protocol import tasks
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.task_records import TaskCode
-from soma_protocol.tasks import Event, State
+from soma_protocol.tasks import Event, ReasonCode, State
 
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
 _SELECT_TASKS = f"SELECT {', '.join(Task._fields)} FROM task"
@@ -43,11 +54,12 @@ _HELD_BY_ASSIGNEE = (
     " WHERE agent_run.task_row_id = task.row_id"
     f" AND agent_run.attempt = task.attempt AND agent_run.state = '{HELD}')"
 )
-_RESET_COLUMNS = {
+_RETRY_CHANGES: TaskChanges = {
+    "finished_day": None,
     "failed_attempts": 0,
     "interruptions": 0,
     "result": None,
-    "result_metadata": "{}",
+    "result_metadata": NO_METADATA,
     "reason": "",
     "not_before_ms": 0,
 }
@@ -287,13 +299,10 @@ class TaskStore(TaskHistory):
             now_ms + _CLOCK_SKEW_MS,
         )
 
-    def list_postponed(self, reason: str) -> list[int]:
-        """Return the row ids of the waiting local tasks whose reason contains a text."""
-        sql = (
-            "SELECT row_id FROM task WHERE state = 'waiting' AND coordinator = ''"
-            " AND instr(reason, ?)"
-        )
-        return [row[0] for row in self._db.read_cached(sql, reason)]
+    def list_postponed(self, reason_code: ReasonCode) -> list[int]:
+        """Return the row ids of the tasks coordinated here that wait for this reason."""
+        sql = "SELECT row_id FROM task WHERE state = 'waiting' AND coordinator = ''"
+        return [row[0] for row in self._db.read_cached(f"{sql} AND reason_code = ?", reason_code)]
 
     def list_recurring(self) -> list[Task]:
         """Return the recurring tasks."""
@@ -472,10 +481,14 @@ class TaskStore(TaskHistory):
             self.record_attempt(task, TaskAttempt(task.attempt + 1, assignee, None))
         return bool(changed)
 
+    def update(self, row_id: int, **changes: Unpack[TaskChanges]) -> None:
+        """Set columns of a task, bypassing the state machine."""
+        assignments, values = encode_changes(changes)
+        self._db.write(f"UPDATE task SET {assignments} WHERE row_id = ?", *values, row_id)
+
     def set_code(self, task: Task, code: TaskCode) -> None:
         """Replace a task's merge queue and commits."""
-        encoded = encode_column(code)
-        self._db.write("UPDATE task SET code = ? WHERE row_id = ?", encoded, task.row_id)
+        self.update(task.row_id, code=code)
 
     def list_by_queue(self, queue_id: str) -> list[Task]:
         """Return the tasks of a merge queue, each after its dependencies."""
@@ -493,26 +506,23 @@ class TaskStore(TaskHistory):
         )
         return [load_task(row) for row in rows]
 
-    def postpone(self, task: Task, reason: str, until_ms: int, interruptions: int) -> None:
-        """Set the reason and the end of a task's delay, and its number of interruptions."""
-        sql = "UPDATE task SET reason = ?, not_before_ms = ?, interruptions = ? WHERE row_id = ?"
-        self._db.write(sql, reason, until_ms, interruptions, task.row_id)
-
-    def apply_event(self, task: Task, event: Event, now_ms: int, **columns: object) -> bool:
+    def apply_event(
+        self, task: Task, event: Event, now_ms: int, **changes: Unpack[TaskChanges]
+    ) -> bool:
         """Move a task to its next state, and update its dependents if it has finished.
 
         Args:
             task: The task, as the caller last read it.
             event: The event, as defined in `soma_protocol.tasks`.
             now_ms: The current time.
-            **columns: Further columns of the table `task` to set.
+            **changes: Further columns to set.
 
         Returns:
             False if the event is not allowed in that state, another process changed the task
             first, or the row is a replica.
         """
         state = tasks.next_state(task.state, event)
-        if state is None or not self._change_state(task, event, state, now_ms, columns):
+        if state is None or not self._change_state(task, event, state, now_ms, changes):
             return False
         if state in tasks.FINISHED_STATES:
             self._release_dependents(task, state, now_ms)
@@ -524,22 +534,19 @@ class TaskStore(TaskHistory):
         return True
 
     def _change_state(
-        self, task: Task, event: Event, state: State, now_ms: int, columns: dict[str, object]
+        self, task: Task, event: Event, state: State, now_ms: int, changes: TaskChanges
     ) -> bool:
         """Do what `apply_event` does, except for releasing or failing the task's dependents."""
-        defaults = {
-            "slot": None,
-            "question": None,
-            "assignee": "" if task.options.is_remote else None,
-        }
-        columns = defaults | columns
-        assignments = "".join(f", {name} = ?" for name in columns)
+        assignee = "" if task.options.is_remote else None
+        assignments, values = encode_changes(
+            {"slot": None, "question": None, "assignee": assignee, **changes}
+        )
         changed = self._db.write(
-            f"UPDATE task SET state = ?, since_ms = ?{assignments}"
+            f"UPDATE task SET state = ?, since_ms = ?, {assignments}"
             " WHERE row_id = ? AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
             state,
             now_ms,
-            *columns.values(),
+            *values,
             task.row_id,
             task.state,
             task.term,
@@ -582,13 +589,13 @@ class TaskStore(TaskHistory):
         ended = [] if state == "done" else [(task, state)]
         while ended:
             cause, outcome = ended.pop()
-            columns: dict[str, object] = {
+            changes: TaskChanges = {
                 "reason": f"its dependency {cause.id[:8]} {_OUTCOME_TEXT[outcome]}"
             }
             for dependent in self._list_dependents(cause, "waiting"):
                 # An aggregate task reports the missing parts itself.
                 if dependent.method != "aggregate":
-                    self._change_state(dependent, "failed permanently", "failed", now_ms, columns)
+                    self._change_state(dependent, "failed permanently", "failed", now_ms, changes)
                     self._recount_dependents(dependent)
                     ended.append((dependent, "failed"))
         self.promote_due(now_ms)
@@ -623,7 +630,7 @@ class TaskStore(TaskHistory):
         pending = [task]
         while pending:
             current = pending.pop()
-            if self.apply_event(current, "retried", now_ms, **_RESET_COLUMNS, finished_day=None):
+            if self.apply_event(current, "retried", now_ms, **_RETRY_CHANGES):
                 row_ids.append(current.row_id)
                 pending += reversed(self._prepare_dependents_for_retry(current))
         return [self.get_by_row_id(row_id) for row_id in row_ids]
@@ -649,14 +656,11 @@ class TaskStore(TaskHistory):
             )
         ]
 
-    def hold(self, task: Task) -> None:
-        """Keep a task that is `waiting` or `merging` where it is until a steward approves it."""
-        self._db.write("UPDATE task SET awaiting_approval = 1 WHERE row_id = ?", task.row_id)
-
     def approve(self, task_id: str, now_ms: int) -> None:
         """Release a task that was waiting for a steward's approval."""
         self._db.write(
-            "UPDATE task SET awaiting_approval = 0, reason = iif(submitter = '', reason, '')"
+            "UPDATE task SET awaiting_approval = 0, reason = iif(submitter = '', reason, ''),"
+            " reason_code = iif(submitter = '', reason_code, '')"
             " WHERE id = ?",
             task_id,
         )
@@ -681,14 +685,10 @@ class TaskStore(TaskHistory):
         if self.is_awaiting_approval(task_id):
             task = self.get(task_id)
             if task.coordinator:  # The next tick reports this to the coordinator.
-                sql = (
-                    "UPDATE task SET state = 'failed', awaiting_approval = 0, reason = ?"
-                    " WHERE row_id = ?"
-                )
-                self._db.write(sql, reason, task.row_id)
+                self.update(task.row_id, state="failed", awaiting_approval=False, reason=reason)
             else:
                 self.apply_event(
-                    task, "failed permanently", now_ms, awaiting_approval=0, reason=reason
+                    task, "failed permanently", now_ms, awaiting_approval=False, reason=reason
                 )
 
     def list_unreported_denials(self) -> list[Task]:
@@ -698,7 +698,7 @@ class TaskStore(TaskHistory):
         return [load_task(row) for row in self._db.read_cached(sql)]
 
     def submit_result(
-        self, task_id: str, attempt: int, result: str | None, metadata_json: str
+        self, task_id: str, attempt: int, result: str | None, metadata: ResultMetadata
     ) -> bool:
         """Save an agent's result while its attempt is still running.
 
@@ -706,7 +706,7 @@ class TaskStore(TaskHistory):
             task_id: The task's id.
             attempt: The attempt that the agent belongs to.
             result: The result text, which replaces a question, or None to save only metadata.
-            metadata_json: The result's metadata, as JSON.
+            metadata: The result's metadata.
 
         Returns:
             False if that attempt has already ended.
@@ -717,7 +717,7 @@ class TaskStore(TaskHistory):
                 " question = CASE WHEN ?1 IS NULL THEN question END"
                 " WHERE id = ?3 AND attempt = ?4 AND state = 'running'",
                 result,
-                metadata_json,
+                encode_column(metadata),
                 task_id,
                 attempt,
             )
@@ -747,10 +747,10 @@ class TaskStore(TaskHistory):
         )
         self._db.write(f"{sql} AND question = ?", task.row_id, task.attempt, question)
 
-    def reopen_result(self, task: Task, metadata_json: str, now_ms: int) -> None:
+    def reopen_result(self, task: Task, metadata: ResultMetadata, now_ms: int) -> None:
         """Requeue a task that awaits review. Unlike a return, this keeps and does not judge it."""
         self._change_state(
-            task, "ready", "open", now_ms, {"result_metadata": metadata_json, "reason": ""}
+            task, "ready", "open", now_ms, {"result_metadata": metadata, "reason": ""}
         )
 
     def count_by_key_prefix(self, prefix: str, since_ms: int) -> int:

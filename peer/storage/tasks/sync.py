@@ -1,13 +1,11 @@
-"""Store what is needed to replicate tasks: subscribers, and the fields that records overwrite."""
+"""Store what is needed to replicate tasks: subscribers, and the terms of a handover."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from typing import NamedTuple
 
 from peer.storage.database import Database
-from peer.storage.tasks.rows import encode_column
 from soma_protocol.tasks import State
 
 NEVER_SENT = -1
@@ -21,7 +19,7 @@ class Unsent(NamedTuple):
 
 
 class TaskSyncStore:
-    """The table `task_subscriber`, and direct updates of `task`. Writes require a transaction.
+    """The table `task_subscriber`, and related columns of `task`. Writes require a transaction.
 
     A subscriber is a peer that has had a role in a task. On the coordinator, each gets the task's
     records. On the submitter, a coordinator with `NEVER_SENT` has yet to be sent the submission.
@@ -59,15 +57,6 @@ class TaskSyncStore:
         )
         return [Unsent(*row) for row in rows]
 
-    def update(self, row_id: int, **columns: object) -> None:
-        """Set columns of the table `task`, bypassing the state machine."""
-        assignments = ", ".join(f"{name} = ?" for name in columns)
-        self._db.write(
-            f"UPDATE task SET {assignments} WHERE row_id = ?",
-            *map(encode_column, columns.values()),
-            row_id,
-        )
-
     def raise_revision(self, row_id: int) -> None:
         """Have a task's record sent again after a change that no trigger sees, such as its cost."""
         self._db.write("UPDATE task SET revision = revision + 1 WHERE row_id = ?", row_id)
@@ -77,12 +66,8 @@ class TaskSyncStore:
         state: State = self._db.read("SELECT resume_state FROM task WHERE row_id = ?", row_id)[0][0]
         return state
 
-    def set_context(self, row_id: int, files: Mapping[str, str]) -> None:
-        """Store the texts that a coordinator sent for the agent of an attempt, by file name."""
-        self.update(row_id, context_files=json.dumps(files))
-
     def get_context(self, row_id: int) -> dict[str, str]:
-        """Return the texts that `set_context` stored."""
+        """Return the texts that a coordinator sent for the agent of an attempt, by file name."""
         return dict(
             json.loads(
                 self._db.read("SELECT context_files FROM task WHERE row_id = ?", row_id)[0][0]

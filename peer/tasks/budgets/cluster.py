@@ -19,7 +19,6 @@ from peer.governance.authorization import get_authorization
 from soma_protocol.governance.documents import CLUSTER_RESOURCES, Budget
 from soma_protocol.records import record
 
-# The start of the reason for postponing or declining a task. Coordinators recognize it.
 EXHAUSTED_REASON: Final = "the cluster's budget is used up"
 _MICRO_USD_PER_DOLLAR = 1_000_000
 
@@ -105,7 +104,7 @@ def review_cluster_budgets(peer: LocalPeer) -> None:
     }
     problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
-    postponed = [] if exhausted else peer.home.tasks.list_postponed(EXHAUSTED_REASON)
+    postponed = [] if exhausted else peer.home.tasks.list_postponed("cluster_budget")
     if problems.get_subjects("cluster_budget") == set(exhausted) and not postponed:
         return
     # Each steward's own mailbox tells its steward, so that the members need not.
@@ -124,5 +123,5 @@ def review_cluster_budgets(peer: LocalPeer) -> None:
                 "cluster_budget", "critical" if is_steward else "warn", text, remedy, now_ms, key
             )
         for row_id in postponed:
-            peer.home.task_sync.update(row_id, not_before_ms=0, reason="")
+            peer.home.tasks.update(row_id, not_before_ms=0, reason="")
         peer.home.tasks.promote_due(now_ms)

@@ -31,13 +31,11 @@ from peer.tasks.budgets import daily as autonomy_budget
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record, replace
-from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL
+from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 
 MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
 _MONEY = RESOURCES.index("money")
-DAILY_BUDGET_EXHAUSTED = "the daily budget of autonomy is spent or reserved"
-UNTRUSTED_SHARE_EXHAUSTED = "the share of the daily budget for untrusted peers is spent or reserved"
 _RESERVED_RETRY_MS = 2 * 60_000
 
 
@@ -54,6 +52,7 @@ class Budget:
         reserved: The amount that other attempts or coordinators may still spend.
         keeps_last_portion: Whether the last portion is left for local agents.
         retry_ms: How long a local task waits if this budget is exhausted and refills.
+        reason_code: The code of `exhausted_reason`.
     """
 
     resource: str
@@ -64,6 +63,7 @@ class Budget:
     reserved: int = 0
     keeps_last_portion: bool = False
     retry_ms: int = HOUR_MS
+    reason_code: ReasonCode = ""
 
 
 class _Portion(NamedTuple):
@@ -79,7 +79,7 @@ def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
     """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
     exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
     if reason := cluster.find_exhausted_reason(peer):
-        exhausted.insert(0, Budget("money", 0, reason, refills=True))
+        exhausted.insert(0, Budget("money", 0, reason, refills=True, reason_code="cluster_budget"))
     return min(exhausted, key=lambda budget: budget.refills, default=None)
 
 
@@ -183,7 +183,7 @@ def set_local_portion(peer: LocalPeer, task: Task, portion: Amounts) -> None:
     options = peer.home.tasks.get_by_row_id(task.row_id).options
     limited = replace(options, tokens=tokens, allowance=micro_usd)
     if limited != options:
-        peer.home.task_sync.update(task.row_id, options=limited)
+        peer.home.tasks.update(task.row_id, options=limited)
 
 
 def has_spent_local_portion(peer: LocalPeer, task: Task) -> bool:
@@ -319,7 +319,8 @@ def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         yield Budget("money", portion - cost, reason, refills=False)
     if autonomy_budget.is_for_untrusted_peer(peer, task):
         available = autonomy_budget.compute_available_for_untrusted(peer, task)
-        yield Budget("money", available, UNTRUSTED_SHARE_EXHAUSTED, refills=True)
+        reason = "the share of the daily budget for untrusted peers is spent or reserved"
+        yield Budget("money", available, reason, refills=True, reason_code="daily_budget")
     spending = autonomy_budget.compute_spending(peer, excluded=task)
     is_for_goal = not task.origin.is_reply
     is_only_reserved = autonomy_budget.compute_available(
@@ -328,7 +329,8 @@ def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     yield Budget(
         "money",
         autonomy_budget.compute_available(peer, spending, is_for_goal=is_for_goal),
-        DAILY_BUDGET_EXHAUSTED,
+        "the daily budget of autonomy is spent or reserved",
+        reason_code="daily_budget",
         refills=True,
         share=autonomy_budget.get_usual_portion(peer),
         reserved=spending.reserved,

@@ -194,11 +194,13 @@ def _explain_missing_workers(peer: LocalPeer) -> None:
         reason = engine_offers.describe_missing_engine(
             peer, task.options, task.origin, task.submitter
         )
-        was_missing = task.reason.startswith(engine_offers.MISSING_ENGINE_REASON)
+        was_missing = task.reason_code == "engine_missing"
         if reason != task.reason and (reason or was_missing):
             with peer.home.transaction():
                 if peer.home.tasks.get_by_row_id(task.row_id) == task:
-                    peer.home.task_sync.update(task.row_id, reason=reason)
+                    peer.home.tasks.update(
+                        task.row_id, reason=reason, reason_code="engine_missing" if reason else ""
+                    )
                     peer.home.task_sync.raise_revision(task.row_id)
 
 

@@ -12,10 +12,10 @@ from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.budgets import limits as budgets
 from peer.tasks.dispatch.announcements import tally_results
-from peer.tasks.lifecycle import merge_state, transitions
+from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
@@ -51,7 +51,7 @@ def start_assignment(
     home = peer.home
     now_ms = peer.clock.wall_ms()
     _apply_terms(peer, task, assignment)
-    home.task_sync.update(task.row_id, assignee=peer.address if was_claimed else None)
+    home.tasks.update(task.row_id, assignee=peer.address if was_claimed else None)
     home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
     task = home.tasks.get_by_row_id(task.row_id)
     if is_lost_epoch(peer, assignment.epoch):
@@ -65,21 +65,28 @@ def start_assignment(
         return None
     try:
         if rule := permissions.admit_foreign_task(peer, task):
-            home.task_sync.update(task.row_id, state="waiting", awaiting_approval=1)
+            home.tasks.update(task.row_id, state="waiting", awaiting_approval=True)
             report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
-        elif reason := network_access.find_attempt_blocker(peer, task):
-            _wait_for_access(peer, task, reason)
+        elif blocker := network_access.find_attempt_blocker(peer, task):
+            _wait_for_access(peer, task, blocker)
     except (HumanNeededError, UsageError) as error:
         transitions.end_assignment(peer, task, "refuse", f"{peer.name} refused: {error}")
         return str(error)
     return None
 
 
-def _wait_for_access(peer: LocalPeer, task: Task, reason: str) -> None:
+def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.AccessBlocker) -> None:
     """Hold an attempt until its hosts and ports are approved, or decline it if they cannot be."""
-    if network_access.is_awaiting_access(task._replace(reason=reason)):
-        peer.home.task_sync.update(task.row_id, state="waiting", awaiting_approval=1, reason=reason)
-        report_to_coordinator(peer, task, "hold", reason)
+    reason, reason_code = blocker
+    if reason_code == "access_needed":
+        peer.home.tasks.update(
+            task.row_id,
+            state="waiting",
+            awaiting_approval=True,
+            reason=reason,
+            reason_code=reason_code,
+        )
+        report_to_coordinator(peer, task, "hold", reason, reason_code)
     else:
         transitions.end_assignment(peer, task, "decline", reason)
 
@@ -88,15 +95,15 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
     home = peer.home
     options = replace(task.options, lease=assignment.lease_ms)
-    check = canonical.decode(task.result_metadata.encode()).get("check")
-    home.task_sync.update(
+    check = task.result_metadata.check
+    home.tasks.update(
         task.row_id,
         options=options,
         result=None,
-        result_metadata=merge_state.encode_metadata({"check": check} if check else {}),
+        result_metadata=ResultMetadata(check=check),
+        context_files=assignment.context_files,
     )
     budgets.set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))
-    home.task_sync.set_context(task.row_id, assignment.context_files)
 
 
 def reply_to_assignment(
@@ -162,7 +169,7 @@ def cancel_unauthorized_tasks(peer: LocalPeer) -> None:
                 transitions.end_assignment(peer, current, "decline", reason)
                 if current.submitter:
                     store.set_replica_state(current, "cancelled", now_ms)
-                    peer.home.task_sync.update(current.row_id, reason=reason)
+                    peer.home.tasks.update(current.row_id, reason=reason)
             elif not current.is_finished:
                 transitions.apply_cancellation(peer, current, reason)
             pending = store.list_subtasks(task)

@@ -84,7 +84,7 @@ def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
     if task.coordinator:  # The attempt must have been assigned to this peer, and not have started.
         if task.state != "open" or task.assignee is not None:
             return False
-        peer.home.task_sync.update(task.row_id, assignee=peer.address)
+        peer.home.tasks.update(task.row_id, assignee=peer.address)
         tasks.set_replica_state(task, "running", now_ms)
     else:
         # Retrying a task also requeues the tasks that failed because of it.

@@ -20,8 +20,6 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import WORK_VERSION
 
-MISSING_ENGINE_REASON = "no eligible peer offers"
-
 
 def list_peer_engines(peer: LocalPeer, name: str, *, is_own_task: bool = False) -> list[str] | None:
     """Return the engines that a peer offers, or None if its heartbeats do not tell.
@@ -110,7 +108,7 @@ def describe_missing_engine(
         return ""
     offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
     need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"
-    return f"{MISSING_ENGINE_REASON} {need} now ({'; '.join(offers) or 'there is none'})"
+    return f"no eligible peer offers {need} now ({'; '.join(offers) or 'there is none'})"
 
 
 def _list_eligible_workers(peer: LocalPeer, options: TaskOptions, submitter: str) -> list[str]:

@@ -131,6 +131,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         names = ", ".join(dict.fromkeys(name for name, _ in permitted))
         return AttemptOutcome(
             error=f"{ALL_PAUSED_REASON} for this task ({names}): {reason}",
+            reason_code="engines_paused",
             retry_at_ms=until_ms,
         )
     if obstacles:

@@ -17,7 +17,6 @@ from peer.core.task_environment import list_worker_slots, slot_lock_name
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.methods import uses_agent
 
-MISSING_LOGIN_REASON = "the worker lacks a login that only a shell has"  # The start of a reason.
 _START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.
 _POLL_INTERVAL_MS = 500
 _MAX_EXAMINED_TASKS = 20  # The newest ones. Every submission looks, so a long queue must not count.
@@ -44,7 +43,7 @@ def wait_with_login(peer: LocalPeer) -> bool:
         with peer.home.transaction():
             for task in _list_dependent_tasks(peer):
                 if task.state == "waiting":
-                    peer.home.task_sync.update(task.row_id, not_before_ms=0, reason="")
+                    peer.home.tasks.update(task.row_id, not_before_ms=0, reason="")
             peer.home.tasks.promote_due(peer.clock.wall_ms())
     return True
 
@@ -53,7 +52,7 @@ def _list_dependent_tasks(peer: LocalPeer) -> list[Task]:
     """Return the local tasks that are about to start and whose secrets this process has."""
     store = peer.home.tasks
     tasks = store.list_by_state(("open", "running"), limit=_MAX_EXAMINED_TASKS)
-    tasks += map(store.get_by_row_id, store.list_postponed(MISSING_LOGIN_REASON))
+    tasks += map(store.get_by_row_id, store.list_postponed("login_missing"))
     pending = [task for task in tasks if task.assignee is None and _is_about_to_start(peer, task)]
     secrets = list_own_secrets(peer).items() if pending else {}.items()
     return [

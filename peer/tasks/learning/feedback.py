@@ -20,8 +20,6 @@ from peer.reputation.scores import ReputationScorer
 from peer.storage.tasks.rows import Task
 from soma_protocol.records import record
 
-# Quoted text has a margin, so other peers cannot write such a line.
-_INTRODUCTION = re.compile(rf"^Insight (\w{{{ID_CHARS}}}) from ", re.MULTILINE)
 _REPORT_LINE = re.compile(r"[*`\s]*(HELPED|WRONG|FAILED|LESSON)[*`]*:[*`]*(.*)")
 
 
@@ -60,11 +58,6 @@ def parse_closing_report(output: str) -> ClosingReport:
     has_failed = failure.strip(".").lower() not in ("", "0", "no", "none", "false")
     text = "\n".join([*lines, *([failure] if has_failed else lessons)])
     return ClosingReport(text, values["HELPED"], values["WRONG"], has_failed)
-
-
-def list_prompt_insights(prompt: str) -> list[str]:
-    """Return the id prefixes of the insights that a prompt shows."""
-    return _INTRODUCTION.findall(prompt)
 
 
 def record_shown_insights(peer: LocalPeer, task: Task, ids: Iterable[str]) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from soma_protocol import canonical
 from soma_protocol.records import replace
 
 LESSON_PREFIX = "LESSON:"
@@ -22,6 +21,6 @@ def extract_lesson(outcome: AttemptOutcome) -> AttemptOutcome:
     for index in reversed(range(len(lines))[-_MAX_TRAILING_LINES:]):
         if match := _LESSON_LINE.match(lines[index]):
             result = "\n".join(lines[:index] + lines[index + 1 :]).strip() or outcome.result
-            metadata = canonical.decode(outcome.metadata.encode()) | {"learned": match[1].strip()}
-            return replace(outcome, result=result, metadata=canonical.encode(metadata).decode())
+            metadata = replace(outcome.metadata, learned=match[1].strip())
+            return replace(outcome, result=result, metadata=metadata)
     return outcome

@@ -16,26 +16,25 @@ Every function that writes must be called inside a transaction.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, Unpack
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.rows import Task
-from soma_protocol import canonical, limits, tasks
+from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
+from soma_protocol import limits, tasks
 from soma_protocol.records import replace
+from soma_protocol.task_messages import CheckSummary
 from soma_protocol.task_records import MAX_LANDED_COMMITS, MergeQueueState, TaskCode
-from soma_protocol.tasks import Event
+from soma_protocol.tasks import Event, ReasonCode
 
 MAX_CONFLICTS = 5
 MAX_FAILED_CHECKS = 3
 MAX_ERRORS = 10  # Of the merge queue itself, such as a full disk.
 RETRY_DELAY_MS = 30_000
 _MAX_REASON_CHARS = 300
-
-Metadata = Mapping[str, Any]
 
 
 def accept_submission(peer: LocalPeer, submitter: str, state: MergeQueueState, path: str) -> None:
@@ -265,7 +264,7 @@ def fail_without_predecessor(peer: LocalPeer, task: Task) -> bool:
 
 
 def record_baseline(
-    peer: LocalPeer, queue: MergeQueue, failure: str = "", check: Metadata | None = None
+    peer: LocalPeer, queue: MergeQueue, failure: str = "", check: CheckSummary | None = None
 ) -> bool:
     """Record the result of the repository's setup and check on the user's commit.
 
@@ -293,7 +292,11 @@ def record_baseline(
 
 
 def record_task_baseline(
-    peer: LocalPeer, queue: MergeQueue, task: Task, failure: str = "", check: Metadata | None = None
+    peer: LocalPeer,
+    queue: MergeQueue,
+    task: Task,
+    failure: str = "",
+    check: CheckSummary | None = None,
 ) -> bool:
     """Let a task start, or pause it because its own check command cannot be run.
 
@@ -311,13 +314,17 @@ def record_task_baseline(
         _pause_task(peer, current, f"before the task, {failure}", check)
         return True
     _update_code(peer, current, needs_baseline=False)
-    peer.home.tasks.postpone(current, "", 0, 0)
+    peer.home.tasks.update(current.row_id, reason="", not_before_ms=0, interruptions=0)
     peer.home.tasks.promote_due(peer.clock.wall_ms())
     return True
 
 
 def record_landing(
-    peer: LocalPeer, queue: MergeQueue | None, task: Task, commit: str | None, metadata: Metadata
+    peer: LocalPeer,
+    queue: MergeQueue | None,
+    task: Task,
+    commit: str | None,
+    metadata: ResultMetadata,
 ) -> bool:
     """Finish a task whose checks have passed, or send it to review if it has not been accepted.
 
@@ -332,15 +339,15 @@ def record_landing(
     if current is None:
         return False
     code = current.code
-    columns = {
-        "result_metadata": encode_metadata(metadata),
+    columns: TaskChanges = {
+        "result_metadata": metadata,
         "reason": "",
         "not_before_ms": 0,
         "interruptions": 0,
     }
     changes: dict[str, Any] = {"conflicts": 0, "failed_checks": 0, "needs_baseline": False}
     review_event = task.options.review_event
-    if review_event and not metadata.get("accepted") and not code.is_withdrawn:
+    if review_event and not metadata.accepted and not code.is_withdrawn:
         return _apply_event(peer, _update_code(peer, current, **changes), review_event, **columns)
     if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
         reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
@@ -351,7 +358,7 @@ def record_landing(
         revision = _update_queue(
             peer, peer.home.merge_queues.get(queue.id), tip=commit
         ).state.revision
-        columns["result_metadata"] = encode_metadata({**metadata, "commit": commit})
+        columns["result_metadata"] = replace(metadata, commit=commit)
         changes |= {"landed": (*code.landed, commit), "last_revision": revision}
         if not code.landed:
             changes |= {"first_revision": revision, "parent": queue.state.tip}
@@ -405,7 +412,11 @@ def record_conflict(
 
 
 def record_failed_check(
-    peer: LocalPeer, queue: MergeQueue | None, task: Task, reason: str, metadata: Metadata | None
+    peer: LocalPeer,
+    queue: MergeQueue | None,
+    task: Task,
+    reason: str,
+    metadata: ResultMetadata | None,
 ) -> bool:
     """Return a result that failed a check or was refused to its agent, or fail the task.
 
@@ -427,7 +438,7 @@ def record_failed_check(
             "\nIt was checked in a fresh checkout, together with the other accepted changes. Your"
             " working directory now has those changes too."
         )
-    metadata = _drop_verdicts(current) if metadata is None else {**metadata, "accepted": False}
+    metadata = _drop_verdicts(current) if metadata is None else replace(metadata, accepted=False)
     is_final = current.code.failed_checks >= MAX_FAILED_CHECKS
     return _return_to_agent(peer, current, "refused", reason, note, metadata, is_final)
 
@@ -441,13 +452,14 @@ def record_invalid_result(peer: LocalPeer, task: Task, reason: str) -> bool:
     event: Event = "failed permanently" if failures >= tasks.MAX_ATTEMPTS else "failed"
     retry_at_ms = peer.clock.wall_ms() + tasks.retry_backoff_ms(failures)
     reason = one_line(reason, _MAX_REASON_CHARS)
-    columns = {
+    columns: TaskChanges = {
+        "reason": reason,
         "failed_attempts": failures,
         "not_before_ms": retry_at_ms,
         "result": None,
-        "result_metadata": "{}",
+        "result_metadata": NO_METADATA,
     }
-    return _apply_event(peer, current, event, reason=reason, **columns)
+    return _apply_event(peer, current, event, **columns)
 
 
 def fail_task(peer: LocalPeer, task: Task, reason: str) -> bool:
@@ -456,13 +468,16 @@ def fail_task(peer: LocalPeer, task: Task, reason: str) -> bool:
     return current is not None and _apply_event(peer, current, "failed permanently", reason=reason)
 
 
-def postpone_task(peer: LocalPeer, task: Task, reason: str, *, is_error: bool) -> None:
+def postpone_task(
+    peer: LocalPeer, task: Task, reason: str, reason_code: ReasonCode = "", *, is_error: bool
+) -> None:
     """Leave a task where it is, because its baseline, check or landing cannot run now.
 
     Args:
         peer: The local peer.
         task: The task, as it was before the step.
         reason: The explanation to show to the user.
+        reason_code: The code of the reason.
         is_error: Whether the step went wrong, rather than waiting for something. The task fails
             after `MAX_ERRORS` such steps.
     """
@@ -474,25 +489,18 @@ def postpone_task(peer: LocalPeer, task: Task, reason: str, *, is_error: bool) -
     if is_error and errors >= MAX_ERRORS:
         _apply_event(peer, current, "failed permanently", reason=reason)
     else:
-        peer.home.tasks.postpone(current, reason, peer.clock.wall_ms() + RETRY_DELAY_MS, errors)
+        peer.home.tasks.update(
+            current.row_id,
+            reason=reason,
+            reason_code=reason_code,
+            not_before_ms=peer.clock.wall_ms() + RETRY_DELAY_MS,
+            interruptions=errors,
+        )
 
 
 def is_current(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> bool:
     """Return whether a step that started from this copy of a task and its queue still counts."""
     return _reload_unchanged(peer, queue, task) is not None
-
-
-def encode_metadata(metadata: Metadata) -> str:
-    """Encode result metadata as JSON, even if a file name is not valid UTF-8."""
-    return canonical.encode(_replace_surrogates(dict(metadata))).decode()
-
-
-def _replace_surrogates(value: Any) -> Any:
-    if isinstance(value, str):
-        return value.encode(errors="replace").decode()
-    if isinstance(value, dict):
-        return {name: _replace_surrogates(element) for name, element in value.items()}
-    return [_replace_surrogates(element) for element in value] if isinstance(value, list) else value
 
 
 def _reload_unchanged(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> Task | None:
@@ -533,13 +541,13 @@ def _return_to_agent(
     event: Event,
     reason: str,
     note: str,
-    metadata: Metadata,
+    metadata: ResultMetadata,
     is_final: bool,
 ) -> bool:
     if task.code.merged:  # The user has the work, so the rebuilt branch can do without it.
         return _finish_merged_task(peer, task)
-    columns = {
-        "result_metadata": encode_metadata(metadata),
+    columns: TaskChanges = {
+        "result_metadata": metadata,
         "reason": one_line(reason, _MAX_REASON_CHARS),
     }
     peer.home.tasks.set_outcome(task, tasks.EVENT_OUTCOMES[event])
@@ -547,7 +555,8 @@ def _return_to_agent(
     if is_final:
         return _apply_event(peer, task, "failed permanently", **columns)
     task = _update_code(peer, task, needs_baseline=False)
-    return _apply_event(peer, task, event, result=None, not_before_ms=0, **columns)
+    columns.update({"result": None, "not_before_ms": 0})
+    return _apply_event(peer, task, event, **columns)
 
 
 def _finish_merged_task(peer: LocalPeer, task: Task) -> bool:
@@ -557,23 +566,26 @@ def _finish_merged_task(peer: LocalPeer, task: Task) -> bool:
     return _apply_event(peer, task, "done", reason="")
 
 
-def _drop_verdicts(task: Task) -> dict[str, Any]:
+def _drop_verdicts(task: Task) -> ResultMetadata:
     """Return a task's result metadata without the check's and the reviewer's verdict."""
-    metadata = canonical.decode(task.result_metadata.encode())
-    verdicts = ("check", "review", "accepted")
-    return {name: value for name, value in metadata.items() if name not in verdicts}
+    return replace(task.result_metadata, check=None, review=None, accepted=None)
 
 
-def _pause_task(peer: LocalPeer, task: Task, failure: str, check: Metadata | None) -> None:
+def _pause_task(peer: LocalPeer, task: Task, failure: str, check: CheckSummary | None) -> None:
     reason = one_line(failure, _MAX_REASON_CHARS)
     question = (
         f"The baseline failed: {reason}. Commit a fix and run `peer task rebase`, or continue"
         f" anyway with `peer task retry {task.id[:8]} --no-baseline`."
     )
-    metadata = canonical.decode(task.result_metadata.encode()) | {"check": dict(check or {})}
+    metadata = replace(task.result_metadata, check=check)
     task = _update_code(peer, task, needs_baseline=True)
-    columns = {"reason": reason, "question": question, "result_metadata": encode_metadata(metadata)}
-    _apply_event(peer, task, "baseline failed", not_before_ms=0, **columns)
+    columns: TaskChanges = {
+        "reason": reason,
+        "question": question,
+        "not_before_ms": 0,
+        "result_metadata": metadata,
+    }
+    _apply_event(peer, task, "baseline failed", **columns)
 
 
 def _resume_paused_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
@@ -584,10 +596,9 @@ def _resume_paused_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
 
 def _resume_task(peer: LocalPeer, task: Task) -> None:
     """Put a paused task back where it was: in the merge queue if it has a result."""
-    metadata = canonical.decode(task.result_metadata.encode())
-    metadata.pop("check", None)
+    metadata = replace(task.result_metadata, check=None)
     event: Event = "answered" if task.result is None else "enqueued"
-    _apply_event(peer, task, event, reason="", result_metadata=encode_metadata(metadata))
+    _apply_event(peer, task, event, reason="", result_metadata=metadata)
 
 
 def _withdraw_task(peer: LocalPeer, task: Task) -> None:
@@ -604,8 +615,8 @@ def _withdraw_code(code: TaskCode) -> TaskCode:
     return replace(code, saved=saved, landed=(), is_withdrawn=code.saved is None, parent=None)
 
 
-def _apply_event(peer: LocalPeer, task: Task, event: Event, **columns: object) -> bool:
-    return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **columns)
+def _apply_event(peer: LocalPeer, task: Task, event: Event, **changes: Unpack[TaskChanges]) -> bool:
+    return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **changes)
 
 
 def _update_code(peer: LocalPeer, task: Task, **changes: Any) -> Task:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from peer.storage.tasks.rows import NO_METADATA, ResultMetadata
 from soma_protocol.records import record
+from soma_protocol.tasks import ReasonCode
 
 
 @record(kw_only=True)
@@ -11,16 +13,18 @@ class AttemptOutcome:
 
     Attributes:
         result: The result text.
-        metadata: The result metadata as a JSON object.
+        metadata: The result metadata.
         error: The error to show to the user, or empty after a success.
+        reason_code: The code of that error, if the task is requeued.
         is_permanent: Whether a retry would not help.
         retry_at_ms: If set, the task is requeued for this Unix time and no failure is counted.
         question: The agent's question for the submitter, which takes the place of a result.
     """
 
     result: str = ""
-    metadata: str = "{}"
+    metadata: ResultMetadata = NO_METADATA
     error: str = ""
+    reason_code: ReasonCode = ""
     is_permanent: bool = False
     retry_at_ms: int | None = None
     question: str = ""

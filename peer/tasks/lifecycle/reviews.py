@@ -12,8 +12,6 @@ but a clear verdict from the named reviewer leaves the decision to the user.
 
 from __future__ import annotations
 
-from typing import Any
-
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
@@ -21,7 +19,8 @@ from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import merge_state, transitions
 from soma_protocol import canonical, limits
-from soma_protocol.task_messages import TaskRecord
+from soma_protocol.records import replace
+from soma_protocol.task_messages import ReviewSummary, TaskRecord
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import AGENT, MAX_REVIEW_ROUNDS, parse_verdict
 
@@ -44,7 +43,7 @@ def advance_reviews(peer: LocalPeer) -> None:
             elif review.is_finished:
                 _apply_verdict(peer, task, review)
             elif (progress := _describe_progress(peer, task, review)) != task.reason:
-                peer.home.task_sync.update(task.row_id, reason=progress)
+                peer.home.tasks.update(task.row_id, reason=progress)
         for review in store.list_open_reviews():
             _end_if_obsolete(peer, review)
 
@@ -60,11 +59,6 @@ def list_reviews(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the reviews of a task that are stored here, oldest first."""
     subtasks = peer.home.tasks.list_subtasks(task) if task.options.reviewer else ()
     return [subtask for subtask in subtasks if subtask.origin.review_of]
-
-
-def get_review_summary(task: Task) -> dict[str, Any]:
-    """Return the fields of a task's latest `ReviewSummary`, or nothing if it has none."""
-    return _load_metadata(task).get("review") or {}
 
 
 def is_requested_review(peer: LocalPeer, record: TaskRecord, author: str) -> bool:
@@ -111,18 +105,13 @@ def _build_text(task: Task) -> str:
     return f"Review of {task.id[:8]}: {task.text}"
 
 
-def _load_metadata(task: Task) -> dict[str, Any]:
-    metadata: dict[str, Any] = canonical.decode(task.result_metadata.encode())
-    return metadata
-
-
 def _find_current_review(peer: LocalPeer, task: Task) -> Task | None:
     """Return the review that this peer has added for a task's present term and attempt."""
-    summary = get_review_summary(task)
-    if summary.get("attempt") != task.attempt:
+    summary = task.result_metadata.review
+    if summary is None or summary.attempt != task.attempt:
         return None
     for review in list_reviews(peer, task):
-        if (review.id, review.coordinator, review.term) == (summary["task"], "", task.term):
+        if (review.id, review.coordinator, review.term) == (summary.task, "", task.term):
             return review
     return None
 
@@ -136,14 +125,12 @@ def _list_authors(peer: LocalPeer, task: Task) -> set[str]:
 def _add_review(peer: LocalPeer, task: Task) -> None:
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
-    metadata = _load_metadata(task)
-    metadata.pop("review", None)
-    result_files = (RESULT_FILE_PREFIX + name for name in metadata.get("files", ()))
+    metadata = replace(task.result_metadata, review=None)
+    result_files = (RESULT_FILE_PREFIX + name for name in metadata.files)
     files = (*task.options.files, *result_files)
     if len(files) > _MAX_FILES or len(set(files)) < len(files):
         reason = "it has too many files for a review, or two of the same name"
-        made = merge_state.encode_metadata(metadata)
-        store.apply_event(task, "needs review", now_ms, reason=reason, result_metadata=made)
+        store.apply_event(task, "needs review", now_ms, reason=reason, result_metadata=metadata)
         return
     options = TaskOptions(
         on=peer.short_name(task.options.reviewer),
@@ -164,7 +151,7 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
         priority=task.priority,
         cause=task.id,
     )
-    peer.home.task_sync.update(review.row_id, submitter=task.submitter, term=task.term)
+    peer.home.tasks.update(review.row_id, submitter=task.submitter, term=task.term)
     if task.submitter:
         peer.home.task_sync.subscribe(review.row_id, task.submitter)
     authors = _list_authors(peer, task)
@@ -172,15 +159,15 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
     del all_authors[limits.held_tasks_max :]
     base = task.code.saved or task.code.base
     store.set_code(review, TaskCode(queue=task.code.queue, base=base, authors=tuple(all_authors)))
-    metadata["review"] = {
-        "task": review_id,
-        "reviewer": task.options.reviewer,
-        "attempt": task.attempt,
-        "is_author": task.options.reviewer in authors,
-    }
-    peer.home.task_sync.update(
+    summary = ReviewSummary(
+        task=review_id,
+        reviewer=task.options.reviewer,
+        attempt=task.attempt,
+        is_author=task.options.reviewer in authors,
+    )
+    store.update(
         task.row_id,
-        result_metadata=merge_state.encode_metadata(metadata),
+        result_metadata=replace(metadata, review=summary),
         reason=_describe_progress(peer, task, review),
     )
 
@@ -204,9 +191,10 @@ def _apply_verdict(peer: LocalPeer, task: Task, review: Task) -> None:
     elif (store.list_attempts(review)[-1].worker or peer.address) != task.options.reviewer:
         verdict = "failed"
         comments = f"another peer than {name} did the review"
-    metadata = _load_metadata(task)
-    metadata["review"] |= {"verdict": verdict, "comments": comments[:_MAX_COMMENT_CHARS]}
-    peer.home.task_sync.update(task.row_id, result_metadata=merge_state.encode_metadata(metadata))
+    metadata = task.result_metadata
+    assert metadata.review is not None
+    summary = replace(metadata.review, verdict=verdict, comments=comments[:_MAX_COMMENT_CHARS])
+    store.update(task.row_id, result_metadata=replace(metadata, review=summary))
     task = store.get_by_row_id(task.row_id)
     returns = sum(attempt.outcome == "returned" for attempt in store.list_attempts(task))
     if verdict == "accept" and not task.options.review:
@@ -240,9 +228,7 @@ def _end_if_obsolete(peer: LocalPeer, review: Task) -> None:
     if review.coordinator:
         # A former coordinator may be dead, and would then never report the end of its review.
         if task is not None and task.term != review.term:
-            peer.home.task_sync.update(
-                review.row_id, assignee="", reason="the reviewed task was moved"
-            )
+            peer.home.tasks.update(review.row_id, assignee="", reason="the reviewed task was moved")
             peer.home.tasks.set_replica_state(review, "cancelled", peer.clock.wall_ms())
     elif review.state == "failed":
         transitions.apply_cancellation(peer, review, review.reason)

@@ -13,20 +13,20 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from peer.agents.selection.status import ALL_PAUSED_REASON
 from peer.core.local_peer import LocalPeer
 from peer.core.schedule import Timetable, check_cron
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.mail.replies import send_reply
-from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import cluster, limits
+from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
+from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.updates import report_to_coordinator
-from soma_protocol import DAY_MS, canonical, tasks
+from soma_protocol import DAY_MS, tasks
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.page import ALL
-from soma_protocol.tasks import THINK, Event, State
+from soma_protocol.records import replace
+from soma_protocol.tasks import THINK, Event, ReasonCode, State
 
 ALREADY_READ = "the question has already been read"
 MAX_LESSON_CHARS = 1_000
@@ -38,7 +38,7 @@ _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
-GAVE_UP = "gave_up"  # The metadata key of a submitted result that reports a failure.
+_TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused", "cluster_budget")
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
 OPEN_STATES: tuple[State, ...] = (
     *PENDING_STATES,
@@ -117,19 +117,21 @@ def next_occurrence_ms(peer: LocalPeer, cron: str, after_ms: int) -> int:
         raise UsageError(f"invalid --every {cron!r}: {error}") from error
 
 
-def finish_attempt(peer: LocalPeer, task: Task, result: str, metadata: str = "{}") -> bool:
+def finish_attempt(
+    peer: LocalPeer, task: Task, result: str, metadata: ResultMetadata = NO_METADATA
+) -> bool:
     """Record an attempt's result, and pass it to the merge queue or a review if necessary.
 
     Args:
         peer: The local peer.
         task: The task as it was when the attempt started.
         result: The result text.
-        metadata: The result metadata as a JSON object.
+        metadata: The result metadata.
 
     Returns:
         False if the attempt is no longer current, in which case its result is not accepted.
     """
-    if canonical.decode(metadata.encode()).get(GAVE_UP):
+    if metadata.gave_up:
         return give_up_attempt(peer, task, result, metadata)
     _keep_lesson(peer, task, metadata)
     if task.coordinator:
@@ -146,7 +148,9 @@ def finish_attempt(peer: LocalPeer, task: Task, result: str, metadata: str = "{}
         )
 
 
-def give_up_attempt(peer: LocalPeer, task: Task, explanation: str, metadata: str = "{}") -> bool:
+def give_up_attempt(
+    peer: LocalPeer, task: Task, explanation: str, metadata: ResultMetadata = NO_METADATA
+) -> bool:
     """Fail an attempt because its agent could not do the task, which counts against the worker.
 
     Only a squad's task is retried, because only then can another agent be tried.
@@ -155,15 +159,12 @@ def give_up_attempt(peer: LocalPeer, task: Task, explanation: str, metadata: str
         peer: The local peer.
         task: The task as it was when the attempt started.
         explanation: The agent's text, which is untrusted.
-        metadata: The metadata of the saved work as a JSON object.
+        metadata: The metadata of the saved work.
 
     Returns:
         False if the attempt is no longer current.
     """
-    fields = canonical.decode(metadata.encode())
-    metadata = merge_state.encode_metadata(
-        {name: fields[name] for name in fields if name != GAVE_UP}
-    )
+    metadata = replace(metadata, gave_up=False)
     reason = one_line(explanation, 300)
     if task.coordinator:
         return end_assignment(peer, task, "give-up", reason, metadata)
@@ -171,20 +172,17 @@ def give_up_attempt(peer: LocalPeer, task: Task, explanation: str, metadata: str
         current = peer.home.tasks.get_by_row_id(task.row_id)
         if (current.state, current.lease_id) != ("running", task.lease_id):
             return False
-        peer.home.task_sync.update(task.row_id, result=None, result_metadata=metadata)
+        peer.home.tasks.update(task.row_id, result=None, result_metadata=metadata)
         peer.home.tasks.set_outcome(task, "gave_up")
         has_other_workers = task.options.squad and not task.options.on
         return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
 
 
-def _keep_lesson(peer: LocalPeer, task: Task, metadata_json: str) -> None:
+def _keep_lesson(peer: LocalPeer, task: Task, metadata: ResultMetadata) -> None:
     """Store the lesson of a local attempt, which `lessons` publishes if the result is accepted."""
-    if not task.leaves_lesson:
+    if not task.leaves_lesson or metadata.by:  # Only the worker publishes a lesson.
         return
-    metadata = canonical.decode(metadata_json.encode())
-    if "by" in metadata:  # Only the worker publishes a lesson.
-        return
-    text = one_line(mask_secrets(str(metadata.get("learned", ""))), MAX_LESSON_CHARS)
+    text = one_line(mask_secrets(metadata.learned or ""), MAX_LESSON_CHARS)
     # An agent that has only resolved a conflict does not repeat its lesson.
     if not text and (task.attempt - 1, "", "conflict") in peer.home.tasks.list_attempts(task):
         text = peer.home.lessons.find_text(task.row_id, task.attempt - 1)
@@ -249,14 +247,16 @@ def fail_budgeted_attempt(peer: LocalPeer, task: Task, reason: str, *, is_spent:
     return fail_attempt(peer, task, reason)
 
 
-def pause_for_answer(peer: LocalPeer, task: Task, question: str, metadata: str = "{}") -> bool:
+def pause_for_answer(
+    peer: LocalPeer, task: Task, question: str, metadata: ResultMetadata = NO_METADATA
+) -> bool:
     """End an attempt with its agent's question, without counting a failure.
 
     Args:
         peer: The local peer.
         task: The task as it was when the attempt started.
         question: The question, which is untrusted. A long one is truncated.
-        metadata: The metadata of the saved work as a JSON object.
+        metadata: The metadata of the saved work.
 
     Returns:
         False if the attempt is no longer current.
@@ -278,7 +278,13 @@ def pause_for_answer(peer: LocalPeer, task: Task, question: str, metadata: str =
 
 
 def release_task(
-    peer: LocalPeer, task: Task, reason: str, until_ms: int = 0, interruptions: int = 0
+    peer: LocalPeer,
+    task: Task,
+    reason: str,
+    until_ms: int = 0,
+    interruptions: int = 0,
+    *,
+    reason_code: ReasonCode = "",
 ) -> bool:
     """Requeue a task without counting a failure, as after a halt or a rate limit.
 
@@ -292,18 +298,20 @@ def release_task(
         until_ms: The earliest time of the next attempt, in Unix milliseconds.
         interruptions: 1 if the attempt ended with its worker. Repeated interruptions cause backoff,
             so that other tasks run first.
+        reason_code: The code of the reason.
 
     Returns:
         False if the attempt is no longer current.
     """
     if task.coordinator:
-        return end_assignment(peer, task, "decline", reason)
+        return end_assignment(peer, task, "decline", reason, reason_code=reason_code)
     now_ms = peer.clock.wall_ms()  # Read the clock once, because it can be set at any moment.
     if interruptions and task.interruptions:
         until_ms = now_ms + tasks.retry_backoff_ms(task.interruptions)
     until_ms = min(until_ms, now_ms + _MAX_COOLDOWN_MS)
-    changes: dict[str, object] = {
+    changes: TaskChanges = {
         "reason": reason,
+        "reason_code": reason_code,
         "not_before_ms": until_ms,
         "interruptions": task.interruptions + interruptions,
     }
@@ -317,13 +325,16 @@ def release_task(
         return peer.home.tasks.apply_event(task, "released", now_ms, **changes)
 
 
-def interrupt_attempt(peer: LocalPeer, task: Task, reason: str) -> bool:
+def interrupt_attempt(
+    peer: LocalPeer, task: Task, reason: str, reason_code: ReasonCode = ""
+) -> bool:
     """Requeue a task whose worker went away, or fail it after too many interruptions.
 
     Args:
         peer: The local peer.
         task: The task as it was when the attempt started.
         reason: The explanation to show to the user.
+        reason_code: The code of the reason.
 
     Returns:
         False if the attempt is no longer current.
@@ -332,10 +343,12 @@ def interrupt_attempt(peer: LocalPeer, task: Task, reason: str) -> bool:
         return fail_attempt(
             peer, task, f"the task was interrupted {MAX_INTERRUPTIONS} times", is_permanent=True
         )
-    return release_task(peer, task, reason, interruptions=1)
+    return release_task(peer, task, reason, interruptions=1, reason_code=reason_code)
 
 
-def requeue_declined_task(peer: LocalPeer, task: Task, assignee: str, reason: str) -> bool:
+def requeue_declined_task(
+    peer: LocalPeer, task: Task, assignee: str, reason: str, reason_code: ReasonCode
+) -> bool:
     """Requeue a task that another peer declined, or fail it after too many interruptions.
 
     A rate limit, an expired login or the cluster's budget never fails the task. It is assigned less
@@ -346,21 +359,31 @@ def requeue_declined_task(peer: LocalPeer, task: Task, assignee: str, reason: st
         task: The task as it was assigned.
         assignee: The address of the peer that declined it.
         reason: That peer's explanation.
+        reason_code: Its code. The codes that only a coordinator can know are ignored.
 
     Returns:
         False if the attempt is no longer current.
     """
     explanation = f"{peer.short_name(assignee)} declined: {reason}"
-    if not reason.startswith((ALL_PAUSED_REASON, cluster.EXHAUSTED_REASON)):
-        return interrupt_attempt(peer, task, explanation)
+    if reason_code not in _TEMPORARY_REASONS:
+        needs_access = reason_code == "access_needed"
+        return interrupt_attempt(peer, task, explanation, reason_code if needs_access else "")
     if not task.interruptions:  # Another peer may be able to start at once.
-        return release_task(peer, task, explanation, interruptions=1)
+        return release_task(peer, task, explanation, interruptions=1, reason_code=reason_code)
     delay_ms = min(task.attempt * _DECLINE_DELAY_STEP_MS, _MAX_DECLINE_DELAY_MS)
-    return release_task(peer, task, explanation, peer.clock.wall_ms() + delay_ms)
+    return release_task(
+        peer, task, explanation, peer.clock.wall_ms() + delay_ms, reason_code=reason_code
+    )
 
 
 def end_assignment(
-    peer: LocalPeer, task: Task, action: str, text: str, metadata: str | None = None
+    peer: LocalPeer,
+    task: Task,
+    action: str,
+    text: str,
+    metadata: ResultMetadata | None = None,
+    *,
+    reason_code: ReasonCode = "",
 ) -> bool:
     """End the local attempt at a task that another peer coordinates, and report how it ended.
 
@@ -369,7 +392,8 @@ def end_assignment(
         task: The replica as it was when the attempt started.
         action: The worker's action in the `TaskEvent`.
         text: The result, question or reason.
-        metadata: The result metadata as a JSON object, or None to keep the stored one.
+        metadata: The result metadata, or None to keep the stored one.
+        reason_code: The code of the reason.
 
     Returns:
         False if the attempt is no longer current.
@@ -380,12 +404,20 @@ def end_assignment(
         is_assigned = current.assignee in (None, peer.address)
         if not is_assigned or current.lease_id != task.lease_id:
             return False
-        home.task_sync.update(task.row_id, result_metadata=metadata or current.result_metadata)
-        report_to_coordinator(peer, task, action, text)
-        detail = "" if action in ("result", "question") else f" ({one_line(text, 200)})"
+        metadata = metadata or current.result_metadata
+        home.tasks.update(task.row_id, result_metadata=metadata)
+        report_to_coordinator(peer, task, action, text, reason_code)
+        has_result = action in ("result", "question")
+        detail = "" if has_result else f" ({one_line(text, 200)})"
         reason = f"the attempt has ended{detail}; waiting for {peer.short_name(task.coordinator)}"
-        home.task_sync.update(
-            task.row_id, assignee="", slot=None, awaiting_approval=0, result=None, reason=reason
+        home.tasks.update(
+            task.row_id,
+            assignee="",
+            slot=None,
+            awaiting_approval=False,
+            result=None,
+            reason=reason,
+            reason_code="result_sent" if has_result else reason_code,
         )
         options = task.options
         is_examined = options.repo or options.check or options.review or options.reviewer
@@ -394,8 +426,7 @@ def end_assignment(
         home.tasks.set_replica_state(task, "done" if is_done else "waiting", peer.clock.wall_ms())
         # The coordinator's later records omit the outcome, unless this peer is the submitter.
         if action == "result":
-            made = metadata or current.result_metadata
-            home.private_records.add_result(task, text, made, peer.clock.wall_ms())
+            home.private_records.add_result(task, text, metadata, peer.clock.wall_ms())
         elif action in ("error", "give-up"):
             home.private_records.add_failure(task, text, "", peer.clock.wall_ms())
     return True
@@ -407,28 +438,27 @@ def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     if not task.options.repo:
         peer.home.tasks.apply_event(task, "accepted", now_ms, reason="")
         return
-    metadata = canonical.decode(task.result_metadata.encode()) | {"accepted": True}
-    made = merge_state.encode_metadata(metadata)
-    peer.home.tasks.apply_event(task, "enqueued", now_ms, result_metadata=made, reason="")
+    metadata = replace(task.result_metadata, accepted=True)
+    peer.home.tasks.apply_event(task, "enqueued", now_ms, result_metadata=metadata, reason="")
 
 
 def apply_return(peer: LocalPeer, task: Task, reason: str) -> None:
     """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
     now_ms = peer.clock.wall_ms()
-    made = drop_verdicts(task) if task.code.queue else "{}"
+    metadata = drop_verdicts(task) if task.code.queue else NO_METADATA
     peer.home.tasks.apply_event(
-        task, "returned", now_ms, result=None, result_metadata=made, reason=reason
+        task, "returned", now_ms, result=None, result_metadata=metadata, reason=reason
     )
 
 
-def drop_verdicts(task: Task) -> str:
-    """Return a task's result metadata as JSON, without its check and its acceptance."""
-    metadata = canonical.decode(task.result_metadata.encode())
-    kept = {name: value for name, value in metadata.items() if name not in ("accepted", "check")}
-    return merge_state.encode_metadata(kept)
+def drop_verdicts(task: Task) -> ResultMetadata:
+    """Return a task's result metadata without its check and its acceptance."""
+    return replace(task.result_metadata, check=None, accepted=None)
 
 
-def apply_cancellation(peer: LocalPeer, task: Task, reason: str) -> bool:
+def apply_cancellation(
+    peer: LocalPeer, task: Task, reason: str, reason_code: ReasonCode = ""
+) -> bool:
     """Cancel a task and take its unmerged commits off the integration branch, in a transaction.
 
     Returns:
@@ -436,7 +466,9 @@ def apply_cancellation(peer: LocalPeer, task: Task, reason: str) -> bool:
     """
     if not is_allowed(task, "cancelled"):
         return False
-    if not peer.home.tasks.apply_event(task, "cancelled", peer.clock.wall_ms(), reason=reason):
+    if not peer.home.tasks.apply_event(
+        task, "cancelled", peer.clock.wall_ms(), reason=reason, reason_code=reason_code
+    ):
         return False
     merge_state.withdraw_commits(peer, task)
     return True
@@ -478,7 +510,7 @@ def is_unknown_result(text: str) -> bool:
     return not text.strip() or _UNKNOWN_RESULT.match(text) is not None
 
 
-def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: str) -> bool:
+def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: ResultMetadata) -> bool:
     """Send a task's result as the reply to its question, and finish the task atomically.
 
     A result of `UNKNOWN` is not sent. If the reply cannot be sent, the attempt counts as failed.
@@ -487,7 +519,7 @@ def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: str) -> b
         peer: The local peer.
         task: A task that `auto_answer` created for a question.
         text: The agent's answer.
-        metadata: The result metadata as a JSON object.
+        metadata: The result metadata.
 
     Returns:
         False if nothing was sent because the question was read or the task ended first.

@@ -6,7 +6,7 @@ the shared folder by `flush_outbox` or by the next tick.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -20,24 +20,25 @@ from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
 from peer.mail.attachments import register_attachments
 from peer.storage.tasks.rows import Task
-from soma_protocol import canonical, wire
+from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Attachment, Body
-from soma_protocol.task_messages import ResultMetadata, TaskEvent
+from soma_protocol.task_messages import SharedMetadata, TaskEvent
+from soma_protocol.tasks import ReasonCode
 from soma_registry.batch import get_batching
 
 # A worker reports these fields with its result. The coordinator determines all others.
-WORKER_METADATA_FIELDS = ("command", "status", "learned", "sandbox", "omitted", "changed_by_setup")
+_WORKER_TEXTS = ("command", "status", "learned", "sandbox", "omitted", "changed_by_setup")
 _WORKER_PATH_LISTS = ("conflicts", "unmarked_conflicts")
 _MAX_LISTED_PATHS = 20
-
-PACKED = "packed"  # The metadata key of the attachments that are sent with a result.
 
 # Measured as JSON. The whole message must fit into a cross-cluster message.
 _MAX_TEXT_BYTES = 24_000
 
 
-def report_to_coordinator(peer: LocalPeer, task: Task, action: str, text: str = "") -> None:
+def report_to_coordinator(
+    peer: LocalPeer, task: Task, action: str, text: str = "", reason_code: ReasonCode = ""
+) -> None:
     """Queue a worker's event for a task's coordinator, with the usage and the packed result.
 
     Must be called inside the transaction that changes the task.
@@ -47,15 +48,9 @@ def report_to_coordinator(peer: LocalPeer, task: Task, action: str, text: str = 
         task: The replica, as it was during the attempt.
         action: One of the worker's actions in `TaskEvent`.
         text: The result, question, reason or note. It is truncated to fit into a message.
+        reason_code: The code of that reason.
     """
-    current = peer.home.tasks.get_by_row_id(task.row_id)
-    metadata = canonical.decode(current.result_metadata.encode())
-    files = tuple(Attachment(**fields) for fields in metadata.get(PACKED, ()))
-    made: dict[str, Any] = {
-        name: one_line(str(metadata[name]), 300)
-        for name in WORKER_METADATA_FIELDS
-        if name in metadata
-    }
+    metadata = peer.home.tasks.get_by_row_id(task.row_id).result_metadata
     tokens, micro_usd = peer.home.tasks.sum_local_usage(task)
     runs = [
         run
@@ -69,22 +64,27 @@ def report_to_coordinator(peer: LocalPeer, task: Task, action: str, text: str = 
         attempt=task.attempt,
         action=action,
         text=truncate_for_message(text),
-        result_metadata=wire.trusted(ResultMetadata, made | select_path_lists(metadata)),
+        result_metadata=select_worker_metadata(metadata),
+        reason_code=reason_code,
         tokens=tokens,
         micro_usd=micro_usd,
         engine=engine,
         model=model,
     )
-    send_update(peer, task.coordinator, event, files=files)
+    send_update(peer, task.coordinator, event, files=metadata.packed)
 
 
-def select_path_lists(metadata: Mapping[str, Any]) -> dict[str, list[str]]:
-    """Return the lists of paths that a worker reports with its result, limited in size."""
-    return {
-        name: [one_line(path, 200) for path in metadata[name][:_MAX_LISTED_PATHS]]
-        for name in _WORKER_PATH_LISTS
-        if metadata.get(name)
+def select_worker_metadata(metadata: SharedMetadata) -> SharedMetadata:
+    """Return the facts that a worker may report with its result, limited in size."""
+    values: dict[str, Any] = {
+        name: one_line(str(value), 300)
+        for name in _WORKER_TEXTS
+        if (value := getattr(metadata, name)) is not None
     }
+    for name in _WORKER_PATH_LISTS:
+        paths = getattr(metadata, name)[:_MAX_LISTED_PATHS]
+        values[name] = tuple(one_line(path, 200) for path in paths)
+    return SharedMetadata(**values)
 
 
 def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:

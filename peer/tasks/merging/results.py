@@ -15,7 +15,6 @@ from peer.git.user_repository import UserRepository, name_branch
 from peer.storage.paths import expand_user_path
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
-from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 from soma_protocol.records import record
 
@@ -52,16 +51,16 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         UsageError: A target file or branch already exists.
     """
     task = unpack_received(peer, peer.home.tasks.get(prefix))
-    metadata = canonical.decode(task.result_metadata.encode())
-    names = metadata.get("files", [])
+    metadata = task.result_metadata
+    names = list(metadata.files)
     repo = task.options.repo
     folder = os.path.abspath(expand_user_path(into or "."))
     if branch and not repo:
         raise UsageError(f"task {task.id[:8]} has no branch; remove --branch")
     commit = task.code.saved or next(reversed(task.code.landed), None)
-    if commit is None and not names and "changed" not in metadata:
+    if commit is None and not names and metadata.changed is None:
         raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
-    if not names and (commit is None or metadata.get("changed") == []):
+    if not names and (commit is None or metadata.changed == ()):
         raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
     copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
     target_repo = ""

@@ -23,7 +23,6 @@ from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy import permissions
-from soma_protocol import canonical
 from soma_protocol.records import replace
 from soma_protocol.tasks import THINK
 
@@ -75,7 +74,7 @@ def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
 
 
 def _has_remote_result(task: Task) -> bool:
-    return "by" in canonical.decode(task.result_metadata.encode())
+    return task.result_metadata.by is not None
 
 
 def select_sandbox_mode(

@@ -465,7 +465,9 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
         with home.transaction():
             if task.coordinator:  # The next assignment requests the approval.
                 queue.end_assignment(peer, task, "decline", decision.rule)
-            elif home.tasks.apply_event(task, "released", now_ms, awaiting_approval=1, reason=""):
+            elif home.tasks.apply_event(
+                task, "released", now_ms, awaiting_approval=True, reason=""
+            ):
                 request_run_approval(peer, task, decision)
     except SomaError as error:
         reason = one_line(str(error), 300)

@@ -12,17 +12,16 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
-from peer.storage.tasks.rows import HELD, AgentRun, Task
+from peer.storage.tasks.rows import HELD, AgentRun, ResultMetadata, Task, TaskChanges
 from peer.tasks.lifecycle import merge_state, transitions, updates
 from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.policy import permissions
 from peer.tasks.submission import commands
 from peer.tasks.transfer import allowances, artifacts, records, usage
 from peer.tasks.transfer.commit_transfer import list_bundle_parts
-from soma_protocol import wire
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Item, load_stored_item
-from soma_protocol.records import replace
+from soma_protocol.records import project, replace
 from soma_protocol.task_messages import TaskEvent, TaskSubmission
 from soma_protocol.tasks import State
 
@@ -104,9 +103,8 @@ def _accept_task(peer: LocalPeer, item: Item) -> None:
         records.adopt_definition(peer, task, record, record.submitter)
     else:
         task = records.add_foreign_task(peer, record, "")
-    home.task_sync.update(
-        task.row_id, coordinator="", revision=0, **records.get_state_columns(record)
-    )
+    changes: TaskChanges = {**records.get_state_columns(record), "coordinator": "", "revision": 0}
+    home.tasks.update(task.row_id, **changes)
     code = record.code
     # Only the commits that land here are on this peer's integration branch.
     home.tasks.set_code(
@@ -123,7 +121,7 @@ def _accept_task(peer: LocalPeer, item: Item) -> None:
     resume_task(peer, task, record.state)
     if rule and record.state not in ("done", "failed", "cancelled"):
         reason = f"{peer.name} is waiting for a steward's approval: {rule}"
-        home.task_sync.update(task.row_id, state="waiting", awaiting_approval=1, reason=reason)
+        home.tasks.update(task.row_id, state="waiting", awaiting_approval=True, reason=reason)
 
 
 def _answer_repeated_submission(peer: LocalPeer, task: Task, item: Item) -> None:
@@ -179,8 +177,8 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
         state = "review"
     if state == "waiting":
         store.set_outcome(task, "cancelled")
-    peer.home.task_sync.update(
-        task.row_id, state=state, since_ms=now_ms, assignee="", awaiting_approval=0
+    peer.home.tasks.update(
+        task.row_id, state=state, since_ms=now_ms, assignee="", awaiting_approval=False
     )
     store.add_dependencies(task, ())
     merge_state.admit_task(peer, store.get_by_row_id(task.row_id))
@@ -203,7 +201,7 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     """
     if event.seq <= task.processed_commands:
         return
-    peer.home.task_sync.update(task.row_id, processed_commands=event.seq)
+    peer.home.tasks.update(task.row_id, processed_commands=event.seq)
     try:
         if event.action in commands.ATTEMPT_ACTIONS and event.attempt != task.attempt:
             raise UsageError(f"`{event.action}` was meant for an earlier attempt")
@@ -258,7 +256,10 @@ def _record_progress(peer: LocalPeer, task: Task, run: AgentRun, event: TaskEven
     is_held = event.action == "hold"
     reason = f"{peer.short_name(run.engine)} is {one_line(event.text, 300)}" if is_held else ""
     peer.home.tasks.set_run_state(run.row_id, HELD if is_held else "busy")
-    peer.home.task_sync.update(task.row_id, reason=reason)
+    needs_access = is_held and event.reason_code == "access_needed"
+    peer.home.tasks.update(
+        task.row_id, reason=reason, reason_code="access_needed" if needs_access else ""
+    )
 
 
 def _end_attempt(
@@ -282,7 +283,7 @@ def _end_attempt(
     elif is_question:
         transitions.pause_for_answer(peer, task, event.text, metadata)
     elif event.action == "decline":  # The next assignment prefers another peer.
-        transitions.requeue_declined_task(peer, task, worker, reason)
+        transitions.requeue_declined_task(peer, task, worker, reason, event.reason_code)
     elif event.action == "give-up":
         transitions.give_up_attempt(peer, task, reason, metadata)
     elif event.action == "error":
@@ -291,16 +292,14 @@ def _end_attempt(
         transitions.fail_attempt(peer, task, reason, is_permanent=True)
 
 
-def _extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) -> str:
-    """Return a result's metadata as JSON, with the author and ID of its signed message."""
-    made = wire.dump(event.result_metadata)
-    metadata: dict[str, object] = {
-        name: one_line(str(made[name]), 300)
-        for name in updates.WORKER_METADATA_FIELDS
-        if name in made
-    }
-    metadata |= updates.select_path_lists(made)
-    metadata |= {"by": item.head.author, "message": item.id}
-    if hashes := artifacts.hash_files(peer, item, task.id):
-        metadata |= {"files": tuple(hashes), "sha256": tuple(hashes.values())}
-    return merge_state.encode_metadata(metadata)
+def _extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) -> ResultMetadata:
+    """Return a result's metadata, with the author and ID of its signed message."""
+    hashes = artifacts.hash_files(peer, item, task.id)
+    return project(
+        ResultMetadata,
+        updates.select_worker_metadata(event.result_metadata),
+        by=item.head.author,
+        message=item.id,
+        files=tuple(hashes),
+        sha256=tuple(hashes.values()),
+    )

@@ -14,7 +14,7 @@ from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import Task, TaskChanges
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle import merge_state, reviews, updates
 from peer.tasks.policy import permissions
@@ -64,7 +64,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         _confirm_commands(peer, task, message)
     _store_queue(peer, task, record)
     records.import_history(peer, task, record)
-    peer.home.task_sync.update(task.row_id, revision=record.revision)
+    peer.home.tasks.update(task.row_id, revision=record.revision)
     keeps_state = is_assigned and not is_new_attempt
     if not keeps_state:
         assignee.report_stopped_attempt(peer, task)
@@ -93,7 +93,7 @@ def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
         labels=reviewed.options.labels,
     )
     origin = TaskOrigin(review_of=reviewed.id, by_agent=reviewed.origin.by_agent)
-    peer.home.task_sync.update(
+    peer.home.tasks.update(
         task.row_id, submitter="", cause=reviewed.id, options=options, origin=origin
     )
     return peer.home.tasks.get_by_row_id(task.row_id)
@@ -159,7 +159,7 @@ def _find_update_problem(
 def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
     """Drop the commands that a record confirms, and note the epoch of the task's coordinator."""
     pending = [item for item in task.pending_commands if item.seq > message.task.processed_commands]
-    peer.home.task_sync.update(task.row_id, pending_commands=tuple(pending))
+    peer.home.tasks.update(task.row_id, pending_commands=tuple(pending))
     if task.revision < 0:  # The commands may have overtaken the submission.
         submissions.send_pending_commands(peer, peer.home.tasks.get_by_row_id(task.row_id))
     key = submissions.EPOCH_KEY_PREFIX + task.coordinator
@@ -185,11 +185,12 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     is_running = record.state == "running"
     is_still_claimed = record.state == task.state == "open" and task.assignee == peer.address
     worker = record.assignee if is_running and not record.awaiting_approval else None
-    columns = records.get_state_columns(record) | {
+    changes: TaskChanges = {
+        **records.get_state_columns(record),
         "assignee": peer.address if is_still_claimed else worker or "",
         "awaiting_approval": record.awaiting_approval and not task.submitter,
     }
-    peer.home.task_sync.update(task.row_id, **columns)
+    peer.home.tasks.update(task.row_id, **changes)
     code = record.code
     if not task.submitter:  # Only the submitter can know what the user's branch has.
         actions = {command.action for command in task.pending_commands}
@@ -243,14 +244,14 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
     """
     if not task.coordinator:
         merge_state.withdraw_commits(peer, task)
-    peer.home.task_sync.update(
+    peer.home.tasks.update(
         task.row_id,
         coordinator=coordinator,
         term=term,
         revision=-1,
         assignee="",
         slot=None,
-        awaiting_approval=0,
+        awaiting_approval=False,
         question=None,
         reason=reason,
     )
@@ -269,7 +270,7 @@ def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
     elif (task.state, task.assignee) == ("open", peer.address):
-        peer.home.task_sync.update(task.row_id, assignee="", reason=one_line(event.text, 300))
+        peer.home.tasks.update(task.row_id, assignee="", reason=one_line(event.text, 300))
 
 
 def request_records(peer: LocalPeer, tasks: list[Task]) -> None:

@@ -86,7 +86,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         for task in tasks:
             if _get_sole_worker(peer, task) == old:
                 options = replace(task.options, on=peer.short_name(new))
-                peer.home.task_sync.update(task.row_id, options=options)
+                peer.home.tasks.update(task.row_id, options=options)
         recipients = hand_over(peer, tasks, new)
     updates.flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
     return [peer.home.tasks.get_by_row_id(task.row_id) for task in tasks]
@@ -150,23 +150,21 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             merge_state.withdraw_commits(peer, task)
         # The new term starts from the user's latest commit, which a rebase would set back.
         pending = [command for command in task.pending_commands if command.action != "rebase"]
-        peer.home.task_sync.update(task.row_id, pending_commands=tuple(pending))
+        peer.home.tasks.update(task.row_id, pending_commands=tuple(pending))
     tasks = [store.get_by_row_id(task.row_id) for task in tasks]
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
         state = _get_checkpoint_state(peer, task)
         term = _choose_term(peer, max(task.term, min_term))
         recipients += _announce_term(peer, task, new, term)
-        peer.home.task_sync.update(row_id, term=term, slot=None, awaiting_approval=0, revision=0)
+        peer.home.tasks.update(row_id, term=term, slot=None, awaiting_approval=False, revision=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
         options = replace(task.options, lease=0, tokens=0, allowance=0)
-        peer.home.task_sync.update(
+        peer.home.tasks.update(
             row_id, options=options, origin=replace(task.origin, review_cost=review_cost)
         )
         if state == "waiting":
-            peer.home.task_sync.update(
-                row_id, result=None, question=None, not_before_ms=0, reason=""
-            )
+            peer.home.tasks.update(row_id, result=None, question=None, not_before_ms=0, reason="")
         if task.code.queue is not None:
             queue_id = _open_queue(peer, task, new, opened_queues)
             store.set_code(task, merge_state.detach_from_queue(task.code, queue_id))
@@ -174,7 +172,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             submissions.mark_submitted(peer, task, new, state)
             artifacts.forget_sent_commits(peer, store.get_by_row_id(row_id))
             continue
-        peer.home.task_sync.update(row_id, coordinator="", pending_commands=())
+        peer.home.tasks.update(row_id, coordinator="", pending_commands=())
         for address in peer.home.task_sync.list_subscribers(row_id):
             peer.home.task_sync.subscribe(row_id, address)
         coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
@@ -269,7 +267,7 @@ def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
 def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     """Note that a task's coordinator does not have it, so that the tick submits it again."""
     if not _select_movable(peer, [task]):
-        peer.home.task_sync.update(task.row_id, pending_commands=())
+        peer.home.tasks.update(task.row_id, pending_commands=())
         return
     key = _RESIGNED_KEY_PREFIX + task.coordinator
     peer.home.state.put(
@@ -316,7 +314,7 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
     elif task.state == "running":
         return  # No other peer has an attempt, and a new term would discard the local one.
     _announce_term(peer, task, peer.address, term)
-    peer.home.task_sync.update(task.row_id, term=term)
+    peer.home.tasks.update(task.row_id, term=term)
 
 
 def supervise_coordinators(peer: LocalPeer) -> list[str]:

@@ -202,7 +202,7 @@ def _make_ready(peer: LocalPeer, task: Task) -> None:
         elif task.state == "review":
             store.reopen_result(task, transitions.drop_verdicts(task), now_ms)
         elif task.state == "waiting":
-            store.postpone(task, task.reason, 0, task.interruptions)
+            store.update(task.row_id, not_before_ms=0)
             store.promote_due(now_ms)
 
 

@@ -13,7 +13,6 @@ from peer.core.labels import parse_label
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import get_task_dir
-from peer.core.untrusted import quote_untrusted
 from peer.core.validation import validate_text
 from peer.platform.files import sync_file
 from peer.storage.paths import make_private_folder
@@ -26,7 +25,7 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
 from soma_protocol.task_records import MergeQueueState
-from soma_protocol.tasks import Event, format_answer_note
+from soma_protocol.tasks import Event
 
 _EVENTS: dict[str, Event] = {
     "answer": "answered",
@@ -199,11 +198,8 @@ def apply_command(
     if action == "tell":
         store.add_note(task, sender, text, now_ms)
     elif action == "answer":
-        # The question is repeated, because another agent may continue the task.
-        question = quote_untrusted(task.question or "")
-        note = format_answer_note(text, question)
         store.apply_event(task, "answered", now_ms)
-        store.add_note(task, sender, note, now_ms)
+        store.add_note(task, sender, text, now_ms, task.question or "")
     elif action == "accept":
         transitions.apply_acceptance(peer, task)
     elif action == "return":
@@ -212,7 +208,7 @@ def apply_command(
     elif action == "retry":
         _retry_task(peer, task, data)
     elif action == "cancel":
-        transitions.apply_cancellation(peer, task, text or "stopped")
+        transitions.apply_cancellation(peer, task, text or "stopped", "" if text else "stopped")
     elif action == "merged":
         merge_state.mark_merged(peer, task)
     else:

@@ -60,7 +60,8 @@ def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
         if not (config.hosts or config.ports):
             continue
         if not queue.coordinator and not runs_unconfined(peer, task):
-            warnings.append(find_access_blocker(peer, queue))
+            blocker = find_access_blocker(peer, queue)
+            warnings.append(blocker.reason if blocker else "")
         if task.options.is_remote:
             warnings.append(
                 f"each machine must approve the hosts and ports in {CONFIG_FILE} once; run `peer"

@@ -62,7 +62,7 @@ from peer.tasks.transfer.private_attachments import (
 )
 from peer.tasks.workspace import copies
 from peer.tasks.workspace.repositories import open_mirror
-from soma_protocol import canonical, limits
+from soma_protocol import limits
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import replace
@@ -207,7 +207,7 @@ def _list_file_sources(peer: LocalPeer, task: Task, *, is_input: bool) -> list[A
     if is_input:
         names = sorted(os.listdir(folder)) if task.options.files else []
     else:
-        names = canonical.decode(task.result_metadata.encode()).get("files", [])
+        names = list(task.result_metadata.files)
     paths = [os.path.join(folder, os.path.basename(name)) for name in names]
     paths = list(filter(os.path.isfile, paths))  # A refused result has none.
     prefix = _FILE_PREFIX.format(task.id)

@@ -6,30 +6,30 @@ In the database, "" stands for the local peer; a record has only full addresses.
 from __future__ import annotations
 
 import hashlib
-from typing import TypeVar
+from typing import Any, TypeVar, cast
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.core.text import one_line
 from peer.mail.save_attachments import sanitize_filename
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task, TaskAttempt
-from peer.tasks.lifecycle.merge_state import encode_metadata
+from peer.storage.tasks.rows import ResultMetadata, Task, TaskAttempt, TaskChanges
 from peer.tasks.lifecycle.updates import truncate_for_message
 from peer.tasks.transfer import usage
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
-from soma_protocol.records import project, replace
+from soma_protocol.records import field_names, project, replace
 from soma_protocol.task_messages import (
     MAX_RECORD_ATTEMPTS,
     MAX_RECORD_NOTES,
     Assignment,
     AttemptRecord,
     NoteRecord,
-    ResultMetadata,
+    SharedMetadata,
     SharedOptions,
     SharedOrigin,
+    TaskProgress,
     TaskRecord,
     TaskState,
     TaskSubmission,
@@ -47,13 +47,16 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
     """Return a task's whole record. Pass the message that carries it to `fit_message`."""
     store = peer.home.tasks
     queue = peer.home.merge_queues.find(task.code.queue)
-    metadata = canonical.decode(task.result_metadata.encode())
-    if task.result is not None:
-        metadata.setdefault("by", peer.address)
+    metadata = project(SharedMetadata, task.result_metadata)
+    if task.result is not None and metadata.by is None:
+        metadata = replace(metadata, by=peer.address)
+    progress = _get_progress(task) | {
+        "reason": one_line(task.reason, 1_000),
+        "result": task.result if task.state != "running" else None,
+    }
     return TaskRecord(
         id=task.id,
         submitter=task.submitter or peer.address,
-        term=task.term,
         revision=task.revision,
         text=task.text,
         method=task.method,
@@ -66,25 +69,28 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         ),
         origin=project(SharedOrigin, task.origin),
         state=task.state,
-        reason=one_line(task.reason, 1_000),
         assignee=(task.assignee or peer.address) if task.state == "running" else None,
         awaiting_approval=bool(task.awaiting_approval) or store.is_held_by_assignee(task),
-        attempt=task.attempt,
-        failed_attempts=task.failed_attempts,
-        interruptions=task.interruptions,
-        processed_commands=task.processed_commands,
-        question=task.question,
-        result=task.result if task.state != "running" else None,
-        result_metadata=wire.trusted(ResultMetadata, metadata),
+        result_metadata=metadata,
         attempts=_list_attempt_records(peer, task),
         usage=usage.list_usage_records(peer, task),
         notes=tuple(
-            NoteRecord(sender=note.sender or peer.address, text=note.text, at=note.at)
+            NoteRecord(
+                sender=note.sender or peer.address,
+                text=note.text,
+                at=note.at,
+                question=note.question,
+            )
             for note in store.list_notes(task)[-MAX_RECORD_NOTES:]
         ),
         code=task.code,
         queue=None if queue is None else queue.state,
+        **progress,
     )
+
+
+def _get_progress(source: Task | TaskRecord) -> dict[str, Any]:
+    return {name: getattr(source, name) for name in field_names(TaskProgress)}
 
 
 def _list_attempt_records(peer: LocalPeer, task: Task) -> tuple[AttemptRecord, ...]:
@@ -157,7 +163,12 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
         result=record.result and truncate_for_message(record.result, 8 * detail_bytes),
         question=record.question and truncate_for_message(record.question, 8 * detail_bytes),
         notes=tuple(
-            replace(note, text=truncate_for_message(note.text, note_bytes)) for note in record.notes
+            replace(
+                note,
+                text=truncate_for_message(note.text, note_bytes),
+                question=note.question and truncate_for_message(note.question, note_bytes),
+            )
+            for note in record.notes
         ),
     )
 
@@ -205,7 +216,7 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         name=record.name,
         plan=derive_plan_id(record, coordinator or record.submitter),
     )
-    peer.home.task_sync.update(
+    peer.home.tasks.update(
         task.row_id,
         submitter=record.submitter,
         coordinator=coordinator,
@@ -229,7 +240,7 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         record: The first record of the new term.
         sender: The full address of its author.
     """
-    peer.home.task_sync.update(
+    peer.home.tasks.update(
         task.row_id,
         options=_load_options(peer, record),
         origin=project(TaskOrigin, record.origin),
@@ -270,18 +281,12 @@ def has_same_definition(task: Task, record: TaskRecord) -> bool:
     return stored == (record.text, record.method, record.options.check, bool(record.code.queue))
 
 
-def get_state_columns(record: TaskRecord) -> dict[str, object]:
+def get_state_columns(record: TaskRecord) -> TaskChanges:
     """Return the columns of the table `task` that hold a record's results and counters."""
     return {
-        "term": record.term,
-        "reason": record.reason,
-        "attempt": record.attempt,
-        "failed_attempts": record.failed_attempts,
-        "interruptions": record.interruptions,
-        "processed_commands": record.processed_commands,
+        **cast("TaskChanges", _get_progress(record)),
         "question": record.question and record.question[:MAX_QUESTION_CHARS],
-        "result": record.result,
-        "result_metadata": encode_metadata(wire.dump(record.result_metadata)),
+        "result_metadata": project(ResultMetadata, record.result_metadata),
         "slot": None,
         "not_before_ms": 0,
         "finished_day": None,
@@ -304,4 +309,4 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     known = {(note.at, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)}
     for note in record.notes:
         if (note.at, note.text[:_NOTE_IDENTITY_CHARS]) not in known:
-            store.add_note(task, note.sender, note.text, note.at)
+            store.add_note(task, note.sender, note.text, note.at, note.question)

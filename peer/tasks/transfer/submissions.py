@@ -40,7 +40,7 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
         coordinator: The coordinator's full address.
         state: The state in which the coordinator should continue.
     """
-    peer.home.task_sync.update(
+    peer.home.tasks.update(
         task.row_id,
         coordinator=coordinator,
         state="submitted",
@@ -163,7 +163,7 @@ def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
     if (current.state, current.term) == ("submitted", task.term):
         artifacts.forget_sent_commits(peer, current)
         was_done = peer.home.task_sync.get_resume_state(task.row_id) == "done"
-        peer.home.task_sync.update(task.row_id, reason=one_line(reason, 300), pending_commands=())
+        peer.home.tasks.update(task.row_id, reason=one_line(reason, 300), pending_commands=())
         state: State = "done" if was_done and not current.code.queue else "failed"
         peer.home.tasks.set_replica_state(current, state, peer.clock.wall_ms())
 
@@ -186,7 +186,7 @@ def resubmit_task(peer: LocalPeer, task: Task) -> None:
             retried_ids.add(other.id)
             state = peer.home.task_sync.get_resume_state(other.row_id)
             mark_submitted(peer, other, other.coordinator, state)
-            peer.home.task_sync.update(other.row_id, reason="")
+            peer.home.tasks.update(other.row_id, reason="")
 
 
 def queue_command(
@@ -207,7 +207,7 @@ def queue_command(
         data=data,
     )
     was_open = allowances.is_open(peer, task.coordinator)
-    peer.home.task_sync.update(task.row_id, pending_commands=(*pending, command))
+    peer.home.tasks.update(task.row_id, pending_commands=(*pending, command))
     if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
         if limits.can_restart(task, action):
             allowances.grant_allowance(peer, task.coordinator, was_open=was_open)

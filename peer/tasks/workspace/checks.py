@@ -36,6 +36,7 @@ from peer.tasks.workspace.repositories import open_mirror, require_mirror
 from peer.tasks.workspace.repository_data import PASSES, locate_repository_data
 from peer.tasks.workspace.runner import (
     TIMEOUT_STATUS,
+    AccessNeededError,
     CheckBlockedError,
     CheckStoppedError,
     CommandRunner,
@@ -211,8 +212,10 @@ def fill_package_cache(runner: CommandRunner, queue: MergeQueue, task: Task) -> 
 
 def require_access(runner: CommandRunner, queue: MergeQueue) -> None:
     """Raise CheckBlockedError if a sandbox would lack the hosts or ports that a queue requests."""
-    if runner.sandbox_mode == "on" and (reason := find_access_blocker(runner.peer, queue)):
-        raise CheckBlockedError(reason)
+    if runner.sandbox_mode == "on" and (blocker := find_access_blocker(runner.peer, queue)):
+        if blocker.reason_code == "access_needed":
+            raise AccessNeededError(blocker.reason)
+        raise CheckBlockedError(blocker.reason)
 
 
 def prepare_additions(peer: LocalPeer, queue: MergeQueue, checkout: Checkout) -> SandboxAdditions:

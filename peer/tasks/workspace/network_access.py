@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
@@ -23,6 +24,7 @@ from peer.tasks.workspace.repository_data import name_repository
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import record, replace
+from soma_protocol.tasks import ReasonCode
 
 _APPROVAL_PREFIX = "access:"  # Followed by the repository's key.
 _ID_CHARS = 16
@@ -54,22 +56,33 @@ class AccessRequest:
         return ", ".join([*self.hosts, *(f"localhost:{port}" for port in self.ports)])
 
 
-def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> str:
-    """Return why a queue's commands may not run in the sandbox here yet, or "" if they may.
+class AccessBlocker(NamedTuple):
+    """The reason why commands may not run. Its code is `access_needed` if an approval helps."""
+
+    reason: str
+    reason_code: ReasonCode = ""
+
+
+def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | None:
+    """Return why a queue's commands may not run in the sandbox here yet, or None if they may.
 
     If an approval is missing, this also asks the owner for it with a problem.
     """
     config = queue.state.config
     if not (config.hosts or config.ports):
-        return ""
+        return None
     # The queue may come from another peer, which need not have validated it.
     if any([*map(find_host_problem, config.hosts), *map(find_port_problem, config.ports)]):
-        return f"{CONFIG_FILE} requests an invalid host or port; correct it and submit again"
+        return AccessBlocker(
+            f"{CONFIG_FILE} requests an invalid host or port; correct it and submit again"
+        )
     if config.ports and not CAN_FORWARD_PORTS:
-        return f"`ports` in {CONFIG_FILE} needs Linux; use another machine than {peer.name}"
+        return AccessBlocker(
+            f"`ports` in {CONFIG_FILE} needs Linux; use another machine than {peer.name}"
+        )
     request = _build_request(peer, queue)
     if request.is_approved:
-        return ""
+        return None
     command = f"{_COMMAND} {request.id}"
     with peer.home.db.atomic():
         peer.home.problems.open_or_update(
@@ -80,20 +93,17 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> str:
             peer.clock.wall_ms(),
             request.key,
         )
-    return f"waiting for approval of hosts or ports; run `{command}` on {peer.name}"
+    return AccessBlocker(
+        f"waiting for approval of hosts or ports; run `{command}` on {peer.name}", "access_needed"
+    )
 
 
-def find_attempt_blocker(peer: LocalPeer, task: Task) -> str:
+def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is None or (peer.settings.work.sandbox == "off" and not task.origin.by_agent):
-        return ""
+        return None
     return find_access_blocker(peer, queue)
-
-
-def is_awaiting_access(task: Task) -> bool:
-    """Return whether a task's reason, which is also replicated, has the command for an approval."""
-    return not task.is_finished and f"`{_COMMAND} " in task.reason
 
 
 def list_access_requests(peer: LocalPeer) -> list[AccessRequest]:
@@ -164,12 +174,12 @@ def _resume_tasks(peer: LocalPeer, key: str) -> None:
     """Resume a repository's tasks if their hosts and ports are now approved here."""
     store = peer.home.tasks
     for task in _list_tasks(peer, key):
-        if not is_awaiting_access(task) or find_attempt_blocker(peer, task):
+        if not task.is_awaiting_access or find_attempt_blocker(peer, task):
             continue
         if task.coordinator and task.assignee is None:  # This is an attempt that is held here.
             store.approve(task.id, peer.clock.wall_ms())
         elif not task.coordinator and task.state != "running":
-            store.postpone(task, "", 0, task.interruptions)
+            store.update(task.row_id, reason="", not_before_ms=0)
 
 
 def _build_request(peer: LocalPeer, queue: MergeQueue) -> AccessRequest:

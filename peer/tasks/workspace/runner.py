@@ -49,6 +49,10 @@ class CheckBlockedError(HumanNeededError):
     """Setup or a check cannot run until the owner provides `sh`, a sandbox or an approval."""
 
 
+class AccessNeededError(CheckBlockedError):
+    """The owner has not approved the hosts or ports that a repository requests."""
+
+
 @record
 class Step:
     """A shell command of the user's, with this program's own statements around it.

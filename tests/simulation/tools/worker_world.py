@@ -30,7 +30,7 @@ from peer.simulation.rng import SeededRng
 from peer.storage import Home
 from peer.storage.database import Database
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.dispatch import launcher
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -583,7 +583,7 @@ def _format_result(peer: LocalPeer | None, task: Task) -> str:
 
 def _submit_result(peer: LocalPeer, task: Task) -> None:
     with peer.home.transaction():
-        homes.submit_result(peer, task, _format_result(peer, task), "{}")
+        homes.submit_result(peer, task, _format_result(peer, task), NO_METADATA)
 
 
 def run_world(seed: int, dies_at: int | None = None) -> World:

@@ -3,11 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Unpack
 
 from peer.storage import statistics
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import AgentRun, Task, TaskAttempt, TaskNote
+from peer.storage.tasks.rows import (
+    AgentRun,
+    ResultMetadata,
+    Task,
+    TaskAttempt,
+    TaskChanges,
+    TaskNote,
+    encode_column,
+)
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
@@ -119,11 +128,11 @@ def claim_task(owner: HomeOwner, slot: int, now_ms: int) -> Task | None:
 
 
 def apply_task_event(
-    owner: HomeOwner, task: Task, event: Event, now_ms: int, **columns: object
+    owner: HomeOwner, task: Task, event: Event, now_ms: int, **changes: Unpack[TaskChanges]
 ) -> None:
     """Apply an event to a task, and set further columns."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.apply_event(task, event, now_ms, **columns)
+        _get_home(owner).tasks.apply_event(task, event, now_ms, **changes)
 
 
 def add_task_note(owner: HomeOwner, task: Task, sender: str, text: str, now_ms: int) -> None:
@@ -161,10 +170,10 @@ def mark_run_free(owner: HomeOwner, run_id: int) -> None:
         _get_home(owner).tasks.mark_run_free(run_id)
 
 
-def submit_result(owner: HomeOwner, task: Task, result: str, metadata_json: str) -> None:
+def submit_result(owner: HomeOwner, task: Task, result: str, metadata: ResultMetadata) -> None:
     """Submit a result for the task's current attempt."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.submit_result(task.id, task.attempt, result, metadata_json)
+        _get_home(owner).tasks.submit_result(task.id, task.attempt, result, metadata)
 
 
 def submit_question(owner: HomeOwner, task: Task, question: str) -> None:
@@ -173,10 +182,10 @@ def submit_question(owner: HomeOwner, task: Task, question: str) -> None:
         _get_home(owner).tasks.submit_question(task, question)
 
 
-def set_result_metadata(owner: HomeOwner, metadata_json: str) -> None:
+def set_result_metadata(owner: HomeOwner, metadata: ResultMetadata) -> None:
     """Set the result metadata of every task, in any state."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).db.write("UPDATE task SET result_metadata = ?", metadata_json)
+        _get_home(owner).db.write("UPDATE task SET result_metadata = ?", encode_column(metadata))
 
 
 def list_dependencies(owner: HomeOwner, task: Task) -> list[Task]:
@@ -205,7 +214,7 @@ def set_task_options(owner: HomeOwner, task: Task, **changes: object) -> None:
     """Change some of a task's options without validating them."""
     options = replace(get_task(owner, task.id).options, **changes)
     with _get_home(owner).db.atomic():
-        _get_home(owner).task_sync.update(task.row_id, options=options)
+        _get_home(owner).tasks.update(task.row_id, options=options)
 
 
 def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:
@@ -217,14 +226,14 @@ def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:
 def set_term(owner: HomeOwner, task: Task, term: int) -> None:
     """Make a task look as if it had been given to a coordinator several times."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).task_sync.update(task.row_id, term=term)
+        _get_home(owner).tasks.update(task.row_id, term=term)
 
 
 def set_submitter(owner: HomeOwner, task: Task, submitter: str) -> Task:
     """Make a local task look as if another peer had submitted it here, and return it."""
     home = _get_home(owner)
     with home.transaction():
-        home.task_sync.update(task.row_id, submitter=submitter)
+        home.tasks.update(task.row_id, submitter=submitter)
     return home.tasks.get(task.id)
 
 

@@ -51,5 +51,5 @@ def count_received_attachments(peer: LocalPeer) -> int:
 def set_replica_state(peer: LocalPeer, task: Task, state: State) -> None:
     """Give a replica the state of a record that confirms all of the user's commands."""
     with peer.home.transaction():
-        peer.home.task_sync.update(task.row_id, pending_commands=(), attempt=1, assignee="")
+        peer.home.tasks.update(task.row_id, pending_commands=(), attempt=1, assignee="")
         peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())

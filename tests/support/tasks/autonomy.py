@@ -15,7 +15,6 @@ from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.dispatch import assign
-from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.loop import run_slot
 from peer.worker.methods import run_brain_cycle
@@ -116,10 +115,9 @@ class AutonomousTeam:
         kind = "plan" if task.method == THINK else "vote" if task.origin.proposal_id else "work"
         prompt = task.text
         if kind == "plan":
-            prompt = build_planning_prompt(peer, task.text)
+            prompt = build_planning_prompt(peer, task.text, task)
         elif kind == "vote":
             prompt = "\n\n".join(votes.describe_vote(peer, task))
-        feedback.record_shown_insights(peer, task, feedback.list_prompt_insights(prompt))
         cost = min(self.price[kind], limits.remaining_micro_usd(peer, task) or self.price[kind])
         now_ms = peer.clock.wall_ms()
         with peer.home.transaction():
@@ -129,7 +127,11 @@ class AutonomousTeam:
             budget = limits.find_exhausted_budget(peer, task)
             assert budget is not None
             retry_at_ms = now_ms + budget.retry_ms if budget.refills else None
-            return AttemptOutcome(error=budget.exhausted_reason, retry_at_ms=retry_at_ms)
+            return AttemptOutcome(
+                error=budget.exhausted_reason,
+                reason_code=budget.reason_code,
+                retry_at_ms=retry_at_ms,
+            )
         if kind == "plan":
             reply = AttemptOutcome(result=json.dumps(self.plan(peer.name)))
             return run_brain_cycle(peer, task, lambda: reply)

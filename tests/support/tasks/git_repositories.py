@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -27,6 +26,7 @@ from peer.tasks.workspace.worktree import mark_unsaved, prepare_workspace, save_
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
+from soma_protocol import wire
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import make_network
@@ -103,7 +103,7 @@ class RepositoryPeer:
         return homes.get_task(self.peer, task.id)
 
     def get_metadata(self, task: Task) -> Any:
-        return json.loads(self.reload(task).result_metadata)
+        return wire.dump_changed(self.reload(task).result_metadata)
 
     def get_task_dir(self, task: Task) -> Path:
         return Path(get_task_dir(self.peer, task.id))

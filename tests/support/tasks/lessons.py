@@ -6,16 +6,16 @@ from typing import Any
 
 from peer.core.local_peer import LocalPeer
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
+from peer.storage.tasks.rows import ResultMetadata
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.loop import run_slot
-from soma_protocol import canonical
 
 LESSON = "Damp valves stick unless they are greased."
 
 
 def finish_tasks(peer: LocalPeer, result: str = "Repaired.", lesson: str = LESSON) -> None:
     """Finish every task that can start now, as an agent that calls `finish` would."""
-    outcome = AttemptOutcome(result=result, metadata=canonical.encode({"learned": lesson}).decode())
+    outcome = AttemptOutcome(result=result, metadata=ResultMetadata(learned=lesson))
     assert run_slot(peer, 0, lambda peer, task: outcome)
 
 
